@@ -221,12 +221,13 @@ func (g *Gateway) List(ctx context.Context, shards []uint32, after string, limit
 	for shard, r := range g.Replicas() {
 		if term := r.Term(); term != 0 && slices.Contains(shards, shard) {
 			terms[r] = term
-			names = append(names, r.directory.candidates(after, limit, filter)...)
+			names = append(names, r.directory.candidates(filter.Start(after), limit, filter)...)
 		}
 	}
 	if len(terms) != len(shards) {
 		return nil, fmt.Errorf("%w: this node leads %d of %d shards", ErrUnavailable, len(terms), len(shards))
 	}
+	names = slices.DeleteFunc(names, func(name string) bool { return stock.IsShadow(name) != filter.Shadow })
 	slices.Sort(names)
 	skus := make([]stock.SKU, min(limit, len(names)))
 	var reqs []stock.Request

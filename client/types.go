@@ -151,6 +151,9 @@ type SKUSpec struct {
 	// DeleteAfterMS deletes the SKU this long after ClosesAt.
 	DeleteAfterMS int64      `json:"delete_after_ms,omitempty"`
 	AutoFreeze    AutoFreeze `json:"auto_freeze,omitzero"`
+	// ShadowTTLMS deletes a shadow SKU this long after its creation; 0 means one hour. It needs a
+	// shadow key.
+	ShadowTTLMS int64 `json:"shadow_ttl_ms,omitempty"`
 }
 
 // AutoFreeze has the limits beyond which a SKU freezes itself. A field of 0 is absent.
@@ -257,6 +260,7 @@ type SKU struct {
 	Waves         []Wave     `json:"waves"`
 	DeleteAfterMS int64      `json:"delete_after_ms"`
 	AutoFreeze    AutoFreeze `json:"auto_freeze"`
+	ShadowTTLMS   int64      `json:"shadow_ttl_ms,omitempty"` // 0 for a real SKU
 	Shard         uint32     `json:"shard"`
 	// Leader is a node ID, or "" if the shard has no leader.
 	Leader    string `json:"leader"`

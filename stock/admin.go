@@ -2,8 +2,6 @@
 
 package stock
 
-import "math"
-
 // Create creates a SKU.
 type Create struct {
 	Meta
@@ -21,7 +19,7 @@ func (c *Create) Target() Target { return skuTarget(c.Spec.SKU) }
 
 func (c *Create) fields(codec *Codec) {
 	codec.byReflection(c)
-	codec.Check(len(c.Spec.SKU) <= MaxNameBytes, "SKU too long")
+	codec.Check(len(c.Spec.SKU) <= MaxLedgerNameBytes, "SKU too long")
 }
 
 // applyToShard creates the SKU. Book.Apply calls it only if the name is unused.
@@ -42,11 +40,14 @@ func (b *Book) checkCreation(c Command, spec *Spec, seed Hash, now Time) Outcome
 		return b.NotFound(c)
 	case c.Head().late(now):
 		return refuse(DeadlineExceeded)
-	case b.lastNumber == math.MaxUint32:
+	case *b.lastNumberOf(spec.SKU) >= ShadowBit-1:
 		return invalid("sku", "belongs to a shard that has had as many SKUs as one can have")
 	}
 	if field, reason := spec.Check(); field != "" {
 		return invalid(field, reason)
+	}
+	if out := spec.checkKind(); out.Code != 0 {
+		return out
 	}
 	if spec.LatePaymentMS > b.settings.RetentionMS {
 		return invalid("late_payment_ms", lateRange)
@@ -54,10 +55,26 @@ func (b *Book) checkCreation(c Command, spec *Spec, seed Hash, now Time) Outcome
 	return checkNewDraw(spec, seed)
 }
 
+// lastNumberOf returns the counter that numbers the SKUs of a name's kind.
+func (b *Book) lastNumberOf(name string) *uint32 {
+	if IsShadow(name) {
+		return &b.lastShadow
+	}
+	return &b.lastNumber
+}
+
+func (b *Book) takeNumber(name string) uint32 {
+	last := b.lastNumberOf(name)
+	*last++
+	if IsShadow(name) {
+		return *last | ShadowBit
+	}
+	return *last
+}
+
 // create adds the ledger of a new SKU.
 func (b *Book) create(spec Spec, seed Hash, at Position) *Ledger {
-	b.lastNumber++
-	l := newLedger(spec, b.lastNumber, b.epoch, b.issuer, b.settings, b.journal)
+	l := newLedger(spec, b.takeNumber(spec.SKU), b.epoch, b.issuer, b.settings, b.journal)
 	l.level, l.now, l.index = b.level, at.Now, at.Index
 	l.createdAt, l.counts.CountedAt = at.Now, at.Now
 	l.startAllocation(seed)
@@ -94,7 +111,7 @@ func (c *Update) Target() Target { return skuTarget(c.SKU) }
 
 func (c *Update) fields(codec *Codec) {
 	codec.byReflection(c)
-	codec.Check(len(c.SKU) <= MaxNameBytes, "SKU too long")
+	codec.Check(len(c.SKU) <= MaxLedgerNameBytes, "SKU too long")
 }
 
 func (c *Update) apply(l *Ledger) Outcome {
@@ -165,7 +182,7 @@ func (c *Freeze) Target() Target { return skuTarget(c.SKU) }
 
 func (c *Freeze) fields(codec *Codec) {
 	codec.byReflection(c)
-	codec.Check(len(c.SKU) <= MaxNameBytes, "SKU too long")
+	codec.Check(len(c.SKU) <= MaxLedgerNameBytes, "SKU too long")
 }
 
 func (c *Freeze) apply(l *Ledger) Outcome {

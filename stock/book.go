@@ -3,6 +3,7 @@ package stock
 import (
 	"fmt"
 	"math"
+	"slices"
 	"sort"
 )
 
@@ -23,9 +24,11 @@ type Book struct {
 	// erasures waits for a flush mark, in log order. The elements are immutable.
 	erasures []Erasure
 
-	// lastNumber is the number of the newest SKU. Numbers are never reused (R6).
-	lastNumber uint32
-	slots      []*slot // sorted by SKU number
+	// lastNumber is the number of the newest real SKU, and lastShadow that of the newest shadow SKU
+	// without ShadowBit. Numbers are never reused (R6).
+	lastNumber, lastShadow uint32
+
+	slots []*slot // sorted by SKU number
 	// byName has the newest ledger of each name, which may be deleted.
 	byName  map[string]*slot
 	removed []uint32 // see Removed
@@ -249,7 +252,11 @@ func (b *Book) setPartitions(partitions []Partition) {
 
 func (b *Book) insert(l *Ledger) {
 	s := &slot{number: l.number, ledger: l}
-	b.slots = append(b.slots, s)
+	if n := len(b.slots); n == 0 || b.slots[n-1].number < s.number {
+		b.slots = append(b.slots, s)
+	} else { // Real SKUs precede the shadow SKUs.
+		b.slots = slices.Insert(b.slots, b.position(s.number), s)
+	}
 	b.link(s)
 	b.markDirty(s)
 	b.reschedule(s)

@@ -305,7 +305,7 @@ func (c *Codec) link(k *Link) {
 
 func (c *Codec) address(a *Address) {
 	c.Array(2)
-	c.Text(&a.SKU, MaxNameBytes)
+	c.Text(&a.SKU, MaxLedgerNameBytes)
 	Uint(c, &a.Number, math.MaxUint32)
 }
 
@@ -337,7 +337,7 @@ func (c *Codec) contents(k *Contents) {
 	c.Check(validParts(k.Parts), "inconsistent parts")
 	for i := range Slice(c, &k.Dropped, MaxLines) {
 		c.Array(2)
-		c.Text(&k.Dropped[i].SKU, MaxNameBytes)
+		c.Text(&k.Dropped[i].SKU, MaxLedgerNameBytes)
 		Uint(c, &k.Dropped[i].Code, MaxCode)
 	}
 }

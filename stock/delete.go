@@ -64,7 +64,7 @@ func (c *Delete) Target() Target { return skuTarget(c.SKU) }
 
 func (c *Delete) fields(codec *Codec) {
 	codec.keyed(KindDelete, &c.Meta, 3)
-	codec.Text(&c.SKU, MaxNameBytes)
+	codec.Text(&c.SKU, MaxLedgerNameBytes)
 	codec.Bool(&c.Purge)
 	Uint(codec, &c.Number, math.MaxUint32)
 }

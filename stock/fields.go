@@ -101,7 +101,7 @@ func (c *Codec) detail(d *Detail) {
 	c.orderID(&d.Order)
 	c.Time(&d.CountedAt)
 	c.Int(&d.Revision)
-	c.Text(&d.SKU, MaxNameBytes)
+	c.Text(&d.SKU, MaxLedgerNameBytes)
 }
 
 func (c *Codec) user(u *userRow) {
@@ -114,7 +114,7 @@ func (c *Codec) user(u *userRow) {
 func (c *Codec) returnRecord(r *returnRecord) {
 	c.Array(13)
 	c.Text(&r.key, MaxKeyBytes)
-	c.Text(&r.sku, MaxNameBytes)
+	c.Text(&r.sku, MaxLedgerNameBytes)
 	c.Text(&r.totals, maxCartBytes)
 	Uint(c, &r.caller, math.MaxUint32)
 	c.Bool(&r.restock)

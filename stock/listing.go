@@ -55,7 +55,7 @@ type RefundSKU struct {
 
 func (c *Codec) page(p *Page) {
 	c.Array(6)
-	c.Text(&p.SKU, MaxNameBytes)
+	c.Text(&p.SKU, MaxLedgerNameBytes)
 	Uint(c, &p.Number, math.MaxUint32)
 	Uint(c, &p.Next, math.MaxUint64)
 	for i := range Slice(c, &p.Orders, MaxPageSize) {
@@ -135,7 +135,7 @@ func (q *ListOrders) Target() Target { return skuTarget(q.SKU) }
 func (q *ListOrders) fields(codec *Codec) {
 	codec.kind(kindListOrders, 7)
 	codec.reader(&q.Reader)
-	codec.Text(&q.SKU, MaxNameBytes)
+	codec.Text(&q.SKU, MaxLedgerNameBytes)
 	codec.Text(&q.User, MaxUserBytes)
 	Uint(codec, &q.Limit, MaxPageSize)
 	Uint(codec, &q.Number, math.MaxUint32)
@@ -180,6 +180,8 @@ type FindRefunds struct {
 	Partition Partition
 	// From is the lowest SKU number.
 	From uint32
+	// Shadow selects shadow SKUs instead of real ones, whatever From is.
+	Shadow bool
 }
 
 // Kind implements [Request].
@@ -189,10 +191,11 @@ func (*FindRefunds) Kind() Kind { return kindFindRefunds }
 func (q *FindRefunds) Target() Target { return shardTarget(q.Partition) }
 
 func (q *FindRefunds) fields(codec *Codec) {
-	codec.kind(kindFindRefunds, 3)
+	codec.kind(kindFindRefunds, 4)
 	codec.Text(&q.Caller, MaxNameBytes)
 	Uint(codec, &q.Partition, Partitions-1)
 	Uint(codec, &q.From, math.MaxUint32)
+	codec.Bool(&q.Shadow)
 }
 
 func (q *FindRefunds) caller() string { return q.Caller }
@@ -221,6 +224,12 @@ func (s *RefundSKUs) Set(k RefundSKU) {
 
 // Answer executes a FindRefunds.
 func (s RefundSKUs) Answer(q *FindRefunds) Outcome {
+	firstShadow, _ := s.search(ShadowBit)
+	if q.Shadow {
+		s = s[firstShadow:]
+	} else {
+		s = s[:firstShadow]
+	}
 	first, _ := s.search(q.From)
 	rest, page := s[first:], &Page{}
 	if len(rest) > MaxRefundSKUs {

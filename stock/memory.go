@@ -105,3 +105,29 @@ func ShareUsed(caller string, used, total, limit int64) bool {
 	free := limit - total
 	return free <= 0 || caller != "" && used >= free
 }
+
+// The costs in Ledger.MemoryBytes, each with its entries in indexes.
+const (
+	// ledgerBytes includes what the shard's actor keeps for a SKU.
+	ledgerBytes = 2048
+	// rowBytes and userBytes come on top of the packed bytes.
+	rowBytes, userBytes = 32, 24
+	// recordBytes is a return, refund, adjustment, vote or remembered outcome with long texts.
+	recordBytes = 640
+	// linkBytes is a participant's entry in cartRows, or a ranked entry.
+	linkBytes = 56
+)
+
+// MemoryBytes estimates the ledger's share of the heap in constant time. It is not replicated state.
+func (l *Ledger) MemoryBytes() int64 {
+	records := int64(len(l.returnKeys) + len(l.adjusts) + len(l.records.byOrder) + len(l.outcomes.list))
+	records += min(int64(l.refunds.len()), int64(len(l.refundsOf))*MaxOrderRefunds)
+	links := int64(len(l.cartRows))
+	if l.allocation != nil {
+		links += l.allocation.entries
+	}
+	packed := l.rows.bytes + l.users.bytes
+	spare := packed / 8
+	return ledgerBytes + packed + spare + int64(l.rows.live())*rowBytes + int64(l.users.len())*userBytes +
+		records*recordBytes + links*linkBytes
+}

@@ -64,8 +64,11 @@ const Partitions = 1024
 // Partition is a hash bucket of SKU names. It never moves to another shard.
 type Partition uint16
 
-// PartitionOf returns the partition of a SKU: xxhash64 of its name modulo Partitions.
-func PartitionOf(sku string) Partition { return Partition(xxhash.Sum64String(sku) % Partitions) }
+// PartitionOf returns the partition of a SKU: xxhash64 of its name modulo Partitions. A shadow SKU
+// has the partition of the real SKU with its name.
+func PartitionOf(sku string) Partition {
+	return Partition(xxhash.Sum64String(PublicName(sku)) % Partitions)
+}
 
 // Time is log time: Unix milliseconds from the leader's clock. It never goes back within a shard.
 // In an optional field, zero means unset.
@@ -132,7 +135,7 @@ func (o *Order) PaidLate() bool { return o.ExpiresAt != 0 && o.ConfirmedAt >= o.
 func (c *Codec) order(o *Order) {
 	c.Array(22)
 	c.orderID(&o.ID)
-	c.Text(&o.SKU, MaxNameBytes)
+	c.Text(&o.SKU, MaxLedgerNameBytes)
 	c.Text(&o.User, MaxUserBytes)
 	c.Text(&o.Caller, MaxNameBytes)
 	c.Text(&o.Key, MaxKeyBytes)

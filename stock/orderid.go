@@ -14,7 +14,7 @@ import (
 type OrderID struct {
 	Issuer    Issuer
 	Partition Partition
-	// SKU is the SKU's number in its shard.
+	// SKU is the SKU's number in its shard. That of a shadow SKU has ShadowBit.
 	SKU uint32
 	// Counter numbers the orders of the SKU from 1.
 	Counter uint64
@@ -58,10 +58,11 @@ func ParseIssuer(s string) (_ Issuer, ok bool) {
 //	h   3v          k7m2q    1                        1            9
 //	    partition   issuer   digits of the SKU number SKU number   counter
 //
-// The letter keeps a spreadsheet from reading an ID as a number. It is also the spare bit: the
-// letter r is reserved for the orders of a rehearsal.
+// The letter keeps a spreadsheet from reading an ID as a number. It also stands for ShadowBit: the
+// orders of a rehearsal start with r.
 const (
-	idLetter = 'h'
+	idLetter, shadowLetter = 'h', 'r'
+	lowerCase              = 'a' - 'A' // this bit is also set in 0 to 9
 	// idDigits is Crockford's alphabet, which sorts like its values and has no i, l, o and u.
 	idDigits        = "0123456789abcdefghjkmnpqrstvwxyz"
 	digitBits       = 5
@@ -73,12 +74,12 @@ const (
 	IDPrefixChars = 1 + partitionDigits
 	// skuAt is the position of the SKU number, after the digit with its length.
 	skuAt = IDPrefixChars + IssuerChars + 1
-	// MaxOrderIDChars is the length of the longest ID, with a SKU number of 32 bits and a counter
+	// MaxOrderIDChars is the length of the longest ID, with a SKU number of 31 bits and a counter
 	// of 64 bits.
 	MaxOrderIDChars = skuAt + 7 + 13
 )
 
-// IDPrefix returns the text with which all order IDs of the partition start, and no others.
+// IDPrefix returns the text with which all real order IDs of the partition start, and no others.
 // Prefixes sort like their partitions.
 func (p Partition) IDPrefix() string { return OrderID{Partition: p}.String()[:IDPrefixChars] }
 
@@ -87,10 +88,14 @@ func (id OrderID) String() string { return string(id.Append(make([]byte, 0, MaxO
 
 // Append appends the result of String to b.
 func (id OrderID) Append(b []byte) []byte {
-	skuDigits := countDigits(uint64(id.SKU))
-	b = appendDigits(append(b, idLetter), uint64(id.Partition), partitionDigits)
+	letter, number := byte(idLetter), uint64(id.SKU&^ShadowBit)
+	if id.Shadow() {
+		letter = shadowLetter
+	}
+	skuDigits := countDigits(number)
+	b = appendDigits(append(b, letter), uint64(id.Partition), partitionDigits)
 	b = id.Issuer.Append(b)
-	b = appendDigits(append(b, idDigits[skuDigits]), uint64(id.SKU), skuDigits)
+	b = appendDigits(append(b, idDigits[skuDigits]), number, skuDigits)
 	return appendDigits(b, id.Counter, countDigits(id.Counter))
 }
 
@@ -119,6 +124,9 @@ func ParseOrderID(s string) (id OrderID, ok bool) {
 		SKU:       uint32(parseDigits(s[skuAt:counterAt])),
 		Counter:   parseDigits(s[counterAt:]),
 	}
+	if s[0]|lowerCase == shadowLetter {
+		id.SKU |= ShadowBit
+	}
 	// This comparison finds all other errors: invalid characters, leading zeros and overflows.
 	var buf [MaxOrderIDChars]byte
 	if text := id.Append(buf[:0]); len(text) != len(s) || !strings.EqualFold(string(text), s) {
@@ -129,7 +137,6 @@ func ParseOrderID(s string) (id OrderID, ok bool) {
 
 // parseDigits reads an invalid character as 0.
 func parseDigits(s string) (n uint64) {
-	const lowerCase = 'a' - 'A' // this bit is also set in 0 to 9
 	for i := range len(s) {
 		n = n<<digitBits | uint64(max(strings.IndexByte(idDigits, s[i]|lowerCase), 0))
 	}

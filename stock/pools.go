@@ -31,7 +31,7 @@ func (p Pools) SameAs(other Pools) bool {
 }
 
 // maxPoolsBytes bounds the length of a valid list.
-const maxPoolsBytes = MaxPools * (MaxNameBytes + len(poolSeparator))
+const maxPoolsBytes = MaxPools * (MaxLedgerNameBytes + len(poolSeparator))
 
 // poolsField is the field of the setting pools.
 type poolsField struct{ settingField }
@@ -67,6 +67,11 @@ func checkPools(s *Spec) string {
 		return "is not allowed with ranks or waves"
 	case s.LatePaymentMS != 0:
 		return "is not allowed with late_payment_ms; extend the hold when a payment starts"
+	}
+	if IsShadow(s.SKU) {
+		for i, name := range names {
+			names[i] = PublicName(name)
+		}
 	}
 	return CheckPools(names)
 }

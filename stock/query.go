@@ -47,15 +47,18 @@ func (q *GetSKU) Target() Target { return skuTarget(q.SKU) }
 
 func (q *GetSKU) fields(codec *Codec) {
 	codec.kind(kindGetSKU, 1)
-	codec.Text(&q.SKU, MaxNameBytes)
+	codec.Text(&q.SKU, MaxLedgerNameBytes)
 }
 
 func (*GetSKU) answer(_ *Admission, l *Ledger, _ Time, _ *Flight) (Action, Outcome) {
 	return Reply, Outcome{Code: OK, SKU: l.View()}
 }
 
-// SKUFilter selects the SKUs of a listing. Its zero value selects all. At most one field is set.
+// SKUFilter selects the SKUs of a listing. Its zero value selects all real SKUs. Shortfall and Pool
+// exclude each other.
 type SKUFilter struct {
+	// Shadow selects shadow SKUs instead of real ones. Pool and the cursor are internal names.
+	Shadow bool
 	// Shortfall selects the SKUs with a shortfall.
 	Shortfall bool
 	// Pool selects the SKUs that draw from this pool.
@@ -64,5 +67,17 @@ type SKUFilter struct {
 
 // Matches reports whether the filter selects a SKU.
 func (f SKUFilter) Matches(s *SKU) bool {
+	if IsShadow(s.SKU) != f.Shadow {
+		return false
+	}
 	return (!f.Shortfall || s.Shortfall > 0) && (f.Pool == "" || slices.Contains(s.Pools.Names(), f.Pool))
+}
+
+// Start returns the name above which a listing with the cursor after begins. It skips the shadow
+// SKUs unless the filter selects them.
+func (f SKUFilter) Start(after string) string {
+	if f.Shadow {
+		return after
+	}
+	return max(after, ShadowName("\xff")) // UTF-8 has no such byte.
 }

@@ -12,13 +12,14 @@ import (
 type outcomeCache struct {
 	// list is in insertion order. Entries are immutable, so a shallow copy is a snapshot.
 	list   []*remembered
-	index  map[outcomeKey]*remembered // nil up to fewRemembered
 	hash   chain
 	shares *shares // nil while the list is empty
 }
 
-// shares counts the remembered outcomes per caller. Only admission reads it.
+// shares counts the remembered outcomes per caller, for admission. It also has their index, which
+// thus takes no room in an idle ledger.
 type shares struct {
+	index map[outcomeKey]*remembered // nil up to fewRemembered
 	// owners is parallel to the list. After a restore, an owner is the caller in the key.
 	owners []string
 	// admin counts administrative outcomes, and callers counts the rest by owner.
@@ -88,12 +89,12 @@ func (m *outcomeCache) add(owner string, r *remembered) {
 	m.shares.count(owner, &r.Key, 1)
 	m.hash.push(r.hash())
 	switch {
-	case m.index != nil:
-		m.index[r.Key] = r
+	case m.shares.index != nil:
+		m.shares.index[r.Key] = r
 	case len(m.list) > fewRemembered:
-		m.index = make(map[outcomeKey]*remembered)
+		m.shares.index = make(map[outcomeKey]*remembered)
 		for _, r := range m.list {
-			m.index[r.Key] = r
+			m.shares.index[r.Key] = r
 		}
 	}
 }
@@ -103,8 +104,8 @@ func (m *outcomeCache) add(owner string, r *remembered) {
 const fewRemembered = 8
 
 func (m *outcomeCache) last(k outcomeKey) *remembered {
-	if m.index != nil {
-		return m.index[k]
+	if m.shares != nil && m.shares.index != nil {
+		return m.shares.index[k]
 	}
 	for i := len(m.list) - 1; i >= 0; i-- {
 		if m.list[i].Key == k {
@@ -132,14 +133,14 @@ func (m *outcomeCache) expire(now Time) {
 		m.hash.shift(r.hash(), len(m.list)-n)
 		m.shares.count(m.shares.owners[n], &r.Key, -1)
 		m.shares.owners[n] = ""
-		if m.index[r.Key] == r {
-			delete(m.index, r.Key)
+		if m.shares.index[r.Key] == r {
+			delete(m.shares.index, r.Key)
 		}
 		m.list[n] = nil
 		n++
 	}
 	if n == len(m.list) {
-		m.list, m.index, m.shares = nil, nil, nil
+		m.list, m.shares = nil, nil
 		return
 	}
 	m.list, m.shares.owners = m.list[n:], m.shares.owners[n:]

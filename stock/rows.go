@@ -16,6 +16,7 @@ type rows struct {
 	pages []*rowPage
 	n     uint64
 	alive uint64
+	bytes int64  // the sum of rowPage.used
 	cuts  uint64 // number of cuts; a page with a lower stamp may be shared
 	buf   []byte // scratch space for write
 	texts textBuffer
@@ -86,7 +87,7 @@ func (p *rows) numbers(i uint64) (r row) {
 // store replaces the existing row i.
 func (p *rows) store(i uint64, r *row) {
 	pg, k := p.writable(i/pageRows), i%pageRows
-	waited := pg.erase(k)
+	waited := p.erase(pg, k)
 	p.write(pg, k, r)
 	// A full page without pending orders rarely changes again, so trim it.
 	if waited && pg.pending == 0 && len(pg.at) == pageRows && pg.spare() > int(pg.used)/32 {
@@ -95,13 +96,15 @@ func (p *rows) store(i uint64, r *row) {
 }
 
 // erase removes row k from the page and reports whether the order was awaiting payment.
-func (pg *rowPage) erase(k uint64) (waited bool) {
+func (p *rows) erase(pg *rowPage, k uint64) (waited bool) {
 	old := pg.packed(k)
 	waited = old.state().pending()
 	if waited {
 		pg.pending--
 	}
-	pg.used -= int32(old.size())
+	size := old.size()
+	pg.used -= int32(size)
+	p.bytes -= int64(size)
 	pg.at[k] = 0
 	return waited
 }
@@ -143,6 +146,7 @@ func (p *rows) write(pg *rowPage, k uint64, r *row) {
 	}
 	pg.put(k, p.buf)
 	pg.used += int32(len(p.buf))
+	p.bytes += int64(len(p.buf))
 	if r.state.pending() {
 		pg.pending++
 	}
@@ -190,7 +194,7 @@ func (p *rows) writable(k uint64) *rowPage {
 // drop deletes row i, and frees a full page once all its rows are dropped.
 func (p *rows) drop(i uint64) {
 	pg, k := p.writable(i/pageRows), i%pageRows
-	pg.erase(k)
+	p.erase(pg, k)
 	pg.live--
 	p.alive--
 	switch full := (i/pageRows+1)*pageRows <= p.n; {

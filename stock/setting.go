@@ -1,5 +1,5 @@
 // This file validates, patches, compares, encodes and hashes a Spec by walking over the table of
-// settings in spec.go. It names no setting.
+// settings in spec.go.
 
 package stock
 
@@ -26,6 +26,8 @@ type SKUSetting struct {
 	Default any
 	// Column copies the setting to the SQL table skus.
 	Column bool
+	// ShadowOnly is set if real SKUs lack the setting. Its zero means absent, and is not shown.
+	ShadowOnly bool
 
 	field settingField
 	// check returns why the setting is invalid, or "". It is optional, and covers what a range
@@ -47,6 +49,9 @@ func (s *SKUSetting) InPatch(p *Patch) any { return s.field.inPatch(p) }
 
 // Mutable reports whether a Patch can change the setting of an existing SKU.
 func (s *SKUSetting) Mutable() bool { return s.field.mutable() }
+
+// AbsentFrom reports whether spec lacks the setting, so that no output shows it.
+func (s *SKUSetting) AbsentFrom(spec *Spec) bool { return s.ShadowOnly && s.field.isZero(spec) }
 
 // IsDuration reports whether the setting is a number of milliseconds.
 func (s *SKUSetting) IsDuration() bool { return strings.HasSuffix(s.Name, "_ms") }
@@ -181,7 +186,7 @@ func DefaultSpec(name string) Spec {
 
 // Check returns the first invalid field and the reason, or two empty strings.
 func (s *Spec) Check() (field, reason string) {
-	if reason := CheckSKU(s.SKU); reason != "" {
+	if reason := CheckSKU(PublicName(s.SKU)); reason != "" {
 		return "sku", reason
 	}
 	if s.Stock < 0 || s.Stock > MaxStock {
@@ -203,7 +208,7 @@ func (s *SKUSetting) invalidIn(spec *Spec) string {
 			return reason
 		}
 	}
-	if s.Max == 0 {
+	if s.Max == 0 || s.AbsentFrom(spec) {
 		return ""
 	}
 	if n := settingNumber(s.In(spec)); n < s.Min || n > s.Max {
@@ -239,6 +244,9 @@ func (p *Patch) applyTo(s Spec) Spec {
 func (p *Patch) update(s Spec) (next Spec, fixed []string) {
 	wanted := p.applyTo(s)
 	next = s
+	if wanted.shadowTTL() == s.shadowTTL() { // The patch may spell out the default.
+		wanted.ShadowTTLMS = s.ShadowTTLMS
+	}
 	for _, setting := range skuSettings {
 		switch {
 		case setting.Mutable():
@@ -288,7 +296,7 @@ func (p *Patch) usedRows() int {
 // spec encodes or decodes [name, stock, [setting, ...]]. A decoder needs a zero Spec.
 func (c *Codec) spec(s *Spec) {
 	c.Array(3)
-	c.Text(&s.SKU, MaxNameBytes)
+	c.Text(&s.SKU, MaxLedgerNameBytes)
 	c.Int(&s.Stock)
 	n := c.Len(s.usedRows(), len(skuSettings))
 	for _, setting := range skuSettings[:n] {

@@ -7,7 +7,7 @@ package stock
 // skuSettings. Rules read the fields directly. Every SKU keeps a Spec in memory, so the fields are
 // arranged to leave little padding.
 type Spec struct {
-	// SKU is the name, 1 to MaxNameBytes bytes.
+	// SKU is the name, 1 to MaxNameBytes bytes, or the ShadowName of such a name.
 	SKU string
 	// Stock is the number of units, 0 to MaxStock.
 	Stock int64
@@ -49,6 +49,9 @@ type Spec struct {
 	DeleteAfterMS int64
 	WindowMS      int32
 	AutoFreeze    AutoFreeze
+	// ShadowTTLMS is the time from a shadow SKU's creation to its deletion; 0 means
+	// DefaultShadowTTLMS. It is 0 for a real SKU.
+	ShadowTTLMS int64
 }
 
 // Patch changes the settings whose fields are not nil. A zero time clears its setting. A setting
@@ -75,6 +78,7 @@ type Patch struct {
 	Waves         *Waves
 	DeleteAfterMS *int64
 	AutoFreeze    *AutoFreeze
+	ShadowTTLMS   *int64
 }
 
 // DefaultHoldTTLMS is the default payment period: ten minutes.
@@ -201,6 +205,11 @@ var skuSettings = []*SKUSetting{
 		field: mutable(func(s *Spec) *AutoFreeze { return &s.AutoFreeze }, func(p *Patch) **AutoFreeze { return &p.AutoFreeze }),
 		check: checkAutoFreeze,
 	},
+	{
+		Name: "shadow_ttl_ms", Min: MinShadowTTLMS, Max: MaxShadowTTLMS, ShadowOnly: true,
+		Help:  "time from the creation of a shadow SKU until it is deleted (1h if omitted); needs a shadow key",
+		field: immutable(func(s *Spec) *int64 { return &s.ShadowTTLMS }, func(p *Patch) **int64 { return &p.ShadowTTLMS }),
+	},
 }
 
 func checkMode(s *Spec) string {
@@ -256,5 +265,6 @@ func (s *Spec) MaxHold() int64 { return max(s.MaxHoldMS, s.HoldTTLMS) }
 func (s *Spec) Effective() Spec {
 	effective := *s
 	effective.MaxHoldMS = s.MaxHold()
+	effective.ShadowTTLMS = s.shadowTTL()
 	return effective
 }

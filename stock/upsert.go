@@ -47,7 +47,7 @@ func (c *Upsert) Target() Target { return skuTarget(c.SKU) }
 
 func (c *Upsert) fields(codec *Codec) {
 	codec.keyed(KindUpsert, &c.Meta, 6)
-	codec.Text(&c.SKU, MaxNameBytes)
+	codec.Text(&c.SKU, MaxLedgerNameBytes)
 	if present(codec, &c.Stock) {
 		codec.Int(c.Stock)
 	}
@@ -103,6 +103,8 @@ type upsertPlan struct {
 func (c *Upsert) plan(l *Ledger, now Time) upsertPlan {
 	next, fixed := c.Patch.update(l.spec)
 	switch {
+	case c.Patch.ShadowTTLMS != nil && !l.Shadow():
+		return upsertPlan{out: refuseShadowTTL()}
 	case l.broken:
 		return upsertPlan{out: refuse(Frozen)}
 	case fixed != nil:

@@ -14,6 +14,7 @@ import (
 type userTable struct {
 	pages []*userPage
 	n     uint64
+	bytes int64  // of the packed names, erased ones included
 	cuts  uint64 // number of cuts; a page with a lower stamp may be shared
 	// large is sparse, and has the units of the users whose slot has manyUnits.
 	large pages[int64]
@@ -79,7 +80,9 @@ func (p *userTable) push(name []byte) uint32 {
 		p.pages = append(p.pages, p.newPage())
 	}
 	pg := p.writable(i / pageUsers)
+	before := len(pg.names)
 	pg.push(userSlot{}, name)
+	p.bytes += int64(len(pg.names) - before)
 	if len(pg.slots) == pageUsers && cap(pg.names)-len(pg.names) > len(pg.names)/4 {
 		pg.names = slices.Clone(pg.names)
 	}

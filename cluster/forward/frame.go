@@ -118,14 +118,15 @@ type listRequest struct {
 }
 
 func (l *listRequest) fields(c *stock.Codec) {
-	head(c, 5)
+	head(c, 6)
 	for i := range stock.Slice(c, &l.shards, meta.MaxShards) {
 		stock.Uint(c, &l.shards[i], math.MaxUint32)
 	}
-	c.Text(&l.after, stock.MaxNameBytes)
+	c.Text(&l.after, stock.MaxLedgerNameBytes)
 	stock.Uint(c, &l.limit, maxListedSKUs)
+	c.Bool(&l.filter.Shadow)
 	c.Bool(&l.filter.Shortfall)
-	c.Text(&l.filter.Pool, stock.MaxNameBytes)
+	c.Text(&l.filter.Pool, stock.MaxLedgerNameBytes)
 }
 
 func (l *listRequest) append(b []byte) []byte {

@@ -244,7 +244,7 @@ func (f *Forwarder) countLookups(node string, n int) (inFlight int64) {
 }
 
 func (f *Forwarder) serveAvailability(_ context.Context, r peer.Request) ([]byte, error) {
-	if len(r.Body) == 0 || len(r.Body) > stock.MaxNameBytes {
+	if len(r.Body) == 0 || len(r.Body) > stock.MaxLedgerNameBytes {
 		return nil, rejected(fmt.Errorf("%w: SKU name of %d bytes", errFrame, len(r.Body)))
 	}
 	return meta.EncodeMessage(new(f.localAvailability(string(r.Body))))
