@@ -19,6 +19,9 @@ func (req *request) authorize(r *route) *problem {
 		role = r.adminRole
 	}
 	p := req.checkAccess(role)
+	if p == nil && req.scope.shadow && r != nil && r.shadow == shadowClosed {
+		p = explained(forbidden, "A shadow key works only on the public listener and under /v1/skus. Use a real key for this request.")
+	}
 	if p == nil {
 		return req.trustConnection()
 	}
@@ -43,6 +46,7 @@ func (req *request) checkAccess(role access.Role) *problem {
 		if !ok {
 			return noValidKey(req.r.Header["Authorization"])
 		}
+		req.selectScope(req.caller)
 	}
 	switch {
 	case keys != nil && !req.caller.Role.Includes(role):
@@ -57,6 +61,14 @@ func (req *request) checkAccess(role access.Role) *problem {
 		return fieldProblem(forbidden, "", "Without API keys, use an IP address or localhost as Host. "+useKeys)
 	}
 	return nil
+}
+
+// recognizeShadowKey selects the scope of a request that needs no key.
+func (req *request) recognizeShadowKey() {
+	if keys := req.server.cfg.Keys; keys != nil && !req.router.waitingRoom {
+		caller, _ := keys.Identify(req.r.Header["Authorization"])
+		req.selectScope(caller)
+	}
 }
 
 const useKeys = "To use a host name, start the node with --api-keys."
@@ -79,9 +91,9 @@ func (req *request) trustConnection() *problem {
 		return nil
 	}
 	l := req.conn.listener
-	trusted := l.evictor.trust(&req.conn.slot, req.caller.Name)
+	trusted := l.evictor.trust(&req.conn.slot, req.caller.Party())
 	if body, ownsSlot := req.r.Body.(*streamBody); ownsSlot && trusted {
-		trusted = l.evictor.trust(&body.stream.slot, req.caller.Name)
+		trusted = l.evictor.trust(&body.stream.slot, req.caller.Party())
 	}
 	if !trusted {
 		return overloaded(l.bound).closing()
@@ -98,7 +110,7 @@ func (req *request) closeIfKeyIsGone() {
 		return
 	}
 	if name := c.listener.evictor.partyOf(&c.slot); name != "" {
-		if caller, _ := req.server.cfg.Keys.Identify(req.r.Header["Authorization"]); caller.Name != name {
+		if caller, _ := req.server.cfg.Keys.Identify(req.r.Header["Authorization"]); caller.Party() != name {
 			req.w.Header()["Connection"] = valueClose // HTTP/2 sends GOAWAY instead
 			return
 		}
@@ -142,6 +154,9 @@ func isLoopback(addr net.Addr) bool {
 	return ok && tcp.IP.IsLoopback()
 }
 
+// auditsCommands is false for shadow keys, so that a rehearsal cannot displace the history.
+func (req *request) auditsCommands() bool { return req.server.cfg.Audit != nil && !req.scope.shadow }
+
 // auditIntent records an audited command before it executes. If the record cannot be written, the
 // command must not execute. sku is empty for cluster commands.
 func (req *request) auditIntent(sku string) *problem { return req.auditSummary(sku, req.in) }
@@ -173,7 +188,7 @@ func (req *request) auditRecord(event audit.Event, status int, code string) audi
 	// maxPathBytes keeps a client from filling the audit log with long paths.
 	const maxPathBytes = 512
 	r := audit.Record{
-		Time: req.server.cfg.Now(), Event: event, RequestID: req.id, KeyName: req.caller.Name, Remote: req.remote(),
+		Time: req.server.cfg.Now(), Event: event, RequestID: req.id, KeyName: req.caller.Label(), Remote: req.remote(),
 		Call:  truncate(req.r.Method, maxFieldBytes) + " " + truncate(req.r.URL.EscapedPath(), maxPathBytes),
 		Route: req.route.name, SKU: req.auditSKU, Change: req.auditChange, Status: status, Code: code,
 	}

@@ -298,7 +298,7 @@ func TestAuditFailsAfterTheChange(t *testing.T) {
 	s := newFixture(t, withAudit(t, filepath.Join(dir, "audit.log")))
 	broken := false
 	s.core.Before = nil
-	s.server.cfg.Core = hookedCore{s.server.cfg.Core, func() {
+	s.server.real.core = hookedCore{s.server.real.core, func() {
 		if !broken {
 			broken = os.RemoveAll(dir) == nil && s.server.cfg.Audit.Reopen() == nil
 		}

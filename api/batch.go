@@ -37,7 +37,7 @@ func (req *request) placeBatch() *problem {
 		return p
 	}
 	arrived := time.Now()
-	if !req.server.batches.wait(req.r.Context().Done(), min(cfg.MaxBatchWait, req.timeout/2)) {
+	if !req.scope.batches.wait(req.r.Context().Done(), min(cfg.MaxBatchWait, req.timeout/2)) {
 		return overloaded(boundBatchWait)
 	}
 	req.timeout -= time.Since(arrived)
@@ -46,7 +46,7 @@ func (req *request) placeBatch() *problem {
 		return p
 	}
 	if !req.reserve(int64(len(items)) * maxProblemBytes) {
-		return overloaded(boundMemory)
+		return req.outOfMemory()
 	}
 	req.items = len(items)
 	outcomes := req.doAll(items, req.admitItems(items, retry))
@@ -78,18 +78,18 @@ func (req *request) doAll(items []orderBody, orders []stock.Request) (outcomes [
 	s := req.server
 	ctx, cancel := req.context()
 	defer cancel()
-	s.batches.enter(len(orders))
-	defer s.batches.leave(len(orders))
-	if s.limiter.Load().DivertURL != "" {
+	req.scope.batches.enter(len(orders))
+	defer req.scope.batches.leave(len(orders))
+	if req.diverts(s.limiter.Load()) {
 		s.diversion.count(1, orders...)
 		defer s.diversion.count(-1, orders...)
 	}
 	req.coreStart = s.cfg.Now()
 	switch {
 	case anyNeedsPlacement(items):
-		outcomes = s.placeAll(ctx, items, len(orders))
+		outcomes = req.placeAll(ctx, items, len(orders))
 	case len(orders) > 0:
-		outcomes = s.cfg.Core.DoAll(ctx, orders)
+		outcomes = req.scope.core.DoAll(ctx, orders)
 	}
 	req.coreEnd = s.cfg.Now()
 	req.countOrders(orders, outcomes)

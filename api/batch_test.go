@@ -205,9 +205,9 @@ func TestStalledShardBlocksNoBatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newFixture(t, func(c *Config) { c.BatchGateThreshold = 1; c.MaxBatchWait = time.Hour })
 		s.sku("shoe", `{"stock":2}`)
-		s.server.batches.enter(1000)
+		s.server.real.batches.enter(1000)
 		s.want(s.public(postBatch, `{"orders":[{"key":"k","sku":"shoe","user":"ann"}]}`, "Request-Timeout-Ms: 2000"), 200, "")
-		if got := s.server.batches.inFlight.Load(); got != 1000 {
+		if got := s.server.real.batches.inFlight.Load(); got != 1000 {
 			t.Errorf("%d orders are in flight afterwards", got)
 		}
 	})
@@ -217,14 +217,14 @@ func TestStalledShardBlocksNoBatch(t *testing.T) {
 func TestBatchWaitCountsAgainstTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newFixture(t, func(c *Config) { c.BatchGateThreshold = 1; c.MaxBatchWait = time.Hour })
-		s.server.batches = closedGate()
+		s.server.real.batches = closedGate()
 		began := time.Now()
 		const batch = `{"orders":[{"key":"k","sku":"shoe","user":"ann"}]}`
 		m := s.want(s.public(postBatch, batch, "Request-Timeout-Ms: 3000"), 503, "overloaded")
 		if m["bound"] != "max-batch-wait" || time.Since(began) != 1500*time.Millisecond || s.core.Calls() != 0 {
 			t.Errorf("%v after %v", m, time.Since(began))
 		}
-		time.AfterFunc(time.Second, func() { s.server.batches.leave(5) })
+		time.AfterFunc(time.Second, func() { s.server.real.batches.leave(5) })
 		s.core.Before = func(ctx context.Context, _ stock.Request) stock.Outcome {
 			if deadline, _ := ctx.Deadline(); time.Until(deadline) != 2*time.Second {
 				t.Errorf("the core has %v", time.Until(deadline))

@@ -22,6 +22,8 @@ type fairBucket struct {
 	drained time.Time
 	// levels has no empty level, so the keys file bounds its length.
 	levels []bucketLevel
+	// shadow counts the shadow requests. It drains after all levels, so it delays no real request.
+	shadow float64
 }
 
 // bucketLevel counts the requests of one key name that have not drained.
@@ -57,6 +59,22 @@ func (b *fairBucket) allow(from sender, burst int64) bool {
 	return ok
 }
 
+// allowShadow admits n shadow requests if more than half of the burst is free.
+func (b *fairBucket) allowShadow(n int, burst int64) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.drainUntil(time.Now())
+	total := b.shadow
+	for _, l := range b.levels {
+		total += l.all
+	}
+	if total >= float64(burst)/2 {
+		return false
+	}
+	b.shadow += float64(n)
+	return true
+}
+
 // schedule admits a request that drains within maxDelay, and returns its delay.
 func (b *fairBucket) schedule(from sender, maxDelay time.Duration) (delay time.Duration, ok bool) {
 	ahead, ok := b.add(from, maxDelay.Seconds()*b.perSecond)
@@ -67,9 +85,7 @@ func (b *fairBucket) schedule(from sender, maxDelay time.Duration) (delay time.D
 func (b *fairBucket) add(from sender, maxAhead float64) (ahead float64, ok bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	now := time.Now()
-	b.drain(now.Sub(b.drained).Seconds() * b.perSecond)
-	b.drained = now
+	b.drainUntil(time.Now())
 
 	at := slices.IndexFunc(b.levels, func(l bucketLevel) bool { return l.caller == from.caller })
 	if at < 0 {
@@ -95,6 +111,11 @@ func (b *fairBucket) add(from sender, maxAhead float64) (ahead float64, ok bool)
 	return ahead, true
 }
 
+func (b *fairBucket) drainUntil(now time.Time) {
+	b.drain(now.Sub(b.drained).Seconds() * b.perSecond)
+	b.drained = now
+}
+
 // drain lowers all levels equally, by amount in total. What an empty level leaves goes to the rest.
 func (b *fairBucket) drain(amount float64) {
 	for amount > 0 && len(b.levels) > 0 {
@@ -107,4 +128,5 @@ func (b *fairBucket) drain(amount float64) {
 		}
 		b.levels = slices.DeleteFunc(b.levels, func(l bucketLevel) bool { return l.all == 0 })
 	}
+	b.shadow = max(0, b.shadow-amount)
 }

@@ -105,19 +105,19 @@ func (o *orderBody) needsPlacement() bool {
 }
 
 // place executes an order that needsPlacement.
-func (s *Server) place(ctx context.Context, o *orderBody) stock.Outcome {
+func (req *request) place(ctx context.Context, o *orderBody) stock.Outcome {
 	p := &cart.Placement{
-		Meta: o.Meta, User: o.User, ClientRef: o.ClientRef, HoldTTLMS: o.HoldTTLMS, Lines: o.lines, Verify: s.verify,
+		Meta: o.Meta, User: o.User, ClientRef: o.ClientRef, HoldTTLMS: o.HoldTTLMS, Lines: o.lines, Verify: req.server.verify,
 		ChosenCoordinator: o.SKU,
 	}
 	if o.lines == nil {
 		p.Lines, p.Single = []cart.Line{{SKU: o.SKU, Qty: o.Qty, Amount: o.Amount, Ticket: o.ticket}}, true
 	}
-	return s.cfg.Core.Place(ctx, p)
+	return req.scope.core.Place(ctx, p)
 }
 
 // placeAll is Core.DoAll for the admitted items of a batch, some of which need a placement.
-func (s *Server) placeAll(ctx context.Context, items []orderBody, admitted int) []stock.Outcome {
+func (req *request) placeAll(ctx context.Context, items []orderBody, admitted int) []stock.Outcome {
 	outcomes := make([]stock.Outcome, admitted)
 	var plain []stock.Request
 	var plainAt []int
@@ -127,7 +127,7 @@ func (s *Server) placeAll(ctx context.Context, items []orderBody, admitted int) 
 		case o.rejection != nil:
 		case o.needsPlacement():
 			placements = append(placements, func() error {
-				outcomes[at] = s.place(ctx, o)
+				outcomes[at] = req.place(ctx, o)
 				return nil
 			})
 		default:
@@ -137,7 +137,7 @@ func (s *Server) placeAll(ctx context.Context, items []orderBody, admitted int) 
 	var calls errgroup.Group
 	calls.SetLimit(maxBatchPlacements)
 	calls.Go(func() error {
-		for i, out := range s.cfg.Core.DoAll(ctx, plain) {
+		for i, out := range req.scope.core.DoAll(ctx, plain) {
 			outcomes[plainAt[i]] = out
 		}
 		return nil
@@ -192,7 +192,7 @@ func (req *request) updateOrder() *problem {
 			return p
 		}
 	}
-	out := req.call(func(ctx context.Context) stock.Outcome { return req.server.cfg.Core.Change(ctx, c) })
+	out := req.call(func(ctx context.Context) stock.Outcome { return req.scope.core.Change(ctx, c) })
 	p = req.writeOrder(http.StatusOK, &out)
 	if out.Code == stock.InvalidValue && p.code == missingField {
 		return withinLine(p, lines, out.Detail.SKU)
@@ -264,8 +264,13 @@ func risingLines(wanted []cart.Line, held []stock.Part) (rising []cart.Line) {
 // orderSender returns the sender of an order for the limits. Each SKU counts as one order.
 func (req *request) orderSender(o *orderBody) sender {
 	from := req.sender(waitingroom.Ordering, o.User)
-	if len(o.lines) > 1 {
-		from.moreLines = len(risingLines(o.lines, nil)) - 1
-	}
+	from.moreLines = o.skuCount() - 1
 	return from
+}
+
+func (o *orderBody) skuCount() int {
+	if len(o.lines) > 1 {
+		return len(risingLines(o.lines, nil))
+	}
+	return 1
 }

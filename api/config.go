@@ -216,6 +216,10 @@ const (
 	boundSKUBatches = "sku-batches"
 	boundQuotes     = "quotes"
 
+	boundShadowRate    = "shadow_rate"
+	boundShadowPending = "shadow_pending"
+	boundShadowMemory  = "shadow_memory"
+
 	boundWaitingRoomConns = "max-waiting-room-conns"
 	boundWaitingRoom      = "waiting-room-requests"
 	boundQueuePolls       = "max-queue-polls"

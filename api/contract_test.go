@@ -224,6 +224,9 @@ func (c *contract) checkResponse(name string, a response) error {
 			documented = op.Responses.Status(a.status)
 		}
 	}
+	if a.header.Get("Holdfast-Shadow") != "" {
+		codes = append(codes, stock.Overloaded, degraded)
+	}
 	if documented == nil {
 		return fmt.Errorf("status %d is not documented", a.status)
 	}

@@ -29,7 +29,7 @@ func (req *request) countSKU(sku string) *problem {
 func (req *request) getShortfall(sku string) *problem {
 	q := &stock.GetShortfall{SKU: sku}
 	if !req.reserve(int64(stock.MaxPageBytes(q))) {
-		return overloaded(boundMemory)
+		return req.outOfMemory()
 	}
 	out := req.do(q)
 	if p := outcomeProblem(&out, out.SKU != nil && out.Page != nil); p != nil {

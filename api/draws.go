@@ -20,8 +20,8 @@ const defaultDrawPageSize = 1000
 func drawRoutes() []*route {
 	return []*route{
 		newRoute(query, "GET /v1/skus/{sku}/draw", withSKU((*request).getDraw)).
-			allow(access.RoleRead).withQuery("limit", "cursor"),
-		newRoute(command, "POST /v1/skus/{sku}/draw", withSKU((*request).submitDraw)),
+			allow(access.RoleRead).withQuery("limit", "cursor").forShadow(shadowOpen),
+		newRoute(command, "POST /v1/skus/{sku}/draw", withSKU((*request).submitDraw)).forShadow(shadowOpen),
 	}
 }
 
@@ -50,13 +50,13 @@ func (req *request) getDraw(sku string) *problem {
 		q.After = uint64(from.From)
 	}
 	if !req.reserve(int64(stock.MaxPageBytes(q))) {
-		return overloaded(boundMemory)
+		return req.outOfMemory()
 	}
 	ctx, cancel := req.context()
 	defer cancel()
 	var out stock.Outcome
 	busy := req.inTurn(ctx, func() {
-		out = req.server.cfg.Core.Do(ctx, q)
+		out = req.scope.core.Do(ctx, q)
 		if out.Draw != nil {
 			req.out = appendDrawEntries(beginDraw(req.out, out.Draw), out.Draw)
 		}

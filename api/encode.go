@@ -11,7 +11,7 @@ import (
 )
 
 func (req *request) appendSKU(b []byte, k *stock.SKU) []byte {
-	shard, leader := req.server.cfg.Core.Locate(k.SKU)
+	shard, leader := req.scope.core.Locate(k.SKU)
 	b = appendString(append(b, `{"sku":`...), k.SKU)
 	b = intField(b, "stock", k.Stock)
 	b = intField(b, "available", k.Available)

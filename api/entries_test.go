@@ -143,12 +143,12 @@ func TestPossibleEntryIsNotDiverted(t *testing.T) {
 	s.server.SetLimits(meta.Limits{Enabled: true, RejectRPS: 1, DivertURL: "https://overflow.example"})
 	order := func(body string) response { return s.public(postOrder, body, "Idempotency-Key: k") }
 	for _, core := range []Core{s.core, remoteCore{s.core, stock.OK}} {
-		s.server.cfg.Core = core
+		s.server.real.core = core
 		s.want(order(`{"sku":"raffle","user":"ann"}`), 503, "overloaded")
 		s.want(order(`{"sku":"plain","user":"ann","waitlist":true}`), 503, "overloaded")
 		s.want(order(`{"sku":"plain","user":"ann"}`), 307, "diverted")
 	}
-	s.server.cfg.Core = remoteCore{s.core, stock.NoLeader}
+	s.server.real.core = remoteCore{s.core, stock.NoLeader}
 	s.want(order(`{"sku":"raffle","user":"ann"}`), 503, "overloaded")
 }
 

@@ -26,12 +26,12 @@ func (req *request) getExplain() *problem {
 	req.longRunning = true
 	ctx, cancel := req.context()
 	defer cancel()
-	if id, ok := stock.ParseOrderID(q.Order); ok {
+	if id, ok := req.scope.orderID(q.Order); ok {
 		q.Order = id.String() // in lower case
 		// The search also works without the user, so it does not wait long for a leader.
 		lookup, cancel := context.WithTimeout(ctx, req.timeout/10)
 		defer cancel()
-		if out := req.server.cfg.Core.Do(lookup, &stock.GetOrder{Order: id, Caller: req.caller.Name}); out.Order != nil {
+		if out := req.scope.core.Do(lookup, &stock.GetOrder{Order: id, Caller: req.caller.Name}); out.Order != nil {
 			q.User = out.Order.User
 		}
 	}
@@ -39,7 +39,7 @@ func (req *request) getExplain() *problem {
 	if x.Verdict == explain.NotSeen && q.SKU != "" {
 		lookup, cancel := context.WithTimeout(ctx, req.timeout/10)
 		defer cancel()
-		if req.server.cfg.Core.Do(lookup, &stock.GetSKU{SKU: q.SKU}).Code == stock.SKUNotFound {
+		if req.scope.core.Do(lookup, &stock.GetSKU{SKU: q.SKU}).Code == stock.SKUNotFound {
 			x.Warnings = append(x.Warnings, "The SKU does not exist.")
 		}
 	}

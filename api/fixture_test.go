@@ -79,7 +79,7 @@ func newFixture(t testing.TB, change ...func(*Config)) *fixture {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(s.server.queues.Close)
+	t.Cleanup(s.server.closeQueues)
 	s.server.SetTicketKey(ticketKey)
 	for _, rt := range []*router{s.server.public, s.server.admin} {
 		rt.http1.Handler, rt.http2.handler = contractHandler{t, rt}, contractHandler{t, rt}

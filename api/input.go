@@ -221,8 +221,8 @@ func (req *request) readBody(limit int64, rule bodyRule) *problem {
 		return &problem{code: bodyTooLarge, detail: &stock.Detail{Limit: limit}, closeConn: true}
 	case chunked:
 		return nil
-	case size > req.server.cfg.MaxBodyMemoryBytes:
-		return overloaded(boundMemory).closing()
+	case size > req.scope.memoryLimit:
+		return req.outOfMemory().closing()
 	}
 	return req.receive(size)
 }
@@ -237,7 +237,7 @@ func (req *request) receive(limit int64) *problem {
 		if have == room {
 			room = min(limit, have+max(have, firstReadBytes))
 			if room > firstReadBytes && !req.reserve(room-req.reserved) {
-				return overloaded(boundMemory).closing()
+				return req.outOfMemory().closing()
 			}
 			if int64(cap(req.in)) < room {
 				req.in = append(make([]byte, 0, room), req.in...)
@@ -246,7 +246,7 @@ func (req *request) receive(limit int64) *problem {
 		n, err := req.r.Body.Read(req.in[have:room])
 		have += int64(n)
 		req.in = req.in[:have]
-		req.server.metrics.received.Add(float64(n))
+		req.scope.metrics.received.Add(float64(n))
 		if have == limit || err == io.EOF && req.r.ContentLength < 0 {
 			break
 		}
@@ -270,12 +270,14 @@ func (req *request) reserve(n int64) bool {
 	if req.router.waitingRoom {
 		return true
 	}
-	if !req.server.bodyMemory.Take(req.caller.Name, n, req.server.cfg.MaxBodyMemoryBytes) {
+	if !req.server.bodyMemory.Take(req.caller.Party(), n, req.scope.memoryLimit) {
 		return false
 	}
 	req.reserved += n
 	return true
 }
+
+func (req *request) outOfMemory() *problem { return overloaded(req.scope.memoryBound) }
 
 // reserveLarge reserves the memory of a response of n bytes. Like a small body, a small response
 // reserves nothing, so that batches cannot displace it.

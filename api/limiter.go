@@ -66,11 +66,14 @@ func (l *limiter) restrictsOrders() bool {
 // sender records an action of a user, or on an order, and returns its origin for a fairBucket.
 func (req *request) sender(action waitingroom.Action, subject string) sender {
 	who := waitingroom.Subject{Caller: req.caller.Name, Name: subject}
-	return sender{caller: req.caller.Name, repeated: !req.server.window.Allow(action, who, stock.TimeOf(req.start))}
+	return sender{caller: req.caller.Name, repeated: !req.scope.window.Allow(action, who, stock.TimeOf(req.start))}
 }
 
 // limitOrder returns the rejection of an order, or nil. It requires l.restrictsOrders.
 func (req *request) limitOrder(l *limiter, o *orderBody) (p *problem) {
+	if req.scope.shadow {
+		return l.limitShadowOrder(o)
+	}
 	from := req.orderSender(o)
 	switch priority := req.hasPriority(o, from); {
 	case l.Degradation == meta.DegradationPaymentsOnly, l.Degradation == meta.DegradationPriorityOnly && !priority:
@@ -86,6 +89,16 @@ func (req *request) limitOrder(l *limiter, o *orderBody) (p *problem) {
 	return p
 }
 
+// limitShadowOrder gives no order priority. shedShadow has already checked the degradation level.
+func (l *limiter) limitShadowOrder(o *orderBody) *problem {
+	for _, b := range [...]*fairBucket{l.limited, l.reject} {
+		if b != nil && !b.allowShadow(o.skuCount(), l.Burst) {
+			return overloaded(boundShadowRate)
+		}
+	}
+	return nil
+}
+
 // hasPriority ignores other values of Order-Priority. An error would first appear during a sale,
 // when limits are turned on. A ticket gives a repeated order no priority, because an order does not
 // use its ticket up.
@@ -99,10 +112,10 @@ func (req *request) hasPriority(o *orderBody, from sender) bool {
 // of its timeout for the Core.
 func (req *request) pacePayment() *problem {
 	l := req.server.limiter.Load()
-	if l.payments == nil {
+	if l.payments == nil || req.scope.shadow {
 		return nil
 	}
-	id, ok := stock.ParseOrderID(req.params[0])
+	id, ok := req.scope.orderID(req.params[0])
 	if !ok {
 		return nil // The handler rejects it without calling the Core.
 	}
@@ -110,8 +123,8 @@ func (req *request) pacePayment() *problem {
 	if !ok {
 		return req.rejectAboveRate(l, boundPayments)
 	}
-	req.server.metrics.waitingPayments.Inc()
-	defer req.server.metrics.waitingPayments.Dec()
+	req.scope.metrics.waitingPayments.Inc()
+	defer req.scope.metrics.waitingPayments.Dec()
 	select {
 	case <-time.After(delay):
 	case <-req.r.Context().Done():
@@ -140,12 +153,12 @@ func (l *limiter) availabilityCacheControl() []string {
 }
 
 func (req *request) rejectDegraded(l *limiter) *problem {
-	req.server.metrics.limited[reasonDegraded].Inc()
+	req.scope.metrics.limited[reasonDegraded].Inc()
 	return &problem{code: degraded, limits: &l.Limits}
 }
 
 func (req *request) rejectAboveRate(l *limiter, bound string) *problem {
-	req.server.metrics.limited[bound].Inc()
+	req.scope.metrics.limited[bound].Inc()
 	p := overloaded(bound)
 	p.limits = &l.Limits
 	return p

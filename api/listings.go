@@ -25,9 +25,10 @@ const (
 
 func listingRoutes() []*route {
 	return []*route{
-		newRoute(query, "GET /v1/orders", (*request).listOrders).withQuery("sku", "user", "limit", "cursor"),
-		newRoute(query, "GET /v1/refunds", (*request).listRefunds).withQuery("limit", "cursor"),
-		newRoute(query, "POST /v1/availability:batch", (*request).getAvailabilities),
+		newRoute(query, "GET /v1/orders", (*request).listOrders).withQuery("sku", "user", "limit", "cursor").
+			forShadow(shadowOpen),
+		newRoute(query, "GET /v1/refunds", (*request).listRefunds).withQuery("limit", "cursor").forShadow(shadowOpen),
+		newRoute(query, "POST /v1/availability:batch", (*request).getAvailabilities).forShadow(shadowOpen),
 	}
 }
 
@@ -109,7 +110,7 @@ func (req *request) listOrders() *problem {
 	}
 	// The leader holds the page before this node has it, so the memory is reserved first.
 	if !req.reserve(int64(stock.MaxPageBytes(q))) {
-		return overloaded(boundMemory)
+		return req.outOfMemory()
 	}
 	out := req.do(q)
 	if p := outcomeProblem(&out, out.Page != nil); p != nil {
@@ -130,20 +131,20 @@ func (req *request) listRefunds() *problem {
 		return p
 	}
 	from = cmp.Or(from, &listCursor{})
-	shards := req.server.cfg.Core.Shards()
+	shards := req.scope.core.Shards()
 	if int(from.Shard) >= len(shards) {
 		return foreignCursor()
 	}
 	if !req.reserve(stock.MaxExamined * stock.MaxRefundBytes) {
-		return overloaded(boundMemory)
+		return req.outOfMemory()
 	}
 	ctx, cancel := req.context()
 	defer cancel()
 	plan := refundsPlan{reader: req.reader(), limit: limit}
-	if p := plan.find(ctx, req.server.cfg.Core, shards, *from); p != nil {
+	if p := plan.find(ctx, req.scope.core, shards, *from); p != nil {
 		return p
 	}
-	refunds, next, p := plan.read(ctx, req.server.cfg.Core)
+	refunds, next, p := plan.read(ctx, req.scope.core)
 	if p != nil {
 		return p
 	}
@@ -264,12 +265,12 @@ func (req *request) getAvailabilities() *problem {
 		return p
 	}
 	if !req.reserve(int64(len(names)) * maxProblemBytes) {
-		return overloaded(boundMemory)
+		return req.outOfMemory()
 	}
 	req.items = len(names)
 	ctx, cancel := req.context()
 	defer cancel()
-	results := lookUpAll(ctx, req.server.cfg.Core, names)
+	results := lookUpAll(ctx, req.scope.core, names)
 	now := stock.TimeOf(req.server.cfg.Now())
 	b := appendArray(append(req.out, `{"results":`...), results, func(b []byte, r *availabilityResult) []byte {
 		if r.problem != nil {

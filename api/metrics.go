@@ -25,6 +25,8 @@ type metrics struct {
 	problems                                       [numCodes]prometheus.Counter
 	overloaded                                     map[string]prometheus.Counter // by bound
 	listeners                                      map[string]*listenerMetrics
+	// allRoutes, if set, replaces the metrics of each route.
+	allRoutes *routeMetrics
 	limitMetrics
 	queueMetrics
 }
@@ -131,6 +133,26 @@ func newMetrics(reg prometheus.Registerer, bodyMemory *share.Pool, queues *waiti
 	return m
 }
 
+// newShadowMetrics registers only the totals of shadow requests. The other metrics are updated like
+// the real ones, but never exported.
+func newShadowMetrics(reg prometheus.Registerer) *metrics {
+	m := newMetrics(nil, nil, nil)
+	f := metricFactory{promauto.With(prometheus.WrapRegistererWithPrefix("holdfast_shadow_", reg))}
+	m.allRoutes = &routeMetrics{
+		requests: f.counters("requests_total", "Completed requests of shadow keys, by status.", "status"),
+		seconds: f.NewHistogram(prometheus.HistogramOpts{
+			Name: "request_seconds", Help: "Time from request headers to response, for shadow keys.", Buckets: latencyBuckets,
+		}),
+	}
+	m.allRoutes.requests.WithLabelValues("200")
+	overloads := f.counters("overloaded_total", "Shadow requests and batch items rejected as overloaded, by limit.", "bound")
+	clear(m.overloaded)
+	for _, bound := range []string{boundShadowRate, boundShadowPending, boundShadowMemory, "other"} {
+		m.overloaded[bound] = overloads.WithLabelValues(bound)
+	}
+	return m
+}
+
 // reasonDegraded is the value of the "reason" label for all degradation levels.
 const reasonDegraded = "degradation"
 
@@ -202,13 +224,14 @@ type routeMetrics struct {
 }
 
 func (m *metrics) route(name string) *routeMetrics {
-	return &routeMetrics{name: name, seconds: m.seconds.WithLabelValues(name), requests: m.requests}
+	requests := m.requests.MustCurryWith(prometheus.Labels{"route": name})
+	return &routeMetrics{name: name, seconds: m.seconds.WithLabelValues(name), requests: requests}
 }
 
 func (r *routeMetrics) observe(status int, elapsed time.Duration) {
 	counter := r.byStatus[status].Load()
 	if counter == nil {
-		counter = new(r.requests.WithLabelValues(r.name, strconv.Itoa(status)))
+		counter = new(r.requests.WithLabelValues(strconv.Itoa(status)))
 		r.byStatus[status].Store(counter)
 	}
 	(*counter).Inc()

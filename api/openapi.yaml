@@ -35,6 +35,7 @@ info:
       body_too_large, unsupported_media_type, overloaded.
     - With Idempotency-Key: idempotency_key_missing, idempotency_key_invalid.
     - With `x-needs-leader`: overloaded, no_leader, draining, deadline_exceeded, outcome_unknown.
+    - With a shadow key: overloaded, and degraded for commands. deleteSku is exempt.
 
     Every response has Cache-Control. It is no-store, except for availability and this document.
 
@@ -77,6 +78,7 @@ paths:
           description: The new order, or the original response if the key is known.
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Holdfast-Shadow: {$ref: '#/components/headers/Holdfast-Shadow'}
             Holdfast-Shard: {$ref: '#/components/headers/Holdfast-Shard'}
             Holdfast-Leader: {$ref: '#/components/headers/Holdfast-Leader'}
             Location: {$ref: '#/components/headers/Location'}
@@ -117,6 +119,7 @@ paths:
           description: One page.
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Holdfast-Shadow: {$ref: '#/components/headers/Holdfast-Shadow'}
           content:
             application/json:
               schema: {$ref: '#/components/schemas/OrderPage'}
@@ -148,6 +151,7 @@ paths:
           description: One result per order, in request order. Items fail like placeOrder.
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Holdfast-Shadow: {$ref: '#/components/headers/Holdfast-Shadow'}
             Holdfast-Shard: {$ref: '#/components/headers/Holdfast-Shard'}
             Holdfast-Leader: {$ref: '#/components/headers/Holdfast-Leader'}
             Holdfast-Voters: {$ref: '#/components/headers/Holdfast-Voters'}
@@ -188,6 +192,7 @@ paths:
           description: The current state of the order.
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Holdfast-Shadow: {$ref: '#/components/headers/Holdfast-Shadow'}
             Server-Timing: {$ref: '#/components/headers/Server-Timing'}
           content:
             application/json:
@@ -220,6 +225,7 @@ paths:
           description: The order after the change.
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Holdfast-Shadow: {$ref: '#/components/headers/Holdfast-Shadow'}
             Server-Timing: {$ref: '#/components/headers/Server-Timing'}
           content:
             application/json:
@@ -257,6 +263,7 @@ paths:
           description: The confirmed order.
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Holdfast-Shadow: {$ref: '#/components/headers/Holdfast-Shadow'}
             Server-Timing: {$ref: '#/components/headers/Server-Timing'}
           content:
             application/json:
@@ -293,6 +300,7 @@ paths:
           description: The final decision about the payment.
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Holdfast-Shadow: {$ref: '#/components/headers/Holdfast-Shadow'}
             Server-Timing: {$ref: '#/components/headers/Server-Timing'}
           content:
             application/json:
@@ -328,6 +336,7 @@ paths:
           description: The refund, also if it was already marked.
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Holdfast-Shadow: {$ref: '#/components/headers/Holdfast-Shadow'}
             Server-Timing: {$ref: '#/components/headers/Server-Timing'}
           content:
             application/json:
@@ -357,6 +366,7 @@ paths:
           description: The cancelled order.
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Holdfast-Shadow: {$ref: '#/components/headers/Holdfast-Shadow'}
             Server-Timing: {$ref: '#/components/headers/Server-Timing'}
           content:
             application/json:
@@ -392,6 +402,7 @@ paths:
           description: The order after the return.
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Holdfast-Shadow: {$ref: '#/components/headers/Holdfast-Shadow'}
             Server-Timing: {$ref: '#/components/headers/Server-Timing'}
             Idempotent-Replayed: {$ref: '#/components/headers/Idempotent-Replayed'}
             Holdfast-Order-State: {$ref: '#/components/headers/Holdfast-Order-State'}
@@ -423,6 +434,7 @@ paths:
           description: The recorded outcome.
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Holdfast-Shadow: {$ref: '#/components/headers/Holdfast-Shadow'}
           content:
             application/json:
               schema: {$ref: '#/components/schemas/Outcome'}
@@ -453,6 +465,7 @@ paths:
           description: The key is fenced, unless its order was accepted first.
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Holdfast-Shadow: {$ref: '#/components/headers/Holdfast-Shadow'}
           content:
             application/json:
               schema: {$ref: '#/components/schemas/Outcome'}
@@ -481,6 +494,7 @@ paths:
           description: The counters. They may be slightly stale.
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Holdfast-Shadow: {$ref: '#/components/headers/Holdfast-Shadow'}
             ETag: {$ref: '#/components/headers/ETag'}
           content:
             application/json:
@@ -510,6 +524,7 @@ paths:
           description: One result per name, in request order. Items fail like getAvailability.
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Holdfast-Shadow: {$ref: '#/components/headers/Holdfast-Shadow'}
           content:
             application/json:
               schema: {$ref: '#/components/schemas/AvailabilityResults'}
@@ -538,6 +553,7 @@ paths:
           description: The amounts, and the lines to order.
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Holdfast-Shadow: {$ref: '#/components/headers/Holdfast-Shadow'}
           content:
             application/json:
               schema: {$ref: '#/components/schemas/Quote'}
@@ -573,6 +589,7 @@ paths:
           description: One page.
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Holdfast-Shadow: {$ref: '#/components/headers/Holdfast-Shadow'}
           content:
             application/json:
               schema: {$ref: '#/components/schemas/RefundPage'}
@@ -604,6 +621,7 @@ paths:
           description: The ticket and its position. Within a cohort, a user gets the same ticket.
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Holdfast-Shadow: {$ref: '#/components/headers/Holdfast-Shadow'}
           content:
             application/json:
               schema: {$ref: '#/components/schemas/PositionWithTicket'}
@@ -627,6 +645,7 @@ paths:
           description: The position. If the queue was turned off, every ticket is active.
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Holdfast-Shadow: {$ref: '#/components/headers/Holdfast-Shadow'}
           content:
             application/json:
               schema: {$ref: '#/components/schemas/Position'}
@@ -659,6 +678,7 @@ paths:
           description: One page, sorted by name in byte order.
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Holdfast-Shadow: {$ref: '#/components/headers/Holdfast-Shadow'}
           content:
             application/json:
               schema: {$ref: '#/components/schemas/SkuPage'}
@@ -701,6 +721,7 @@ paths:
           description: One result per item, in request order. Each item is atomic, and fails alone.
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Holdfast-Shadow: {$ref: '#/components/headers/Holdfast-Shadow'}
             Server-Timing: {$ref: '#/components/headers/Server-Timing'}
           content:
             application/json:
@@ -728,6 +749,7 @@ paths:
           description: The new SKU.
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Holdfast-Shadow: {$ref: '#/components/headers/Holdfast-Shadow'}
           content:
             application/json:
               schema: {$ref: '#/components/schemas/Sku'}
@@ -780,6 +802,7 @@ paths:
           description: The SKU is deleted.
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Holdfast-Shadow: {$ref: '#/components/headers/Holdfast-Shadow'}
           content:
             application/json:
               schema: {$ref: '#/components/schemas/DeletedSku'}
@@ -820,6 +843,7 @@ paths:
           description: The SKU after the adjustment.
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Holdfast-Shadow: {$ref: '#/components/headers/Holdfast-Shadow'}
             Idempotent-Replayed: {$ref: '#/components/headers/Idempotent-Replayed'}
           content:
             application/json:
@@ -874,6 +898,7 @@ paths:
           description: The shortfall.
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Holdfast-Shadow: {$ref: '#/components/headers/Holdfast-Shadow'}
           content:
             application/json:
               schema: {$ref: '#/components/schemas/Shortfall'}
@@ -1493,6 +1518,7 @@ paths:
           description: The process is running.
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Holdfast-Shadow: {$ref: '#/components/headers/Holdfast-Shadow'}
           content:
             application/json:
               schema: {$ref: '#/components/schemas/Live'}
@@ -1513,6 +1539,7 @@ paths:
           description: The node can serve requests.
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Holdfast-Shadow: {$ref: '#/components/headers/Holdfast-Shadow'}
           content:
             application/json:
               schema: {$ref: '#/components/schemas/Ready'}
@@ -1532,6 +1559,7 @@ paths:
           description: The running build.
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Holdfast-Shadow: {$ref: '#/components/headers/Holdfast-Shadow'}
           content:
             application/json:
               schema: {$ref: '#/components/schemas/Version'}
@@ -1550,6 +1578,7 @@ paths:
           description: An OpenAPI 3.1 document.
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Holdfast-Shadow: {$ref: '#/components/headers/Holdfast-Shadow'}
             ETag: {$ref: '#/components/headers/ETag'}
           content:
             application/json:
@@ -1654,6 +1683,9 @@ components:
       description: |
         The role order grants the public listener. The roles view and read grant some queries of the
         admin listener; see docs/security.md. The role admin grants everything.
+
+        A shadow key sees and changes only shadow SKUs, and no other key sees them. On the admin
+        listener, it may use only the paths under /v1/skus.
 
   parameters:
     id:
@@ -1867,6 +1899,9 @@ components:
         order's SKU to these nodes in turn, until one is accepted. Marked retries still go to the
         leader. Only a hint.
       schema: {type: string, pattern: '^[!-~]+:[0-9]+$'}
+    Holdfast-Shadow:
+      description: Present if the request has a shadow key. No real stock was read or changed.
+      schema: {type: boolean, enum: [true]}
     Holdfast-Refusal:
       description: Present if a refusal skipped the leadership check (--refusals fast).
       schema: {type: string, enum: [unconfirmed]}
@@ -1896,6 +1931,7 @@ components:
       description: The request failed.
       headers:
         X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+        Holdfast-Shadow: {$ref: '#/components/headers/Holdfast-Shadow'}
         Retry-After: {$ref: '#/components/headers/Retry-After'}
         Server-Timing: {$ref: '#/components/headers/Server-Timing'}
         Holdfast-Shard: {$ref: '#/components/headers/Holdfast-Shard'}
@@ -1914,11 +1950,13 @@ components:
       description: The cached response is still valid.
       headers:
         X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+        Holdfast-Shadow: {$ref: '#/components/headers/Holdfast-Shadow'}
         ETag: {$ref: '#/components/headers/ETag'}
     Sku:
       description: The current state of the SKU.
       headers:
         X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+        Holdfast-Shadow: {$ref: '#/components/headers/Holdfast-Shadow'}
       content:
         application/json:
           schema: {$ref: '#/components/schemas/Sku'}
@@ -1926,6 +1964,7 @@ components:
       description: The current state of the draw.
       headers:
         X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+        Holdfast-Shadow: {$ref: '#/components/headers/Holdfast-Shadow'}
       content:
         application/json:
           schema: {$ref: '#/components/schemas/Draw'}
@@ -1933,6 +1972,7 @@ components:
       description: The plan of a dry run, or an empty plan.
       headers:
         X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+        Holdfast-Shadow: {$ref: '#/components/headers/Holdfast-Shadow'}
       content:
         application/json:
           schema: {$ref: '#/components/schemas/Plan'}
@@ -1940,6 +1980,7 @@ components:
       description: The change has started. getCluster shows its progress.
       headers:
         X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+        Holdfast-Shadow: {$ref: '#/components/headers/Holdfast-Shadow'}
       content:
         application/json:
           schema: {$ref: '#/components/schemas/Plan'}
@@ -3671,7 +3712,7 @@ components:
         time: {$ref: '#/components/schemas/Time'}
         event: {type: string, enum: [request, response, denied]}
         request_id: {type: string}
-        key_name: {type: string}
+        key_name: {type: string, description: A shadow key's name is followed by "(shadow)".}
         remote: {type: string}
         listener: {type: string, enum: [public]}
         call: {type: string}

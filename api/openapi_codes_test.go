@@ -244,7 +244,7 @@ var provokers = map[stock.Code]func(t *testing.T, a *attempt){
 		a.s.feed.Err = reader.ErrUnavailable
 		a.s.health.checks = []Check{{Name: "shard 1"}}
 		if !a.op.callsCoreDo() {
-			a.s.server.cfg.Core = unlistableCore{leaderlessCore{a.s.core}, stock.ErrNotExecuted}
+			a.s.server.real.core = unlistableCore{leaderlessCore{a.s.core}, stock.ErrNotExecuted}
 		}
 	},
 	stock.DeadlineExceeded: func(_ *testing.T, a *attempt) {

@@ -15,12 +15,12 @@ import (
 )
 
 // commonRoutes are served on both listeners.
-func commonRoutes() []*route {
+func commonRoutes(contract shadowAccess) []*route {
 	return []*route{
 		newRoute(probe, "GET /livez", (*request).getLive),
 		newRoute(probe, "GET /readyz", (*request).getReady),
 		newRoute(probe, "GET /version", (*request).getVersion),
-		newRoute(query, "GET /openapi.json", (*request).getOpenAPI).allow(access.RoleView),
+		newRoute(query, "GET /openapi.json", (*request).getOpenAPI).allow(access.RoleView).forShadow(contract),
 	}
 }
 
@@ -80,7 +80,7 @@ func (c Check) fails() bool { return !c.passes() }
 
 func (req *request) getReady() *problem {
 	checks := slices.Clone(req.server.cfg.Ready())
-	if !req.router.admin || req.checkAccess(access.RoleAdmin) != nil {
+	if !req.router.admin || req.scope.shadow || req.checkAccess(access.RoleAdmin) != nil {
 		// Details contain host names and database errors, so only administrators see them.
 		for i := range checks {
 			checks[i].Detail = ""
@@ -111,7 +111,7 @@ func (req *request) getReady() *problem {
 
 func (req *request) writeNotReady(p *problem, checks []Check) {
 	const trailerBytes = 40 // room for checks_omitted
-	req.server.metrics.countProblem(p)
+	req.scope.metrics.countProblem(p)
 	b := append(beginProblem(req.out, p, req.id), `,"ready":false`...)
 	b = appendChecks(b, checks, maxProblemBytes-trailerBytes, maxReasonBytes)
 	req.w.Header().Set("Retry-After", "1")

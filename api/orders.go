@@ -16,18 +16,18 @@ import (
 
 func orderRoutes() []*route {
 	return []*route{
-		newRoute(command, "POST /v1/orders", (*request).placeOrder),
-		newRoute(command, "POST /v1/orders:batch", (*request).placeBatch),
-		newRoute(query, "GET /v1/orders/{id}", (*request).getOrder),
-		newRoute(command, "PATCH /v1/orders/{id}", (*request).updateOrder),
-		newRoute(command, "POST /v1/orders/{id}/confirm", (*request).confirmOrder),
-		newRoute(command, "POST /v1/orders/{id}/payments", (*request).reportPayment),
-		newRoute(command, "POST /v1/orders/{id}/refunds", (*request).markRefunded),
-		newRoute(command, "POST /v1/orders/{id}/cancel", (*request).cancelOrder),
-		newRoute(command, "POST /v1/orders/{id}/return", (*request).returnOrder),
-		newRoute(query, "GET /v1/skus/{sku}/outcomes/{key}", withSKU((*request).getOutcome)),
-		newRoute(command, "POST /v1/skus/{sku}/outcomes/{key}/fence", withSKU((*request).fenceKey)),
-		newRoute(query, "GET /v1/skus/{sku}/availability", withSKU((*request).getAvailability)),
+		newRoute(command, "POST /v1/orders", (*request).placeOrder).forShadow(shadowOpen),
+		newRoute(command, "POST /v1/orders:batch", (*request).placeBatch).forShadow(shadowOpen),
+		newRoute(query, "GET /v1/orders/{id}", (*request).getOrder).forShadow(shadowOpen),
+		newRoute(command, "PATCH /v1/orders/{id}", (*request).updateOrder).forShadow(shadowOpen),
+		newRoute(command, "POST /v1/orders/{id}/confirm", (*request).confirmOrder).forShadow(shadowOpen),
+		newRoute(command, "POST /v1/orders/{id}/payments", (*request).reportPayment).forShadow(shadowOpen),
+		newRoute(command, "POST /v1/orders/{id}/refunds", (*request).markRefunded).forShadow(shadowOpen),
+		newRoute(command, "POST /v1/orders/{id}/cancel", (*request).cancelOrder).forShadow(shadowOpen),
+		newRoute(command, "POST /v1/orders/{id}/return", (*request).returnOrder).forShadow(shadowOpen),
+		newRoute(query, "GET /v1/skus/{sku}/outcomes/{key}", withSKU((*request).getOutcome)).forShadow(shadowOpen),
+		newRoute(command, "POST /v1/skus/{sku}/outcomes/{key}/fence", withSKU((*request).fenceKey)).forShadow(shadowOpen),
+		newRoute(query, "GET /v1/skus/{sku}/availability", withSKU((*request).getAvailability)).forShadow(shadowOpen),
 	}
 }
 
@@ -51,16 +51,16 @@ func (req *request) placeOrder() *problem {
 		if p := req.limitSingleOrder(l, o); p != nil {
 			return p
 		}
-		if l.DivertURL != "" {
+		if req.diverts(l) {
 			req.server.diversion.count(1, &o.Place)
 			defer req.server.diversion.count(-1, &o.Place)
 		}
 	}
 	out := req.call(func(ctx context.Context) stock.Outcome {
 		if o.needsPlacement() {
-			return req.server.place(ctx, o)
+			return req.place(ctx, o)
 		}
-		return req.server.cfg.Core.Do(ctx, &o.Place)
+		return req.scope.core.Do(ctx, &o.Place)
 	})
 	if len(o.lines) > 1 {
 		req.countCart(o.User, o.lines, &out)
@@ -77,7 +77,7 @@ func (req *request) placeOrder() *problem {
 
 // do sends r to the Core and waits for the outcome, at most until the client's timeout.
 func (req *request) do(r stock.Request) stock.Outcome {
-	return req.call(func(ctx context.Context) stock.Outcome { return req.server.cfg.Core.Do(ctx, r) })
+	return req.call(func(ctx context.Context) stock.Outcome { return req.scope.core.Do(ctx, r) })
 }
 
 // call runs a method of the Core with the client's timeout, and records its duration.
@@ -97,7 +97,7 @@ func (req *request) hintRoute(sku string, withVoters bool) {
 	if cfg.PublicAddr == nil {
 		return
 	}
-	shard, leader := cfg.Core.Locate(sku)
+	shard, leader := req.scope.core.Locate(sku)
 	h, values := req.w.Header(), []string{strconv.Itoa(int(shard)), cfg.PublicAddr(leader), ""}
 	if withVoters && cfg.Voters != nil {
 		values[2] = cfg.Voters(shard)
@@ -113,7 +113,7 @@ func (req *request) hintRoute(sku string, withVoters bool) {
 func (req *request) commandMeta() stock.Meta { return stock.Meta{Caller: req.caller.Name} }
 
 func (req *request) getOrder() *problem {
-	id, ok := stock.ParseOrderID(req.params[0])
+	id, ok := req.scope.orderID(req.params[0])
 	if !ok {
 		return &problem{code: stock.OrderNotFound}
 	}
@@ -195,12 +195,12 @@ func (req *request) doOnOrder(c stock.Request, m *stock.Meta, id *stock.OrderID)
 // addressOrder completes and audits a command for the order in the path. m and id point into c.
 func (req *request) addressOrder(c stock.Request, m *stock.Meta, id *stock.OrderID) *problem {
 	var ok bool
-	*id, ok = stock.ParseOrderID(req.params[0])
+	*id, ok = req.scope.orderID(req.params[0])
 	if !ok {
 		return &problem{code: stock.OrderNotFound}
 	}
 	m.Admin = req.isAdmin()
-	if req.caller.Role == access.RoleAdmin && req.server.cfg.Audit != nil {
+	if req.caller.Role == access.RoleAdmin && req.auditsCommands() {
 		return req.auditForeignOrder(c, *id)
 	}
 	return nil
@@ -281,12 +281,12 @@ func appendCurrentState(b []byte, out *stock.Outcome) []byte {
 }
 
 func (req *request) getAvailability(sku string) *problem {
-	a, ok := req.server.cfg.Core.Availability(sku)
+	a, ok := req.scope.core.Availability(sku)
 	if !ok {
 		ctx, cancel := req.context()
 		defer cancel()
 		var code stock.Code
-		a, code = req.server.cfg.Core.RemoteAvailability(ctx, sku)
+		a, code = req.scope.core.RemoteAvailability(ctx, sku)
 		if code != stock.OK {
 			return &problem{code: code}
 		}

@@ -25,19 +25,22 @@ const (
 // stays here, because this cluster may have accepted its first copy. A ticket is valid only here.
 func (req *request) limitSingleOrder(l *limiter, o *orderBody) *problem {
 	p := req.limitOrder(l, o)
-	if p == nil || p.code != stock.Overloaded || l.DivertURL == "" || o.Retry || o.hasTicket() {
+	if p == nil || p.code != stock.Overloaded || !req.diverts(l) || o.Retry || o.hasTicket() {
 		return p
 	}
 	if o.Options != nil && o.Options.Waitlist {
 		return p
 	}
 	if !req.mayDivert(&o.Place) {
-		req.server.metrics.notDiverted.Inc()
+		req.scope.metrics.notDiverted.Inc()
 		return p
 	}
 	req.w.Header()["Location"] = []string{strings.TrimRight(l.DivertURL, "/") + "/v1/orders"}
 	return &problem{code: diverted}
 }
+
+// diverts is false for a shadow key, which the overflow cluster might take for a real key.
+func (req *request) diverts(l *limiter) bool { return l.DivertURL != "" && !req.scope.shadow }
 
 // mayDivert reports whether the SKU is not ranked, and its leader has no order, fence or remembered
 // refusal with the key of o. The leader first waits for an undecided order with that key. In doubt,
@@ -50,7 +53,7 @@ func (req *request) mayDivert(o *stock.Place) bool {
 	defer d.endLookup(o)
 	ctx, cancel := context.WithTimeout(req.r.Context(), min(req.timeout, keyLookupTimeout))
 	defer cancel()
-	core := req.server.cfg.Core
+	core := req.scope.core
 	a, local := core.Availability(o.SKU)
 	if a.Draw != 0 {
 		return false

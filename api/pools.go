@@ -97,7 +97,7 @@ func (req *request) readSKUs(ctx context.Context, names []string) map[string]*st
 		for i, name := range chunk {
 			queries[i] = &stock.GetSKU{SKU: name}
 		}
-		outcomes := req.server.cfg.Core.DoAll(ctx, queries)
+		outcomes := req.scope.core.DoAll(ctx, queries)
 		for i, name := range chunk {
 			found[name] = &outcomes[i]
 		}
@@ -107,17 +107,20 @@ func (req *request) readSKUs(ctx context.Context, names []string) map[string]*st
 
 // checkNotAPool refuses the deletion of a SKU that others draw from. It needs every shard.
 func (req *request) checkNotAPool(sku string) *problem {
+	if req.scope.shadow {
+		return nil // A shadow SKU can always be deleted.
+	}
 	defer req.shortenTimeout(req.server.cfg.Now())
 	ctx, cancel := req.context()
 	defer cancel()
-	drawing, _, err := req.server.cfg.Core.SKUs(ctx, "", 1, stock.SKUFilter{Pool: sku})
+	drawing, _, err := req.scope.core.SKUs(ctx, "", 1, stock.SKUFilter{Pool: sku})
 	if err != nil {
 		return req.listingProblem(ctx, err)
 	}
 	if len(drawing) == 0 {
 		return nil
 	}
-	if req.server.cfg.Core.Do(ctx, &stock.GetSKU{SKU: sku}).Code == stock.SKUNotFound {
+	if req.scope.core.Do(ctx, &stock.GetSKU{SKU: sku}).Code == stock.SKUNotFound {
 		return &problem{code: stock.SKUNotFound}
 	}
 	return &problem{

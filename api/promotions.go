@@ -43,7 +43,7 @@ func (req *request) getPromotions() *problem {
 		return clusterProblem(err)
 	}
 	if !req.reserveLarge(len(stored.Document)) {
-		return overloaded(boundMemory)
+		return req.outOfMemory()
 	}
 	if req.notModified(versionETag(stored.Version)) {
 		return nil

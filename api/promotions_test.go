@@ -165,7 +165,7 @@ func TestQuoteSkipsACouponOfADeadShard(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newPromotionFixture(t)
 		s.sku("gift", `{"stock":1}`)
-		s.server.cfg.Core = silentPeers{s.core}
+		s.server.real.core = silentPeers{s.core}
 		for timeout, want := range map[string]time.Duration{"30000": maxQuoteWait, "200": 100 * time.Millisecond} {
 			start := time.Now()
 			s.wantQuote(t, "v1 1000 [socks]", "Request-Timeout-Ms: "+timeout)

@@ -47,8 +47,8 @@ func (req *request) findForBrowser(sku string) (stock.Availability, *problem) {
 	if stock.CheckSKU(sku) != "" {
 		return stock.Availability{}, nil
 	}
-	a, found := s.cfg.Core.Availability(sku)
-	if found || s.cfg.Core.HasReplica(sku) {
+	a, found := req.scope.core.Availability(sku)
+	if found || req.scope.core.HasReplica(sku) {
 		return a, nil
 	}
 	// Anyone can send these requests, so they get only the rate that holders of tickets leave.
@@ -57,7 +57,7 @@ func (req *request) findForBrowser(sku string) (stock.Availability, *problem) {
 	}
 	ctx, cancel := req.context()
 	defer cancel()
-	a, code := s.cfg.Core.PublicAvailability(ctx, sku)
+	a, code := req.scope.core.PublicAvailability(ctx, sku)
 	if code != stock.OK && code != stock.SKUNotFound {
 		return stock.Availability{}, &problem{code: code}
 	}

@@ -29,8 +29,6 @@ const (
 type queueService struct {
 	signer atomic.Pointer[waitingroom.Signer] // nil until the cluster has a ticket key
 	hasKey chan struct{}                      // closed when signer is set
-	queues *waitingroom.Queues
-	window waitingroom.Window
 	polls  *fairBucket
 	// turns has one element per join that the waiting-room listener is processing. It leaves
 	// half of the processors to orders.
@@ -38,10 +36,8 @@ type queueService struct {
 }
 
 func newQueueService(cfg *Config) *queueService {
-	do := func(ctx context.Context, r stock.Request) stock.Outcome { return cfg.Core.Do(ctx, r) }
 	return &queueService{
 		hasKey: make(chan struct{}),
-		queues: waitingroom.NewQueues(do, cfg.MaxQueuePolls),
 		polls:  newBucket(int64(cfg.MaxQueuePolls)),
 		turns:  make(chan struct{}, halfOfProcessors()),
 	}
@@ -96,8 +92,9 @@ func CheckCheckoutURL(text string) error {
 
 func queueRoutes(join func(req *request, sku string) *problem) []*route {
 	return []*route{
-		newRoute(command, "POST /v1/queues/{sku}/tickets", rejectedFrom(meta.DegradationPaymentsOnly, withSKU(join))),
-		newRoute(query, "GET /v1/queues/{sku}/position", withSKU((*request).getPosition)),
+		newRoute(command, "POST /v1/queues/{sku}/tickets", rejectedFrom(meta.DegradationPaymentsOnly, withSKU(join))).
+			forShadow(shadowOpen),
+		newRoute(query, "GET /v1/queues/{sku}/position", withSKU((*request).getPosition)).forShadow(shadowOpen),
 	}
 }
 
@@ -173,9 +170,9 @@ func (req *request) join(j *waitingroom.Join) *problem {
 			return &problem{code: challengeRequired, challenge: c}
 		}
 	}
-	ticket, text := signer.Issue(j.SKU, j.User, &state.Queue)
-	s.queues.Joined(j.SKU, ticket, signer.UserHash(j.SKU, j.User, state.ID))
-	s.metrics.tickets.Inc()
+	ticket, text := signer.Issue(req.scope.ledgerName(j.SKU), j.User, &state.Queue)
+	req.scope.queues.Joined(j.SKU, ticket, signer.UserHash(j.SKU, j.User, state.ID))
+	req.scope.metrics.tickets.Inc()
 	req.endTurn() // A browser that does not read can delay the write.
 	now := stock.TimeOf(s.cfg.Now())
 	b := req.beginPosition(j.SKU, state, waitingroom.StatusOf(state, ticket.QueuePosition, now, true), now)
@@ -211,7 +208,7 @@ func (req *request) getPosition(sku string) *problem {
 	case signer == nil:
 		return &problem{code: stock.NoLeader}
 	}
-	ticket, user, ok := signer.Verify(sku, values[0])
+	ticket, user, ok := signer.Verify(req.scope.ledgerName(sku), values[0])
 	switch {
 	case !ok && s.cfg.CutOff != nil && s.cfg.CutOff():
 		// A newer key may have signed the ticket, and a browser discards a refused ticket.
@@ -222,10 +219,18 @@ func (req *request) getPosition(sku string) *problem {
 	if p := req.limitUser(waitingroom.Polling, sku, user); p != nil {
 		return p
 	}
-	if !s.polls.allow(req.sender(waitingroom.Polling, user), int64(s.cfg.MaxQueuePolls)) {
+	if !req.allowPoll(user) {
 		return overloaded(boundQueuePolls)
 	}
 	return req.writePosition(sku, ticket)
+}
+
+func (req *request) allowPoll(user string) bool {
+	s := req.server
+	if req.scope.shadow {
+		return s.polls.allowShadow(1, int64(s.cfg.MaxQueuePolls))
+	}
+	return s.polls.allow(req.sender(waitingroom.Polling, user), int64(s.cfg.MaxQueuePolls))
 }
 
 func (req *request) writePosition(sku string, ticket stock.Ticket) *problem {
@@ -242,14 +247,14 @@ func (req *request) writePosition(sku string, ticket stock.Ticket) *problem {
 	case ticket.Queue:
 		status = waitingroom.StatusOf(state, ticket.QueuePosition, now, false)
 		if !state.Active(ticket.QueuePosition) {
-			req.server.queues.Polled(sku, ticket)
+			req.scope.queues.Polled(sku, ticket)
 		}
 	case 0: // The queue was turned off, so every user may order.
 		status = waitingroom.TicketStatus{State: waitingroom.TicketActive, PollAfterMS: waitingroom.PollAfterMS(0, 1)}
 	default:
 		return &problem{code: stock.TicketRequired}
 	}
-	req.server.metrics.polled[status.State].Inc()
+	req.scope.metrics.polled[status.State].Inc()
 	return req.writeJSON(http.StatusOK, append(req.beginPosition(sku, state, status, now), '}'))
 }
 
@@ -265,7 +270,7 @@ func (req *request) beginPosition(sku string, q *stock.QueueState, status waitin
 
 func (req *request) limitUser(action waitingroom.Action, sku, user string) *problem {
 	who := waitingroom.Subject{Caller: req.caller.Name, SKU: sku, Name: user}
-	if req.server.window.Allow(action, who, stock.TimeOf(req.start)) {
+	if req.scope.window.Allow(action, who, stock.TimeOf(req.start)) {
 		return nil
 	}
 	return &problem{code: stock.RateLimited, detail: &stock.Detail{Limit: waitingroom.WindowMS}}
@@ -275,13 +280,13 @@ func (req *request) limitUser(action waitingroom.Action, sku, user string) *prob
 // request gives up its turn, so that one shard cannot block the whole listener.
 func (req *request) queueState(sku string, maxAge, timeout time.Duration) (*stock.QueueState, *problem) {
 	start := time.Now()
-	if state := req.server.queues.Cached(sku, start.Add(-maxAge)); state != nil {
+	if state := req.scope.queues.Cached(sku, start.Add(-maxAge)); state != nil {
 		return state, nil
 	}
 	req.endTurn()
 	ctx, cancel := context.WithTimeout(req.r.Context(), timeout)
 	defer cancel()
-	out := req.server.queues.Await(ctx, req.caller.Name, sku, start.Add(-maxAge))
+	out := req.scope.queues.Await(ctx, req.caller.Name, sku, start.Add(-maxAge))
 	req.timeout -= time.Since(start)
 	return out.Queue, outcomeProblem(&out, out.Queue != nil)
 }
@@ -317,7 +322,7 @@ func (req *request) verifyTicket(o *orderBody) *problem {
 	if req.server.signer.Load() == nil {
 		return &problem{code: stock.NoLeader}
 	}
-	o.Ticket = req.server.verify(o.ticket, o.SKU, o.User)
+	o.Ticket = req.server.verify(o.ticket, req.scope.ledgerName(o.SKU), o.User)
 	return nil
 }
 
@@ -334,7 +339,7 @@ func (s *Server) verifiedTicket(text, sku, user string) *stock.Ticket {
 // request waits for the leader at most once, even if it is a batch.
 func (req *request) hasActiveTicket(o *orderBody) bool {
 	for _, line := range o.lines {
-		if line.Ticket != "" && req.isActive(line.SKU, req.server.verify(line.Ticket, line.SKU, o.User)) {
+		if line.Ticket != "" && req.isActive(line.SKU, req.server.verify(line.Ticket, req.scope.ledgerName(line.SKU), o.User)) {
 			return true
 		}
 	}
@@ -345,7 +350,7 @@ func (req *request) isActive(sku string, ticket *stock.Ticket) bool {
 	if ticket == nil {
 		return false
 	}
-	state := req.server.queues.Cached(sku, time.Time{})
+	state := req.scope.queues.Cached(sku, time.Time{})
 	if state == nil && !req.awaitedQueue {
 		req.awaitedQueue = true
 		state, _ = req.queueState(sku, waitingroom.MaxPollAge, req.timeout/2)

@@ -25,7 +25,8 @@ const maxShopBytes = 64
 // Quotes continue as long as any order is accepted, because priority orders need prices too.
 func quoteRoutes() []*route {
 	return []*route{
-		newRoute(query, "POST /v1/quotes", rejectedFrom(meta.DegradationPaymentsOnly, (*request).createQuote)),
+		newRoute(query, "POST /v1/quotes", rejectedFrom(meta.DegradationPaymentsOnly, (*request).createQuote)).
+			forShadow(shadowOpen),
 	}
 }
 
@@ -59,7 +60,7 @@ func (req *request) createQuote() *problem {
 	}
 	body := appendValue(req.out, quoteResponse{version, quote})
 	if !req.reserveLarge(len(body)) {
-		return overloaded(boundMemory)
+		return req.outOfMemory()
 	}
 	return req.writeJSON(http.StatusOK, body)
 }
@@ -69,7 +70,7 @@ func (req *request) createQuote() *problem {
 func (req *request) price(set *pricing.Set, cart pricing.Request) (quote pricing.Quote, p *problem) {
 	ctx, cancel := req.context()
 	defer cancel()
-	turns := req.server.readTurns.of(turnKey{req.caller.Name, req.route.name})
+	turns := req.server.readTurns.of(turnKey{req.caller.Party(), req.route.name})
 	now := req.server.cfg.Now()
 	var match *pricing.Match
 	var err error
@@ -96,11 +97,11 @@ func (req *request) openSKUs(names []string, now stock.Time) map[string]bool {
 	ctx, cancel := context.WithTimeout(req.r.Context(), min(req.timeout/2, maxQuoteWait))
 	defer cancel()
 	open := make(map[string]bool, len(names))
-	for i, result := range lookUpAll(ctx, req.server.cfg.Core, names) {
+	for i, result := range lookUpAll(ctx, req.scope.core, names) {
 		if result.problem == nil {
 			open[names[i]] = result.State(now) == "open" && !result.NotInCarts
 		} else if result.problem.code != stock.SKUNotFound {
-			req.server.metrics.failedQuoteLookups.Inc()
+			req.scope.metrics.failedQuoteLookups.Inc()
 		}
 	}
 	return open

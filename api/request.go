@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -29,6 +30,7 @@ const maxPooledBytes = 64 << 10
 type request struct {
 	server *Server
 	router *router
+	scope  *scope
 	w      http.ResponseWriter
 	r      *http.Request
 	conn   *boundedConn // nil if the request did not arrive through Server.Serve
@@ -70,7 +72,7 @@ var requestPool = sync.Pool{New: func() any { return &request{} }}
 func (rt *router) newRequest(w http.ResponseWriter, r *http.Request) *request {
 	req := requestPool.Get().(*request)
 	req.server, req.router, req.w, req.r = rt.server, rt, w, r
-	req.route, req.start = rt.unmatched, rt.server.cfg.Now()
+	req.scope, req.route, req.start = rt.server.real, rt.unmatched, rt.server.cfg.Now()
 	req.conn, _ = r.Context().Value(connKey{}).(*boundedConn)
 	rt.server.metrics.inFlight.Inc()
 	return req
@@ -85,16 +87,16 @@ func (req *request) finish() {
 			req.status, req.failed, req.unknown = statusClientClosed, 0, 0
 		}
 		now := s.cfg.Now()
-		req.route.observe(req.status, now.Sub(req.start))
+		cmp.Or(req.scope.metrics.allRoutes, req.route).observe(req.status, now.Sub(req.start))
 		req.countRequest(now.Sub(req.start))
 		s.requestLog.log(req, now)
 		if s.cfg.Tracer != nil && (!req.isAnonymous() || s.anonymousSpans.AllowN(now, 1)) {
 			s.cfg.Tracer.Record(req.span(now))
 		}
 	}
-	s.metrics.sent.Add(float64(req.sent))
+	req.scope.metrics.sent.Add(float64(req.sent))
 	if req.reserved > 0 {
-		s.bodyMemory.Return(req.caller.Name, req.reserved)
+		s.bodyMemory.Return(req.caller.Party(), req.reserved)
 	}
 	*req = request{in: reusable(req.in), out: reusable(req.out), users: req.users[:0]}
 	requestPool.Put(req)
@@ -123,7 +125,7 @@ func (req *request) countProblem(p *problem) {
 		req.clientClosed = true
 		return
 	}
-	req.server.metrics.countProblem(p)
+	req.scope.metrics.countProblem(p)
 }
 
 // handlePanic logs only the type of a panic value, because its text could contain client data.
@@ -194,7 +196,7 @@ func (req *request) writeJSON(status int, body []byte) *problem {
 // it keeps it in memory, so it counts as body memory.
 func (req *request) writePage(body []byte) *problem {
 	if !req.reserve(int64(len(body))) {
-		return overloaded(boundMemory)
+		return req.outOfMemory()
 	}
 	return req.writeJSON(http.StatusOK, body)
 }

@@ -11,8 +11,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"holdfast/internal/lograte"
 	"holdfast/stock"
 )
@@ -65,19 +63,18 @@ const (
 // logBudget identifies a rate limit. Each party has its own, so none can suppress another's
 // records.
 type logBudget struct {
-	caller    string
+	party     string
 	anonymous bool
 	class     recordClass
 }
 
 type requestLogger struct {
 	RequestLog
-	limiters   lograte.Group[logBudget]
-	suppressed prometheus.Counter
+	limiters lograte.Group[logBudget]
 }
 
-func newRequestLogger(cfg *Config, suppressed prometheus.Counter) *requestLogger {
-	l := &requestLogger{RequestLog: cfg.RequestLog, suppressed: suppressed}
+func newRequestLogger(cfg *Config) *requestLogger {
+	l := &requestLogger{RequestLog: cfg.RequestLog}
 	l.limiters.New = func(b logBudget) *lograte.Limiter {
 		if b.anonymous && (l.Mode != LogAll || b.class == severeRecord) {
 			return newAnonymousLogLimiter()
@@ -88,9 +85,9 @@ func newRequestLogger(cfg *Config, suppressed prometheus.Counter) *requestLogger
 }
 
 func (l *requestLogger) allow(req *request, class recordClass, now time.Time) (suppressed int64, ok bool) {
-	suppressed, ok = l.limiters.For(logBudget{req.caller.Name, req.isAnonymous(), class}).Allow(now)
+	suppressed, ok = l.limiters.For(logBudget{req.caller.Party(), req.isAnonymous(), class}).Allow(now)
 	if !ok {
-		l.suppressed.Inc()
+		req.scope.metrics.suppressed.Inc()
 	}
 	return suppressed, ok
 }
@@ -141,6 +138,9 @@ func (l *requestLogger) log(req *request, end time.Time) {
 // log writes a record with the request's IDs. It omits the path, which contains SKUs and keys.
 func (req *request) log(level slog.Level, msg string, attrs ...slog.Attr) {
 	t := req.traceContext()
+	if req.scope.shadow {
+		attrs = append(attrs, slog.Bool("shadow", true))
+	}
 	req.server.cfg.Logger.LogAttrs(context.Background(), level, msg, append([]slog.Attr{
 		slog.String("request_id", req.id),
 		slog.String("trace_id", hex.EncodeToString(t.TraceID[:])),
@@ -160,7 +160,7 @@ type Tracer interface {
 type Span struct {
 	TraceContext
 	RequestID string
-	Caller    string // name of the API key
+	Caller    string // see access.Caller.Label
 	Method    string // a standard HTTP method, or "_OTHER"
 	Route     string // path pattern; empty if no route matched
 	Status    int
@@ -173,7 +173,7 @@ var standardMethods = []string{"GET", "HEAD", "POST", "PUT", "DELETE", "CONNECT"
 
 func (req *request) span(end time.Time) Span {
 	s := Span{
-		TraceContext: *req.traceContext(), RequestID: req.id, Caller: req.caller.Name,
+		TraceContext: *req.traceContext(), RequestID: req.id, Caller: req.caller.Label(),
 		Method: req.r.Method, Status: req.status, Code: req.code,
 		Start: req.start, CoreStart: req.coreStart, CoreEnd: req.coreEnd, End: end,
 	}

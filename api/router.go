@@ -35,6 +35,7 @@ type route struct {
 	metrics *routeMetrics
 	// adminRole is the role that the route needs on the admin listener.
 	adminRole access.Role
+	shadow    shadowAccess
 	// queryParams names the query parameters that the route takes; see request.parseQuery.
 	queryParams []string
 }
@@ -50,6 +51,12 @@ func newRoute(kind routeKind, name string, handle handler) *route {
 // allow opens a query of the admin listener to a read-only role.
 func (r *route) allow(role access.Role) *route {
 	r.adminRole = role
+	return r
+}
+
+// forShadow opens the route to shadow keys. Its handler must use only the request's scope.
+func (r *route) forShadow(a shadowAccess) *route {
+	r.shadow = a
 	return r
 }
 
@@ -118,6 +125,7 @@ func (rt *router) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (rt *router) dispatch(req *request) *problem {
 	s := rt.server
 	if file := rt.consoleFile(req.r); file != nil {
+		req.recognizeShadowKey()
 		return delegateTo(file.ServeHTTP)(req)
 	}
 	route, p := rt.find(req.r, &req.params)
@@ -127,6 +135,11 @@ func (rt *router) dispatch(req *request) *problem {
 	if !rt.waitingRoom && (route == nil || route.kind != probe) {
 		// 401 and 403 take precedence, so unauthorized clients cannot discover routes.
 		p = cmp.Or(req.authorize(route), p)
+	} else {
+		req.recognizeShadowKey()
+	}
+	if p == nil && req.scope.shadow {
+		p = req.shedShadow(route)
 	}
 	if p == nil && req.r.URL.RawQuery != "" {
 		p = req.parseQuery(route)
@@ -140,7 +153,7 @@ func (rt *router) dispatch(req *request) *problem {
 	if req.r.ProtoMajor == 2 && req.r.ContentLength != 0 && !route.readsBody() {
 		req.discardStreamBody()
 	}
-	req.audited = route.kind == command && rt.admin && s.cfg.Audit != nil
+	req.audited = route.kind == command && rt.admin && req.auditsCommands()
 	if route.kind == command && s.draining.Load() {
 		return &problem{code: stock.Draining, closeConn: true}
 	}

@@ -12,6 +12,7 @@
 //   - 2xx means executed. 307, 4xx and 503 mean not executed. After 500 and 504 it is unknown.
 //   - Malformed input never reaches the Core, and every rejection is counted in a metric.
 //   - Headers, bodies, total body memory, connections, streams and waiting times are all bounded.
+//   - A request reaches either real or shadow SKUs, never both; see scope.go.
 //   - Logs and spans never contain SKUs, users, keys or request bodies.
 package api
 
@@ -46,11 +47,11 @@ const (
 // Server serves the public, the admin and the waiting-room listener.
 type Server struct {
 	cfg                        Config
-	metrics                    *metrics
+	metrics                    *metrics // those of the real scope
 	public, admin, waitingRoom *router
 	requestLog                 *requestLogger
 	anonymousSpans             *rate.Limiter
-	batches                    *batchGate
+	real, shadow               *scope
 	diversion                  *diversion
 	limiter                    atomic.Pointer[limiter]
 	*queueService
@@ -81,16 +82,18 @@ func New(cfg Config) (*Server, error) {
 	s.serving, s.stopServing = context.WithCancel(context.Background())
 	s.queueService = newQueueService(&s.cfg)
 	s.verify = s.verifiedTicket
-	s.metrics = newMetrics(cfg.Registry, &s.bodyMemory, s.queues)
+	s.real, s.shadow = s.newScope(false), s.newScope(true)
+	s.metrics = s.real.metrics
 	s.limiter.Store(&limiter{Limits: meta.DefaultLimits()})
 	s.diversion = newDiversion()
-	s.batches = newBatchGate(cfg.BatchGateThreshold, s.metrics.waitingBatches)
-	s.requestLog = newRequestLogger(&cfg, s.metrics.suppressed)
+	s.requestLog = newRequestLogger(&cfg)
 	s.anonymousSpans = rate.NewLimiter(anonymousSpansPerSecond, anonymousSpansPerSecond)
 	scrape := promhttp.HandlerFor(cfg.Registry, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError})
-	public := slices.Concat(orderRoutes(), listingRoutes(), quoteRoutes(), queueRoutes((*request).joinAsUser), commonRoutes())
+	public := slices.Concat(orderRoutes(), listingRoutes(), quoteRoutes(), queueRoutes((*request).joinAsUser),
+		commonRoutes(shadowOpen))
 	s.public = s.newRouter(publicName, public)
-	admin := slices.Concat(skuRoutes(), drawRoutes(), userRoutes(), promotionRoutes(), clusterRoutes(), commonRoutes(), diagnosticRoutes(scrape))
+	admin := slices.Concat(skuRoutes(), drawRoutes(), userRoutes(), promotionRoutes(), clusterRoutes(),
+		commonRoutes(shadowClosed), diagnosticRoutes(scrape))
 	if cfg.Monitor != nil {
 		admin = append(admin, monitorRoutes()...)
 	}
@@ -186,8 +189,13 @@ func (s *Server) AwaitKeptConns(ctx context.Context, grace time.Duration) {
 // Shutdown closes their connections and returns the context's error.
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.Drain()
-	defer s.queues.Close()
+	defer s.closeQueues()
 	return s.onAllListeners("shutdown", func(rt *router) error { return rt.shutdown(ctx) })
+}
+
+func (s *Server) closeQueues() {
+	s.real.queues.Close()
+	s.shadow.queues.Close()
 }
 
 // onAllListeners runs f concurrently for each listener. If f fails, all connections are closed.

@@ -48,7 +48,7 @@ func (req *request) upsertSKUs() *problem {
 		return p
 	}
 	if !req.reserve(int64(len(items)) * maxProblemBytes) {
-		return overloaded(boundMemory)
+		return req.outOfMemory()
 	}
 	if p := req.auditSummary("", fmt.Appendf(nil, `{"skus":%d}`, len(items))); p != nil {
 		return p
@@ -75,7 +75,7 @@ func (req *request) doUpserts(items []skuItem, dryRun, retry bool) (outcomes []s
 	s := req.server
 	ctx, cancel := req.context()
 	defer cancel()
-	turns := s.readTurns.sized(turnKey{req.caller.Name, req.route.name}, skuBatchTurns)
+	turns := s.readTurns.sized(turnKey{req.caller.Party(), req.route.name}, skuBatchTurns)
 	p = runInTurn(ctx, turns, boundSKUBatches, func() {
 		req.coreStart = s.cfg.Now()
 		req.rejectBadPools(ctx, items)
@@ -89,7 +89,7 @@ func (req *request) doUpserts(items []skuItem, dryRun, retry bool) (outcomes []s
 				commands = append(commands, &item.Upsert)
 			}
 		}
-		outcomes = s.cfg.Core.DoAll(ctx, commands)
+		outcomes = req.scope.core.DoAll(ctx, commands)
 		req.coreEnd = s.cfg.Now()
 	})
 	return outcomes, p

@@ -29,18 +29,19 @@ const typicalSKUBytes = 550
 
 func skuRoutes() []*route {
 	return []*route{
-		newRoute(command, "PUT /v1/skus/{sku}", withSKU((*request).createSKU)),
-		newRoute(command, "POST /v1/skus:batch", (*request).upsertSKUs).withQuery("dry_run"),
-		newRoute(command, "PATCH /v1/skus/{sku}", withSKU((*request).updateSKU)),
-		newRoute(command, "DELETE /v1/skus/{sku}", withSKU((*request).deleteSKU)).withQuery("purge"),
-		newRoute(query, "GET /v1/skus/{sku}", withSKU((*request).getSKU)).allow(access.RoleView),
+		newRoute(command, "PUT /v1/skus/{sku}", withSKU((*request).createSKU)).forShadow(shadowOpen),
+		newRoute(command, "POST /v1/skus:batch", (*request).upsertSKUs).withQuery("dry_run").forShadow(shadowOpen),
+		newRoute(command, "PATCH /v1/skus/{sku}", withSKU((*request).updateSKU)).forShadow(shadowOpen),
+		newRoute(command, "DELETE /v1/skus/{sku}", withSKU((*request).deleteSKU)).withQuery("purge").forShadow(shadowNeverShed),
+		newRoute(query, "GET /v1/skus/{sku}", withSKU((*request).getSKU)).allow(access.RoleView).forShadow(shadowOpen),
 		newRoute(query, "GET /v1/skus", rejectedFrom(meta.DegradationReduced, (*request).listSKUs)).
-			allow(access.RoleView).withQuery("prefix", "shortfall", "limit", "cursor"),
-		newRoute(command, "POST /v1/skus/{sku}/adjustments", (*request).adjustSKU),
-		newRoute(command, "POST /v1/skus/{sku}/counts", withSKU((*request).countSKU)),
-		newRoute(query, "GET /v1/skus/{sku}/shortfall", withSKU((*request).getShortfall)).allow(access.RoleRead),
-		newRoute(command, "POST /v1/skus/{sku}/freeze", setFrozen(true)),
-		newRoute(command, "POST /v1/skus/{sku}/unfreeze", setFrozen(false)),
+			allow(access.RoleView).withQuery("prefix", "shortfall", "limit", "cursor").forShadow(shadowOpen),
+		newRoute(command, "POST /v1/skus/{sku}/adjustments", (*request).adjustSKU).forShadow(shadowOpen),
+		newRoute(command, "POST /v1/skus/{sku}/counts", withSKU((*request).countSKU)).forShadow(shadowOpen),
+		newRoute(query, "GET /v1/skus/{sku}/shortfall", withSKU((*request).getShortfall)).allow(access.RoleRead).
+			forShadow(shadowOpen),
+		newRoute(command, "POST /v1/skus/{sku}/freeze", setFrozen(true)).forShadow(shadowOpen),
+		newRoute(command, "POST /v1/skus/{sku}/unfreeze", setFrozen(false)).forShadow(shadowOpen),
 	}
 }
 
@@ -147,7 +148,7 @@ func (req *request) listSKUs() *problem {
 	}
 	ctx, cancel := req.context()
 	defer cancel()
-	skus, more, err := req.server.cfg.Core.SKUs(ctx, max(q.after, lastBefore(q.prefix)), q.limit, q.filter)
+	skus, more, err := req.scope.core.SKUs(ctx, max(q.after, lastBefore(q.prefix)), q.limit, q.filter)
 	if err != nil {
 		return req.listingProblem(ctx, err)
 	}

@@ -17,7 +17,7 @@ type readTurns struct {
 	byReader sync.Map // of turnKey to a channel with one element per running read
 }
 
-type turnKey struct{ keyName, route string }
+type turnKey struct{ party, route string }
 
 // halfOfProcessors is the number of turns for work that must leave room for orders.
 func halfOfProcessors() int { return max(1, runtime.GOMAXPROCS(0)/2) }
@@ -36,7 +36,7 @@ func (t *readTurns) sized(key turnKey, n int) chan struct{} {
 // inTurn runs read when the caller has a turn. It leaves half of the time until the deadline of ctx
 // to read. read must not write the response, because a slow client would keep the turn.
 func (req *request) inTurn(ctx context.Context, read func()) *problem {
-	return runInTurn(ctx, req.server.readTurns.of(turnKey{req.caller.Name, req.route.name}), boundAdminReads, read)
+	return runInTurn(ctx, req.server.readTurns.of(turnKey{req.caller.Party(), req.route.name}), boundAdminReads, read)
 }
 
 func runInTurn(ctx context.Context, turns chan struct{}, bound string, run func()) *problem {

@@ -25,13 +25,13 @@ func (req *request) eraseUser() *problem {
 		return p
 	}
 	var commands []stock.Request
-	for _, partition := range req.server.cfg.Core.Shards() {
+	for _, partition := range req.scope.core.Shards() {
 		commands = append(commands, &stock.EraseUser{Meta: req.commandMeta(), Partition: partition, User: user})
 	}
 	ctx, cancel := req.context()
 	defer cancel()
 	req.coreStart = req.server.cfg.Now()
-	outcomes := req.server.cfg.Core.DoAll(ctx, commands)
+	outcomes := req.scope.core.DoAll(ctx, commands)
 	req.coreEnd = req.server.cfg.Now()
 	if p := erasureProblem(outcomes); p != nil {
 		return p

@@ -106,7 +106,7 @@ func (req *request) getAudit() *problem {
 // countRequest counts a completed request of the public listener. Only requests that reached the
 // Core have a latency: availability reads would hide slow orders.
 func (req *request) countRequest(elapsed time.Duration) {
-	m := req.server.cfg.Monitor
+	m := req.scope.monitor
 	if m == nil || req.router != req.server.public || req.probe {
 		return
 	}
@@ -119,7 +119,7 @@ func (req *request) countRequest(elapsed time.Duration) {
 // countOrders counts the outcomes of orders, but not replays, and records the refusals. It counts a
 // run of equal outcomes at once, so that a batch for one SKU costs little more than one order.
 func (req *request) countOrders(orders []stock.Request, outcomes []stock.Outcome) {
-	m := req.server.cfg.Monitor
+	m := req.scope.monitor
 	if m == nil || len(outcomes) != len(orders) {
 		return
 	}
@@ -154,7 +154,7 @@ func involvesPools(out *stock.Outcome) bool {
 // countCart counts the placement of a cart once in the total, and once for each SKU that it took or
 // that refused it. It records the refusals under those SKUs.
 func (req *request) countCart(user string, lines []cart.Line, out *stock.Outcome) {
-	m := req.server.cfg.Monitor
+	m := req.scope.monitor
 	if m == nil || out.Code == stock.OK && out.Replayed {
 		return
 	}
@@ -198,7 +198,7 @@ func refusedSKUs(lines []cart.Line, out *stock.Outcome) map[string]stock.Code {
 
 // countRejection counts an order that a limit kept from the Core.
 func (req *request) countRejection(o *orderBody, p *problem) {
-	if m := req.server.cfg.Monitor; m != nil {
+	if m := req.scope.monitor; m != nil {
 		m.CountOrders(o.SKU, stock.Overloaded, 1)
 		req.recordRefusals(o.SKU, []stock.Request{&o.Place}, p.code)
 		for _, line := range risingLines(o.lines, nil) {
@@ -219,7 +219,7 @@ func (req *request) recordRefusals(sku string, orders []stock.Request, code stoc
 	for i, o := range orders {
 		req.users = append(req.users, o.(*stock.Place).User)
 		if len(req.users) == usersPerCall || i == len(orders)-1 {
-			req.server.cfg.Monitor.RecordRefusals(sku, req.users, problemTypeOf(code).name, at)
+			req.scope.monitor.RecordRefusals(sku, req.users, problemTypeOf(code).name, at)
 			clear(req.users)
 			req.users = req.users[:0]
 		}

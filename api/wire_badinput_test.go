@@ -279,7 +279,7 @@ func bodyMemoryLimit(t *testing.T, w *wire, r badinputtest.Row) {
 }
 
 func batchGateTimeout(t *testing.T, w *wire, r badinputtest.Row) {
-	w.server.batches = closedGate()
+	w.server.real.batches = closedGate()
 	const body = `{"orders":[{"key":"k","sku":"shoe","user":"ann"}]}`
 	a := w.public(postBatch, body)
 	expectRow(t, r, a.status, a.header.Get("Content-Type"), a.body)

@@ -71,7 +71,7 @@ func onWire(t *testing.T, test func(w *wire), change ...func(*Config)) {
 			c.Now = time.Now
 			c.Core = apitest.NewCore(func() stock.Time { return stock.TimeOf(time.Now()) })
 		}}, change...)...)
-		if core, ok := s.server.cfg.Core.(*apitest.Core); ok {
+		if core, ok := s.server.real.core.(*apitest.Core); ok {
 			s.core = core
 		}
 		w := &wire{fixture: s, publicAt: newPipes(), adminAt: newPipes(), waitingRoomAt: newPipes(), served: make(chan error, 1)}

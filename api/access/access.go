@@ -32,6 +32,7 @@ var (
 	ErrKeysFile    = errors.New("access: API keys")
 	ErrCertificate = errors.New("access: TLS certificate")
 	ErrName        = errors.New("access: name must be 1 to 64 of A-Z a-z 0-9 . _ - and start with a letter or digit")
+	ErrShadowRole  = errors.New("access: a shadow key must have the role order or admin")
 	ErrRole        = errors.New("access: role must be order, view, read, admin or identity")
 )
 
@@ -75,6 +76,32 @@ func (r Role) Includes(other Role) bool {
 type Caller struct {
 	Name string
 	Role Role
+	// Shadow confines the key to shadow SKUs, which no other key can access.
+	Shadow bool
+}
+
+// Party returns the name under which the caller shares a node's resources. All shadow keys are one
+// party, which is no valid key name, so they never use the share of a real key.
+func (c Caller) Party() string {
+	if c.Shadow {
+		return "(shadow)"
+	}
+	return c.Name
+}
+
+// Label identifies the caller in audit records and spans, which are also limited per label.
+func (c Caller) Label() string {
+	if c.Shadow {
+		return c.Name + " (shadow)"
+	}
+	return c.Name
+}
+
+func (c Caller) checkShadow() error {
+	if c.Shadow && !c.Role.Includes(RoleOrder) {
+		return ErrShadowRole
+	}
+	return nil
 }
 
 var validName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$`).MatchString
@@ -88,10 +115,16 @@ func NewKey(random io.Reader) (string, error) {
 	return "hf_" + base64.RawURLEncoding.EncodeToString(raw[:]), nil
 }
 
-// Entry returns the line for key in the key file, or ErrName.
+// Entry returns the line for key in the key file, or ErrName or ErrShadowRole.
 func Entry(c Caller, key string) (string, error) {
 	if !validName(c.Name) {
 		return "", ErrName
+	}
+	if err := c.checkShadow(); err != nil {
+		return "", err
+	}
+	if c.Shadow {
+		return fmt.Sprintf("- {name: %s, role: %s, shadow: true, sha256: %x}", c.Name, c.Role, sha256.Sum256([]byte(key))), nil
 	}
 	if c.Role == RoleIdentity {
 		return fmt.Sprintf("- {name: %s, role: %s, key: %s}", c.Name, c.Role, key), nil
@@ -249,13 +282,13 @@ func (e *entry) parse(node *yaml.Node) error {
 	if node.Kind != yaml.MappingNode {
 		return errorAt(node, "must be {name, role, sha256}")
 	}
-	missing := []string{"name", "role", "sha256"}
+	missing := []string{"name", "role", "sha256", "shadow"}
 	for pair := range slices.Chunk(node.Content, 2) {
 		if pair[0].Value == "role" && pair[1].Value == string(RoleIdentity) {
 			missing[2] = "key"
 		}
 	}
-	hint := "unknown or duplicate field; use name, role and " + missing[2]
+	hint := "unknown or duplicate field; use name, role and " + missing[2] + ", and optionally shadow"
 	for pair := range slices.Chunk(node.Content, 2) {
 		field, value := pair[0], pair[1]
 		i := slices.Index(missing, field.Value)
@@ -270,8 +303,11 @@ func (e *entry) parse(node *yaml.Node) error {
 		}
 		missing = slices.Delete(missing, i, i+1)
 	}
-	if len(missing) > 0 {
+	if len(missing) > 0 && missing[0] != "shadow" {
 		return errorAt(node, "%s is missing", missing[0])
+	}
+	if err := e.checkShadow(); err != nil {
+		return errorAt(node, "%w", err)
 	}
 	return nil
 }
@@ -285,6 +321,12 @@ func (e *entry) set(field, value string) (err error) {
 		}
 	case "role":
 		e.Role, err = ParseRole(value)
+	case "shadow":
+		// Any other spelling is an error, because a misread mark would let the key buy real stock.
+		if value != "true" && value != "false" {
+			return errors.New("shadow must be true or false")
+		}
+		e.Shadow = value == "true"
 	case "sha256":
 		sum, err := hex.DecodeString(value)
 		if err != nil || len(sum) != sha256.Size {

@@ -47,7 +47,7 @@ func TestEntryAcceptsOnlyItsKey(t *testing.T) {
 	if err != nil || other == key || len(other) != len(key) {
 		t.Fatalf("%q, %v", other, err)
 	}
-	text, err := Entry(Caller{"shop-1", RoleAdmin}, key)
+	text, err := Entry(Caller{Name: "shop-1", Role: RoleAdmin}, key)
 	if err != nil || strings.Contains(text, key) {
 		t.Fatalf("%q, %v", text, err)
 	}
@@ -55,7 +55,7 @@ func TestEntryAcceptsOnlyItsKey(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if who, ok := keys.Identify([]string{"Bearer " + key}); !ok || who != (Caller{"shop-1", RoleAdmin}) {
+	if who, ok := keys.Identify([]string{"Bearer " + key}); !ok || who != (Caller{Name: "shop-1", Role: RoleAdmin}) {
 		t.Errorf("%+v %v", who, ok)
 	}
 	for _, wrong := range []string{other, key[:len(key)-1], key + "A", strings.ToUpper(key), digest(key)} {
@@ -63,7 +63,7 @@ func TestEntryAcceptsOnlyItsKey(t *testing.T) {
 			t.Errorf("%+v may call", who)
 		}
 	}
-	if _, err := Entry(Caller{"no spaces", RoleOrder}, key); !errors.Is(err, ErrName) {
+	if _, err := Entry(Caller{Name: "no spaces", Role: RoleOrder}, key); !errors.Is(err, ErrName) {
 		t.Errorf("%v", err)
 	}
 }
@@ -73,7 +73,7 @@ func TestKeysShareAName(t *testing.T) {
 	if err != nil || keys.Len() != 3 {
 		t.Fatal(err)
 	}
-	for key, want := range map[string]Caller{"one": {"shop", RoleOrder}, "two": {"ops", RoleAdmin}, "three": {"shop", RoleOrder}} {
+	for key, want := range map[string]Caller{"one": {Name: "shop", Role: RoleOrder}, "two": {Name: "ops", Role: RoleAdmin}, "three": {Name: "shop", Role: RoleOrder}} {
 		if who, ok := keys.Identify([]string{"bearer  " + key}); !ok || who != want {
 			t.Errorf("%s: %+v %v", key, who, ok)
 		}

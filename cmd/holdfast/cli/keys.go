@@ -48,11 +48,12 @@ To rotate a key, add a second one with the same name: idempotency keys are scope
 	name := cmd.Flags().String("name", "", "caller name: 1 to 64 characters from A-Z a-z 0-9 . _ - (required)")
 	role := cmd.Flags().String("role", "", "order (public listener), view or read (read-only), admin or identity (required)")
 	file := cmd.Flags().String("key-file", "", "new file (mode 0600) to write the key to instead of printing it")
-	cmd.RunE = func(*cobra.Command, []string) error { return a.newKey(*name, *role, *file) }
+	shadow := cmd.Flags().Bool("shadow", false, "confine the key to shadow SKUs, for rehearsals (roles order and admin)")
+	cmd.RunE = func(*cobra.Command, []string) error { return a.newKey(*name, *role, *file, *shadow) }
 	return cmd
 }
 
-func (a *app) newKey(name, roleName, file string) error {
+func (a *app) newKey(name, roleName, file string, shadow bool) error {
 	role, err := access.ParseRole(roleName)
 	if err != nil {
 		return usagef("--role must be order, view, read, admin or identity, not %q", roleName)
@@ -61,7 +62,10 @@ func (a *app) newKey(name, roleName, file string) error {
 	if err != nil {
 		return err
 	}
-	entry, err := access.Entry(access.Caller{Name: name, Role: role}, key)
+	entry, err := access.Entry(access.Caller{Name: name, Role: role, Shadow: shadow}, key)
+	if errors.Is(err, access.ErrShadowRole) {
+		return usagef("--shadow needs --role order or admin, not %q", roleName)
+	}
 	if err != nil {
 		return usagef("--name %q: %w", name, err)
 	}

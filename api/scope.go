@@ -1,0 +1,300 @@
+// This file separates rehearsals from real sales (docs/rehearsal.md). Authentication selects one of
+// two scopes, and handlers reach the Core, the queues and the counters only through it.
+//
+// Invariants:
+//
+//   - Handlers see only the names that clients use. shadowCore adds the prefix to each name on its
+//     way to the Core, and removes it on the way back. A real request passes unchanged, because
+//     stock.CheckSKU rejects the prefix.
+//   - An order ID of the other scope never reaches the Core.
+//   - Routes and request types are closed to shadow keys unless they are opened explicitly.
+
+package api
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"holdfast/api/access"
+	"holdfast/api/waitingroom"
+	"holdfast/cluster/cart"
+	"holdfast/cluster/meta"
+	"holdfast/stock"
+)
+
+// scope holds what real and shadow requests do not share.
+type scope struct {
+	shadow  bool
+	core    Core
+	monitor Monitor // nil if the traffic is not counted
+	metrics *metrics
+	queues  *waitingroom.Queues
+	window  waitingroom.Window
+	batches *batchGate
+	// A request may raise Server.bodyMemory to memoryLimit. Beyond that, it gets memoryBound.
+	memoryLimit int64
+	memoryBound string
+}
+
+func (s *Server) newScope(shadow bool) *scope {
+	cfg := &s.cfg
+	sc := &scope{shadow: shadow}
+	do := func(ctx context.Context, r stock.Request) stock.Outcome { return sc.core.Do(ctx, r) }
+	sc.queues = waitingroom.NewQueues(do, cfg.MaxQueuePolls)
+	if shadow {
+		sc.core = shadowCore{cfg.Core}
+		sc.memoryLimit, sc.memoryBound = cfg.MaxBodyMemoryBytes/4, boundShadowPending
+		sc.metrics = newShadowMetrics(cfg.Registry)
+	} else {
+		sc.core, sc.monitor = cfg.Core, cfg.Monitor
+		sc.memoryLimit, sc.memoryBound = cfg.MaxBodyMemoryBytes, boundMemory
+		sc.metrics = newMetrics(cfg.Registry, &s.bodyMemory, sc.queues)
+	}
+	sc.batches = newBatchGate(cfg.BatchGateThreshold, sc.metrics.waitingBatches)
+	return sc
+}
+
+// selectScope moves the request of a shadow key out of the real scope, where all requests start.
+func (req *request) selectScope(caller access.Caller) {
+	if caller.Shadow {
+		req.caller, req.scope = caller, req.server.shadow
+		req.w.Header()["Holdfast-Shadow"] = valueTrue
+	}
+}
+
+// shadowAccess specifies whether shadow keys may use a route.
+type shadowAccess uint8
+
+const (
+	shadowClosed shadowAccess = iota
+	shadowOpen
+	// shadowNeverShed is for deletion, which frees what a rehearsal occupies.
+	shadowNeverShed
+)
+
+// shedShadow rejects a shadow request if the node needs its resources for real requests.
+func (req *request) shedShadow(r *route) *problem {
+	if r.kind == probe || r.shadow == shadowNeverShed {
+		return nil
+	}
+	if l := req.server.limiter.Load(); r.kind == command && l.Degradation >= meta.DegradationReduced {
+		return req.rejectDegraded(l)
+	}
+	if req.server.bodyMemory.Used() >= req.scope.memoryLimit {
+		return req.outOfMemory()
+	}
+	return nil
+}
+
+// orderID parses the ID of an order of this scope.
+func (sc *scope) orderID(text string) (stock.OrderID, bool) {
+	id, ok := stock.ParseOrderID(text)
+	return id, ok && id.Shadow() == sc.shadow
+}
+
+// ledgerName returns the name that the Core has for a SKU. Tickets are signed for it, so they are
+// valid in only one scope.
+func (sc *scope) ledgerName(sku string) string {
+	if sc.shadow {
+		return stock.ShadowName(sku)
+	}
+	return sku
+}
+
+// shadowCore confines a Core to shadow SKUs. It does not embed the Core, so that a new method does
+// not compile until it is confined too. It renames copies, because handlers keep using their
+// requests, and outcomes may point into a ledger.
+type shadowCore struct{ all Core }
+
+// Do implements Core.
+func (c shadowCore) Do(ctx context.Context, r stock.Request) stock.Outcome {
+	return publicOutcome(c.all.Do(ctx, shadowRequest(r)))
+}
+
+// DoAll implements Core.
+func (c shadowCore) DoAll(ctx context.Context, rs []stock.Request) []stock.Outcome {
+	outcomes := c.all.DoAll(ctx, editedAll(rs, func(r *stock.Request) { *r = shadowRequest(*r) }))
+	for i := range outcomes {
+		outcomes[i] = publicOutcome(outcomes[i])
+	}
+	return outcomes
+}
+
+// Place implements Core.
+func (c shadowCore) Place(ctx context.Context, p *cart.Placement) stock.Outcome {
+	placement := *p
+	placement.Lines = shadowLines(p.Lines)
+	addPrefix(&placement.ChosenCoordinator)
+	return publicOutcome(c.all.Place(ctx, &placement))
+}
+
+// Change implements Core.
+func (c shadowCore) Change(ctx context.Context, change *cart.Change) stock.Outcome {
+	renamed := *change
+	renamed.Lines = shadowLines(change.Lines)
+	return publicOutcome(c.all.Change(ctx, &renamed))
+}
+
+// Availability implements Core.
+func (c shadowCore) Availability(sku string) (stock.Availability, bool) {
+	a, ok := c.all.Availability(stock.ShadowName(sku))
+	removePrefix(&a.SKU)
+	return a, ok
+}
+
+// RemoteAvailability implements Core.
+func (c shadowCore) RemoteAvailability(ctx context.Context, sku string) (stock.Availability, stock.Code) {
+	a, code := c.all.RemoteAvailability(ctx, stock.ShadowName(sku))
+	removePrefix(&a.SKU)
+	return a, code
+}
+
+// PublicAvailability finds nothing, because browsers see only real SKUs.
+func (shadowCore) PublicAvailability(context.Context, string) (stock.Availability, stock.Code) {
+	return stock.Availability{}, stock.SKUNotFound
+}
+
+// HasReplica implements Core.
+func (c shadowCore) HasReplica(sku string) bool { return c.all.HasReplica(stock.ShadowName(sku)) }
+
+// SKUs implements Core.
+func (c shadowCore) SKUs(ctx context.Context, after string, limit int, filter stock.SKUFilter) ([]stock.SKU, bool, error) {
+	filter.Shadow = true
+	addPrefix(&filter.Pool)
+	addPrefix(&after)
+	skus, more, err := c.all.SKUs(ctx, after, limit, filter)
+	return editedAll(skus, publicSKU), more, err
+}
+
+// Shards implements Core.
+func (c shadowCore) Shards() []stock.Partition { return c.all.Shards() }
+
+// Locate implements Core.
+func (c shadowCore) Locate(sku string) (uint32, string) { return c.all.Locate(stock.ShadowName(sku)) }
+
+// shadowRequest returns r for shadow ledgers. It panics on an unknown type, which could otherwise
+// reach a real ledger.
+func shadowRequest(r stock.Request) stock.Request {
+	switch r := r.(type) {
+	case *stock.Place:
+		return edited(r, func(r *stock.Place) { addPrefix(&r.SKU) })
+	case *stock.Fence:
+		return edited(r, func(r *stock.Fence) { addPrefix(&r.SKU) })
+	case *stock.GetOutcome:
+		return edited(r, func(r *stock.GetOutcome) { addPrefix(&r.SKU) })
+	case *stock.Return:
+		return edited(r, func(r *stock.Return) { addPrefix(&r.SKU) })
+	case *stock.ListOrders:
+		return edited(r, func(r *stock.ListOrders) { addPrefix(&r.SKU) })
+	case *stock.SyncQueue:
+		return edited(r, func(r *stock.SyncQueue) { addPrefix(&r.SKU) })
+	case *stock.GetSKU:
+		return edited(r, func(r *stock.GetSKU) { addPrefix(&r.SKU) })
+	case *stock.Update:
+		return edited(r, func(r *stock.Update) { addPrefix(&r.SKU) })
+	case *stock.Adjust:
+		return edited(r, func(r *stock.Adjust) { addPrefix(&r.SKU) })
+	case *stock.Freeze:
+		return edited(r, func(r *stock.Freeze) { addPrefix(&r.SKU) })
+	case *stock.Delete:
+		return edited(r, func(r *stock.Delete) { addPrefix(&r.SKU) })
+	case *stock.GetShortfall:
+		return edited(r, func(r *stock.GetShortfall) { addPrefix(&r.SKU) })
+	case *stock.GetDraw:
+		return edited(r, func(r *stock.GetDraw) { addPrefix(&r.SKU) })
+	case *stock.SubmitDraw:
+		return edited(r, func(r *stock.SubmitDraw) { addPrefix(&r.SKU) })
+	case *stock.Create:
+		return edited(r, func(r *stock.Create) { renameSpec(&r.Spec, stock.ShadowName) })
+	case *stock.Upsert:
+		return edited(r, shadowUpsert)
+	case *stock.FindRefunds:
+		return edited(r, func(r *stock.FindRefunds) { r.Shadow = true })
+	case *stock.GetOrder, *stock.Amend, *stock.Confirm, *stock.Pay, *stock.MarkRefunded, *stock.Cancel, *stock.ListRefunds:
+		if r.Target().Shadow() { // These have an ID and no name.
+			return r
+		}
+	}
+	panic(fmt.Sprintf("api: a shadow %T could reach a real ledger", r))
+}
+
+func shadowUpsert(c *stock.Upsert) {
+	addPrefix(&c.SKU)
+	if c.Patch.Pools != nil {
+		c.Patch.Pools = new(renamedPools(*c.Patch.Pools, stock.ShadowName))
+	}
+}
+
+func shadowLines(lines []cart.Line) []cart.Line {
+	return editedAll(lines, func(line *cart.Line) { addPrefix(&line.SKU) })
+}
+
+// publicOutcome returns out with the names that clients use.
+func publicOutcome(out stock.Outcome) stock.Outcome {
+	out.Order = edited(out.Order, publicOrder)
+	out.SKU = edited(out.SKU, publicSKU)
+	out.Detail = edited(out.Detail, publicDetail)
+	out.Page = edited(out.Page, func(p *stock.Page) {
+		removePrefix(&p.SKU)
+		p.Orders = editedAll(p.Orders, publicOrder)
+	})
+	return out
+}
+
+func publicOrder(o *stock.Order) {
+	removePrefix(&o.SKU)
+	o.Cart = edited(o.Cart, func(c *stock.Cart) {
+		c.Parts = editedAll(c.Parts, func(p *stock.Part) { removePrefix(&p.SKU) })
+		c.Dropped = editedAll(c.Dropped, func(line *stock.DroppedLine) { removePrefix(&line.SKU) })
+	})
+}
+
+func publicSKU(k *stock.SKU) {
+	k.Spec = k.Effective() // The default of shadow_ttl_ms depends on the prefix.
+	renameSpec(&k.Spec, stock.PublicName)
+}
+
+func publicDetail(d *stock.Detail) {
+	removePrefix(&d.SKU)
+	d.Refused = editedAll(d.Refused, func(r *stock.Refusal) {
+		removePrefix(&r.SKU)
+		r.Detail = edited(r.Detail, publicDetail)
+	})
+}
+
+func renameSpec(spec *stock.Spec, rename func(string) string) {
+	spec.SKU, spec.Pools = rename(spec.SKU), renamedPools(spec.Pools, rename)
+}
+
+func renamedPools(pools stock.Pools, rename func(string) string) stock.Pools {
+	return stock.PoolsOf(editedAll(pools.Names(), func(name *string) { *name = rename(*name) })...)
+}
+
+// addPrefix leaves an absent name empty.
+func addPrefix(sku *string) {
+	if *sku != "" {
+		*sku = stock.ShadowName(*sku)
+	}
+}
+
+func removePrefix(sku *string) { *sku = stock.PublicName(*sku) }
+
+// edited returns an edited shallow copy of v, or nil if v is nil.
+func edited[T any](v *T, edit func(*T)) *T {
+	if v == nil {
+		return nil
+	}
+	clone := *v
+	edit(&clone)
+	return &clone
+}
+
+// editedAll is like edited, for each item.
+func editedAll[T any](items []T, edit func(*T)) []T {
+	items = slices.Clone(items)
+	for i := range items {
+		edit(&items[i])
+	}
+	return items
+}
