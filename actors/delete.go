@@ -18,18 +18,24 @@ func (s *shardActor) recallLedgers(ctx actor.Context, e *entry) (waits bool) {
 	if len(s.hot) == 0 {
 		return false
 	}
-	for i := range e.items {
-		c, ok := e.items[i].cmd.(*stock.Delete)
-		if !ok {
-			continue
-		}
-		owner := s.book.Owner(&stock.GetSKU{SKU: c.SKU})
-		if !owner.Detached() {
-			continue
-		}
+	recall := func(h *hotSKU) {
 		waits = true
-		if h := s.hot[owner.Number]; !h.handoffPending {
+		if !h.handoffPending {
 			s.demote(ctx, h)
+		}
+	}
+	for i := range e.items {
+		switch c := e.items[i].cmd.(type) {
+		case *stock.Delete:
+			if owner := s.book.Owner(&stock.GetSKU{SKU: c.SKU}); owner.Detached() {
+				recall(s.hot[owner.Number])
+			}
+		case *stock.RaiseEpoch:
+			for number, h := range s.hot {
+				if number&stock.ShadowBit != 0 {
+					recall(h)
+				}
+			}
 		}
 	}
 	return waits
@@ -58,7 +64,7 @@ func (s *shardActor) resume(ctx actor.Context) {
 func (s *shardActor) mayPromote(l *stock.Ledger, next []item) bool {
 	deletes := func(it item) bool {
 		c, ok := it.cmd.(*stock.Delete)
-		return ok && c.SKU == l.Name()
+		return ok && c.SKU == l.Name() || l.Shadow() && it.cmd.Kind() == stock.KindRaiseEpoch
 	}
 	return s.book.MayDetach(l) && !slices.ContainsFunc(next, deletes)
 }
@@ -85,6 +91,20 @@ func (s *shardActor) retire(h *skuHandler) {
 			s.r.send(f.Owner.(*pending))
 		}
 	}
+}
+
+// shadowsAtRisk returns the handlers of the live shadow SKUs if a command for the shard may delete
+// them.
+func (s *shardActor) shadowsAtRisk(c stock.Command) (live []*skuHandler) {
+	if c.Kind() != stock.KindRaiseEpoch {
+		return nil
+	}
+	s.book.EachShadow(func(l *stock.Ledger) {
+		if !l.Deleted() {
+			live = append(live, s.handler(stock.Owner{Ledger: l, Number: l.Number()}))
+		}
+	})
+	return live
 }
 
 // forgetRemoved drops what the replica has of the ledgers that a flush mark has removed.

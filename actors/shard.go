@@ -328,7 +328,14 @@ func (s *shardActor) applyToShard(ctx actor.Context, at stock.Position, e *entry
 			p.items, p.next = append(p.items, item{cmd: it.cmd}), 0
 		}
 	}
+	shadows := s.shadowsAtRisk(it.cmd)
 	out := s.book.Apply(at, it.cmd)
+	for _, handler := range shadows {
+		s.touch(handler)
+		if handler.ledger.Deleted() {
+			s.retire(handler)
+		}
+	}
 	s.forgetRemoved()
 	if it.p != nil {
 		s.replies = append(s.replies, reply{it.p, out})

@@ -65,7 +65,9 @@ func checkEventData(t *testing.T, of stock.EventType, data []byte, schema *opena
 			continue
 		}
 		for _, s := range stock.SKUSettings() {
-			want = append(want, s.Name)
+			if !s.ShadowOnly {
+				want = append(want, s.Name)
+			}
 		}
 	}
 	slices.Sort(want)

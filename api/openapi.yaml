@@ -2426,6 +2426,14 @@ components:
           description: >-
             Deletes the SKU and its draw this long after closes_at, as with purge. 0 is never.
             The default is 0.
+        shadow_ttl_ms:
+          type: integer
+          format: int64
+          minimum: 1000
+          maximum: 86400000
+          description: >-
+            Only with a shadow key. Deletes the SKU and all its orders this long after its creation.
+            The default is 3600000.
     AutoFreeze:
       description: Limits beyond which the SKU freezes itself. An empty object has no limits.
       type: object
@@ -2613,6 +2621,12 @@ components:
           minimum: 0
           maximum: 315360000000
           description: 0, or at least 1000.
+        shadow_ttl_ms:
+          type: [integer, 'null']
+          format: int64
+          minimum: 1000
+          maximum: 86400000
+          description: Only with a shadow key. It must match that of an existing SKU.
     DeletedSku:
       type: object
       required: [sku, deleted_at]
@@ -2942,6 +2956,7 @@ components:
             shard: {$ref: '#/components/schemas/Count'}
             leader: {type: string, description: Node ID. Empty if there is no leader.}
             as_of_index: {$ref: '#/components/schemas/LogIndex'}
+            shadow_ttl_ms: {$ref: '#/components/schemas/Count', description: Only a shadow SKU has it.}
     Shortfall:
       type: object
       required: [shortfall, orders]

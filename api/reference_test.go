@@ -411,6 +411,7 @@ var refBounds = map[string][2]int64{
 	"stock": {0, 1<<53 - 1}, "hold_ttl_ms": {1, 31536000000}, "limit_per_user": {0, 1<<53 - 1}, "max_qty": {1, 1<<53 - 1},
 	"max_hold_ms": {0, 31536000000}, "late_payment_ms": {0, 315360000000},
 	"think_ms": {0, 3600000}, "max_unpaid": {0, 1000000}, "window_ms": {0, 86400000}, "delete_after_ms": {0, 315360000000},
+	"shadow_ttl_ms": {1000, 86400000},
 }
 
 var refModes = map[string]stock.Mode{"hold": stock.ModeHold, "on_order": stock.ModeOnOrder, "on_payment": stock.ModeOnPayment}
@@ -421,7 +422,8 @@ func refCreate(b []byte) (spec stock.Spec, v *refError) {
 	numbers["max_hold_ms"], numbers["late_payment_ms"] = &spec.MaxHoldMS, &spec.LatePaymentMS
 	names := []string{"max_hold_ms", "late_payment_ms", "stock", "mode", "hold_ttl_ms", "limit_per_user", "max_qty", "opens_at", "closes_at", "hot"}
 	numbers["delete_after_ms"], names = &spec.DeleteAfterMS, append(append(names, refAllocationNames...), "delete_after_ms", "auto_freeze")
-	v = refBody(b, append(names, "queue", "think_ms", "max_unpaid", "public", "pools"), func(r *refParser, name string) (v *refError) {
+	numbers["shadow_ttl_ms"] = &spec.ShadowTTLMS
+	v = refBody(b, append(names, "shadow_ttl_ms", "queue", "think_ms", "max_unpaid", "public", "pools"), func(r *refParser, name string) (v *refError) {
 		switch name {
 		case "allocation", "draw_at", "window_ms", "public_source", "waves":
 			v = r.allocation(&spec, name)
@@ -523,7 +525,7 @@ func refPatch(b []byte) (patch stock.Patch, v *refError) {
 	flags := map[string]**bool{"hot": &patch.Hot, "queue": &patch.Queue, "public": &patch.Public}
 	small := map[string]**int32{"think_ms": &patch.ThinkMS, "max_unpaid": &patch.MaxUnpaid}
 	var reason string
-	v = refBody(b, append(names, "reason", "queue", "think_ms", "max_unpaid", "public"), func(r *refParser, name string) (v *refError) {
+	v = refBody(b, append(names, "reason", "shadow_ttl_ms", "queue", "think_ms", "max_unpaid", "public"), func(r *refParser, name string) (v *refError) {
 		if name == "reason" {
 			reason, v = r.text(name)
 			return v

@@ -43,6 +43,9 @@ func patchFields(patch *stock.Patch) []field {
 func appendSettings(b []byte, spec *stock.Spec) []byte {
 	effective := spec.Effective()
 	for _, s := range stock.SKUSettings() {
+		if s.AbsentFrom(&effective) {
+			continue
+		}
 		switch v := s.In(&effective).(type) {
 		case *int64:
 			b = intField(b, s.Name, *v)

@@ -31,13 +31,17 @@ func settingsOf(t *testing.T, spec stock.Spec) (members jsonObject) {
 // openapi.yaml is written by hand, so a new row of the table of settings is missing there at first.
 func TestOpenAPIHasEverySetting(t *testing.T) {
 	schemas, defaults := spec().Components.Schemas, stock.DefaultSpec("")
+	defaults.ShadowTTLMS = stock.DefaultShadowTTLMS
 	for _, s := range stock.SKUSettings() {
-		for name, want := range map[string]bool{"CreateSku": true, "UpdateSku": s.Mutable(), "SkuItem": true, "SkuSettings": true} {
+		for name, want := range map[string]bool{"CreateSku": true, "UpdateSku": s.Mutable(), "SkuItem": true, "SkuSettings": !s.ShadowOnly} {
 			if listed := schemas[name].Value.Properties[s.Name] != nil; listed != want {
 				t.Errorf("%s lists %s: %v, want %v", name, s.Name, listed, want)
 			}
 		}
-		if !slices.Contains(schemas["SkuSettings"].Value.Required, s.Name) {
+		if s.ShadowOnly && schemas["Sku"].Value.AllOf[1].Value.Properties[s.Name] == nil {
+			t.Errorf("Sku does not list %s", s.Name)
+		}
+		if !s.ShadowOnly && !slices.Contains(schemas["SkuSettings"].Value.Required, s.Name) {
 			t.Errorf("SkuSettings does not require %s", s.Name)
 		}
 		// TestDecodersMatchSchemas compares the ranges.

@@ -30,6 +30,7 @@ type SKUItem struct {
 	WindowMS     int64
 	PublicSource string
 	Waves        []Wave
+	ShadowTTLMS  int64
 	// SKUPatch has the settings to apply. A new SKU gets the server's defaults for the others.
 	SKUPatch
 }
@@ -75,6 +76,7 @@ type skuItemBody struct {
 	WindowMS     int64      `json:"window_ms,omitempty"`
 	PublicSource string     `json:"public_source,omitempty"`
 	Waves        []Wave     `json:"waves,omitempty"`
+	ShadowTTLMS  int64      `json:"shadow_ttl_ms,omitempty"`
 	patchBody
 }
 
@@ -92,7 +94,8 @@ func (c *Client) UpsertSKUs(ctx context.Context, items []SKUItem, dryRun bool) (
 		}
 		bodies[i] = skuItemBody{
 			SKU: item.SKU, Stock: item.Stock, Mode: item.Mode, Pools: item.Pools, Allocation: item.Allocation, DrawAt: item.DrawAt,
-			WindowMS: item.WindowMS, PublicSource: item.PublicSource, Waves: item.Waves, patchBody: item.body(""),
+			WindowMS: item.WindowMS, PublicSource: item.PublicSource, Waves: item.Waves, ShadowTTLMS: item.ShadowTTLMS,
+			patchBody: item.body(""),
 		}
 		if item.Count != nil {
 			bodies[i].Count = new(item.Count.rounded())

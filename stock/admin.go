@@ -83,8 +83,8 @@ func (b *Book) create(spec Spec, seed Hash, at Position) *Ledger {
 	l.touch()
 	b.journal.events.begin(l)
 	l.recordSKU(EventCreated, skuChange{})
-	b.succeed(l.spec.SKU)
-	b.insert(l)
+	b.succeed(l)
+	b.insert(b.position(l.number), l)
 	return l
 }
 

@@ -305,7 +305,7 @@ func (a *Admission) checkLimits(l *Ledger, clock Time, c Command, need claim) Ou
 		return tooManyRecords()
 	}
 	remembers := traits.duplicates == rememberOutcome || m.Retry && l.remembersRefusal(c)
-	if !remembers {
+	if !remembers || l.Shadow() && c.Kind() == KindDelete {
 		return Outcome{}
 	}
 	full := a.outcomesFull(l, clock, m.Caller)

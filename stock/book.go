@@ -131,8 +131,8 @@ type Owner struct {
 // Detached reports whether a hot SKU actor owns the ledger.
 func (o Owner) Detached() bool { return o.Ledger == nil && o.Number != 0 }
 
-// Owner looks up the SKU that a command or query addresses. A deleted ledger owns its orders, and
-// the requests for its name whose key it has (R4).
+// Owner looks up the SKU that a command or query addresses. A deleted real ledger owns its orders.
+// Any deleted ledger owns the requests for its name whose key it has (R4).
 func (b *Book) Owner(r Request) Owner {
 	target := r.Target()
 	switch {
@@ -157,7 +157,7 @@ func (b *Book) ownerOfSKU(sku string, r Request) Owner {
 
 func (b *Book) ownerOfOrder(id OrderID) Owner {
 	s := b.slot(id.SKU)
-	if s == nil || !b.Owns(id.Partition) {
+	if s == nil || !b.Owns(id.Partition) || id.Shadow() && s.deleted() {
 		return Owner{}
 	}
 	return s.owner()
@@ -250,13 +250,10 @@ func (b *Book) setPartitions(partitions []Partition) {
 	}
 }
 
-func (b *Book) insert(l *Ledger) {
+// insert adds a ledger at a position in b.slots.
+func (b *Book) insert(position int, l *Ledger) {
 	s := &slot{number: l.number, ledger: l}
-	if n := len(b.slots); n == 0 || b.slots[n-1].number < s.number {
-		b.slots = append(b.slots, s)
-	} else { // Real SKUs precede the shadow SKUs.
-		b.slots = slices.Insert(b.slots, b.position(s.number), s)
-	}
+	b.slots = slices.Insert(b.slots, position, s)
 	b.link(s)
 	b.markDirty(s)
 	b.reschedule(s)
@@ -285,8 +282,10 @@ func (b *Book) Attach(l *Ledger) {
 }
 
 // Each visits the attached ledgers, deleted ones too, in order of SKU number.
-func (b *Book) Each(visit func(*Ledger)) {
-	for _, s := range b.slots {
+func (b *Book) Each(visit func(*Ledger)) { b.eachIn(allSKUs, visit) }
+
+func (b *Book) eachIn(r Reach, visit func(*Ledger)) {
+	for _, s := range b.slotsIn(r) {
 		if s.ledger != nil {
 			visit(s.ledger)
 		}

@@ -52,7 +52,7 @@ func (l *Ledger) cancelRow(counter uint64, r *row, at Time) {
 	}
 	l.editOrder(counter, r)
 	l.release(r, StateCancelled, at)
-	l.journal.transitions.Cancelled++
+	l.transitions().Cancelled++
 	l.save(counter, r)
 	l.recordFreed(EventCancelled, counter, r, r.qty)
 }

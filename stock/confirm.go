@@ -120,7 +120,7 @@ func (l *Ledger) markSold(counter uint64, r *row, paymentID string, at Time) {
 		l.addSold(r.qty)
 		l.version = l.index
 		r.state, r.confirmed = StateConfirmed, at
-		l.journal.transitions.Confirmed++
+		l.transitions().Confirmed++
 	}
 	r.paymentID = l.scratch(paymentID)
 	l.save(counter, r)

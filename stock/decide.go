@@ -111,7 +111,7 @@ func (l *Ledger) startHold(r *row, k *cart, qty int64) {
 func (l *Ledger) countNewHold(qty int64) {
 	l.waiting++
 	l.queue.countOrder(qty)
-	l.journal.transitions.Accepted++
+	l.transitions().Accepted++
 }
 
 // changeHold applies a change to the coordinator's row. A new line shortens the hold to what that

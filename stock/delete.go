@@ -33,14 +33,14 @@ const (
 	InUsePool = "pool"
 )
 
-// Delete deletes a SKU that is not in use.
+// Delete deletes a SKU that is not in use, or any shadow SKU.
 type Delete struct {
 	Meta
 	SKU string
 	// Purge makes both retentions zero for this ledger.
 	Purge bool
-	// Number is 0, except in the timed deletion that the leader proposes for Spec.DeleteAfterMS.
-	// It keeps a delayed command from deleting a successor.
+	// Number is 0, except in the timed deletion that the leader proposes for Spec.DeleteAfterMS
+	// or Spec.ShadowTTLMS. It keeps a delayed command from deleting a successor.
 	Number uint32
 }
 
@@ -71,6 +71,9 @@ func (c *Delete) fields(codec *Codec) {
 
 // apply clears the settings that would give the ledger an actor, delay its eviction or let it sell.
 func (c *Delete) apply(l *Ledger) Outcome {
+	if l.Shadow() {
+		return c.applyToShadow(l)
+	}
 	if l.broken {
 		return refuse(Frozen)
 	}
@@ -98,7 +101,7 @@ func (c *Delete) apply(l *Ledger) Outcome {
 // preview keeps a mistaken Delete from demoting a SKU in the middle of its sale. Only the log
 // refuses a retry (R4) or ends a sale (R9).
 func (c *Delete) preview(l *Ledger) (Outcome, bool) {
-	if c.Retry || l.broken || l.Deleted() || l.waiting == 0 && l.spec.ClosesAt != 0 {
+	if c.Retry || l.Shadow() || l.broken || l.Deleted() || l.waiting == 0 && l.spec.ClosesAt != 0 {
 		return Outcome{}, false
 	}
 	out := l.checkUnused()
@@ -145,16 +148,22 @@ func (s *Spec) deleteAt() Time { return s.ClosesAt.Add(s.DeleteAfterMS) }
 // nextDeletion returns the time of the timed deletion. It returns false while unpaid orders would
 // prevent it, because the command that settles the last of them schedules the ledger again.
 func (l *Ledger) nextDeletion() (Time, bool) {
+	if l.Shadow() {
+		return l.shadowDeleteAt(), !l.Deleted()
+	}
 	if l.spec.DeleteAfterMS == 0 || l.Deleted() || l.broken || l.hasUnpaid() {
 		return 0, false
 	}
 	return max(l.spec.deleteAt(), l.deleteRetryAt), true
 }
 
-// timedDelete has a deadline after that of every order from before closes_at, so that the ledger
-// keeps their keys while a node may resend them (R18).
+// timedDelete has a deadline after that of every order from before closes_at, so that a real
+// ledger keeps their keys while a node may resend them (R18).
 func (l *Ledger) timedDelete(clock Time) *Delete {
-	deadline := max(clock.Add(timedDeleteTimeoutMS), l.spec.ClosesAt.Add(longestTimeoutMS))
+	deadline := clock.Add(timedDeleteTimeoutMS)
+	if !l.Shadow() {
+		deadline = max(deadline, l.spec.ClosesAt.Add(longestTimeoutMS))
+	}
 	key := "timed-" + strconv.FormatUint(uint64(l.number), 10) + "-" + strconv.FormatUint(l.index, 10)
 	return &Delete{Meta: Meta{Key: key, Deadline: deadline}, SKU: l.spec.SKU, Purge: true, Number: l.number}
 }
@@ -247,7 +256,7 @@ func (l *Ledger) dropUsers() {
 // removable reports whether a deleted ledger is empty, flushed and past the sold retention. A due
 // refund keeps even a purged ledger, because the shop must be able to mark it as paid (R28).
 func (l *Ledger) removable(now Time, flushed uint64) bool {
-	if !l.Deleted() || l.broken || l.version > flushed || now < l.deletion.At.Add(l.soldRetention()) {
+	if !l.Deleted() || l.broken || l.version > l.evictableUpTo(flushed) || now < l.deletion.At.Add(l.soldRetention()) {
 		return false
 	}
 	return len(l.refundsOf) == 0 && !l.hasKeys(now)
@@ -309,8 +318,11 @@ func (b *Book) unlink(name string, match func(*slot) bool) {
 }
 
 // succeed tells the last deleted ledger of a name, if there is one, that the name is used again.
-func (b *Book) succeed(name string) {
-	if s := b.byName[name]; s != nil {
+func (b *Book) succeed(successor *Ledger) {
+	if s := b.byName[successor.spec.SKU]; s != nil {
+		if successor.Shadow() {
+			successor.inheritOutcomes(s.ledger)
+		}
 		s.ledger.deletion.Succeeded = true
 		b.markDirty(s)
 	}
@@ -320,7 +332,7 @@ func (b *Book) succeed(name string) {
 func (b *Book) removeDeleted(mark *FlushSpan, now Time) {
 	for _, s := range b.slotsIn(Reach{mark.First, mark.Last}) {
 		if s.ledger != nil && s.ledger.removable(now, mark.Index) {
-			b.journal.noteEvicted(s.ledger.version)
+			s.ledger.noteEvicted(s.ledger.version)
 			b.unlink(s.ledger.spec.SKU, func(other *slot) bool { return other == s })
 			b.sum -= s.cachedHash
 			b.removed = append(b.removed, s.number)

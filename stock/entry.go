@@ -326,7 +326,7 @@ func (l *Ledger) entryOf(d *demand) rowEntry {
 
 // enter follows the storing of a new entry.
 func (l *Ledger) enter(counter uint64, r *row) {
-	l.journal.transitions.Entered++
+	l.transitions().Entered++
 	if l.entering(l.now) {
 		l.addToDraw(counter, r)
 	}
@@ -445,7 +445,7 @@ func (l *Ledger) grant() {
 	l.countTaken(r.qty)
 	l.addToWave(&r, r.qty)
 	l.version = l.index
-	l.journal.transitions.Won++
+	l.transitions().Won++
 	l.save(counter, &r)
 	l.due.push(deadlineEntry{r.expires, counter})
 	l.recordOrder(EventHeld, counter, &r, orderChange{qty: r.qty})
@@ -460,7 +460,7 @@ func (l *Ledger) lose() {
 	r := l.find(counter)
 	l.edit(counter, &r)
 	l.release(&r, StateLost, l.now)
-	l.journal.transitions.Lost++
+	l.transitions().Lost++
 	l.save(counter, &r)
 	l.recordOrder(EventLost, counter, &r, orderChange{qty: r.qty})
 }

@@ -56,14 +56,14 @@ func (c *FlushSpan) apply(l *Ledger) Outcome {
 		e, _ := q.first()
 		q.pop()
 		if r := l.rows.numbers(e.counter - 1); r.state != stateFence {
-			l.journal.noteEvicted(r.version)
+			l.noteEvicted(r.version)
 		}
 		l.drop(e.counter)
 		if q == &l.sales {
 			l.requeueGroup(e)
 			l.maybeSold = max(l.maybeSold, e.counter)
 			if l.now < e.at.Add(l.soldRetention()) && !l.Deleted() {
-				l.journal.transitions.EvictedEarly++
+				l.transitions().EvictedEarly++
 			}
 		}
 	}
@@ -197,7 +197,7 @@ func (l *Ledger) nextEvictable(now Time, flushed uint64, early bool) *deadlineIn
 	if !ok || next.at > now {
 		return nil
 	}
-	if r := l.rows.numbers(next.counter - 1); r.version <= flushed || r.state == stateFence {
+	if r := l.rows.numbers(next.counter - 1); r.version <= l.evictableUpTo(flushed) || r.state == stateFence {
 		return q
 	}
 	return nil
@@ -279,7 +279,7 @@ func (l *Ledger) nextEvictableRefund(now Time, flushed uint64) (i uint64, ok boo
 		f := l.refunds.at(e.counter - 1)
 		return f != nil && f.counter != 0 && f.updated() == e.at
 	})
-	return e.counter - 1, ok && e.at.Add(l.soldRetention()) <= now && l.refunds.at(e.counter-1).version <= flushed
+	return e.counter - 1, ok && e.at.Add(l.soldRetention()) <= now && l.refunds.at(e.counter-1).version <= l.evictableUpTo(flushed)
 }
 
 func (l *Ledger) evictRefunds(flushed uint64) {
@@ -288,7 +288,7 @@ func (l *Ledger) evictRefunds(flushed uint64) {
 		if !ok {
 			return
 		}
-		l.journal.noteEvicted(l.refunds.at(i).version)
+		l.noteEvicted(l.refunds.at(i).version)
 		l.orphans.pop()
 		l.dropRefund(i)
 	}

@@ -63,11 +63,11 @@ func (l *Ledger) nextExpire() (Time, bool) {
 }
 
 // DueCommand returns the command that is due once the clock has reached NextWake: an Expire, or the
-// timed Delete.
+// timed Delete. A steady flow of expiries does not delay the deletion of a shadow SKU.
 func (l *Ledger) DueCommand(clock Time) Command {
 	expireAt, expires := l.nextExpire()
 	deleteAt, deletes := l.nextDeletion()
-	if deletes && deleteAt <= clock && (!expires || expireAt > clock) {
+	if deletes && deleteAt <= clock && (!expires || expireAt > clock || l.Shadow()) {
 		return l.timedDelete(clock)
 	}
 	return &Expire{SKU: l.spec.SKU}
@@ -106,7 +106,7 @@ func (l *Ledger) expireOrder(counter uint64) {
 	l.countSettled(&r, StateExpired)
 	l.editOrder(counter, &r)
 	l.release(&r, StateExpired, r.expires)
-	l.journal.transitions.expire(r.expires)
+	l.transitions().expire(r.expires)
 	l.save(counter, &r)
 	l.recordFreed(EventExpired, counter, &r, r.qty)
 }
@@ -158,7 +158,7 @@ func (b *Book) reschedule(s *slot) {
 // orders, so that NextDue drops the stale ones.
 func (s *slot) scheduled() bool {
 	l := s.ledger
-	if l.allocation != nil || l.spec.DeleteAfterMS != 0 {
+	if l.allocation != nil || l.spec.DeleteAfterMS != 0 || l.Shadow() && s.dueAt == 0 {
 		return false
 	}
 	e, ok := l.due.first()

@@ -88,7 +88,7 @@ func (h *bookHead) hash(outcomes uint64, outcomesHash chain) uint64 {
 		d.words(uint64(p))
 	}
 	d.settings(&h.Settings)
-	d.words(uint64(h.Now), h.Index, h.Flushed, h.Ledgers, uint64(h.LastNumber), outcomes, uint64(outcomesHash))
+	d.words(uint64(h.Now), h.Index, h.Flushed, h.Ledgers, uint64(h.LastNumber)|uint64(h.LastShadow)<<32, outcomes, uint64(outcomesHash))
 	for _, e := range h.Erasures {
 		d.texts(e.User)
 		d.words(e.Index)

@@ -21,6 +21,7 @@ type Journal struct {
 	rebuilt     int   // entries after the last rebuild, until they are trimmed; see full
 	recorded    int64 // changes since TakeChangeCount
 	transitions Transitions
+	uncounted   Transitions // of shadow ledgers; never read
 	resets      int
 	events      *eventBuffer // nil without a change feed
 	// evicted is the highest version that a flush mark has removed from memory.
@@ -152,6 +153,9 @@ func (j *Journal) rebuild(since uint64, all func(func(*Ledger))) {
 	j.reset(since)
 	var found []changeRef
 	all(func(l *Ledger) {
+		if l.Shadow() {
+			return
+		}
 		if l.version > since {
 			found = appendChange(found, refTo(l.version, l.number, 0))
 		}

@@ -71,7 +71,7 @@ func (l *Ledger) Broken() bool { return l.broken }
 // touch records a change of the SKU itself for storage.
 func (l *Ledger) touch() {
 	l.version = l.index
-	l.journal.record(l.index, l.number, 0)
+	l.noteChange(0)
 }
 
 // tables holds a ledger's rows. It is allocated lazily, because many SKUs are never used.

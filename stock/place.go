@@ -381,7 +381,7 @@ func (l *Ledger) accept(c *Place, d *demand) Outcome {
 	}
 	l.queue.countOrder(c.Qty)
 	l.addUsed(r.user, c.Qty)
-	l.journal.transitions.Accepted++
+	l.transitions().Accepted++
 	counter := l.add(&r)
 	l.linkOrder(r.user, uint32(counter))
 	if d.entry {

@@ -187,7 +187,7 @@ func (c *AdvanceQueue) apply(l *Ledger) Outcome {
 	if r := l.queue; r != nil && r.Queue.ID == c.Queue {
 		before := r.Activated
 		*r = r.advanced(&step, l.now)
-		l.journal.transitions.Activated += r.Activated - before
+		l.transitions().Activated += r.Activated - before
 	}
 	return Outcome{Code: OK}
 }

@@ -124,13 +124,13 @@ func (e *eventBuffer) close(l *Ledger, b []byte) {
 
 // recordLevel creates only the second event of close, for prepared units, which have no event.
 func (l *Ledger) recordLevel() {
-	if e := l.journal.events; e != nil && e.available > 0 && l.available <= 0 {
+	if e := l.events(); e != nil && e.available > 0 && l.available <= 0 {
 		e.addLevel(l)
 	}
 }
 
 func (l *Ledger) recordReleased(units int64) {
-	if e := l.journal.events; e != nil {
+	if e := l.events(); e != nil {
 		e.close(l, appendNumber(e.open(l, EventReleased), units))
 	}
 }
@@ -171,7 +171,7 @@ type orderChange struct {
 
 // recordOrder creates an event after an order and the balances have changed.
 func (l *Ledger) recordOrder(t EventType, counter uint64, r *row, c orderChange) {
-	e := l.journal.events
+	e := l.events()
 	if e == nil {
 		return
 	}
@@ -222,13 +222,13 @@ func appendAmounts(b []byte, t EventType, r *row, qty int64) []byte {
 func appendWave(b []byte, w *Wave) []byte { return appendNumber(appendText(b, w.Name), w.Incentive) }
 
 func (l *Ledger) recordWaveOpened(w *Wave) {
-	if e := l.journal.events; e != nil {
+	if e := l.events(); e != nil {
 		e.close(l, appendWave(e.open(l, EventWaveOpened), w))
 	}
 }
 
 func (l *Ledger) recordDrawn(a *allocation) {
-	if e := l.journal.events; e != nil {
+	if e := l.events(); e != nil {
 		b := append(append(e.open(l, EventDrawn), a.Seed[:]...), a.Digest[:]...)
 		e.close(l, appendText(b, a.PublicValue))
 	}
@@ -246,13 +246,13 @@ func (l *Ledger) recordAccepted(c *Place, counter uint64, r *row) {
 
 // recordFreed creates the event of an order that gave up units.
 func (l *Ledger) recordFreed(t EventType, counter uint64, r *row, qty int64) {
-	if e := l.journal.events; e != nil {
+	if e := l.events(); e != nil {
 		l.recordOrder(t, counter, r, orderChange{qty: qty, restocked: max(0, l.available-e.available)})
 	}
 }
 
 func (l *Ledger) recordRefund(t EventType, f *refundRecord) {
-	if l.journal.events == nil {
+	if l.events() == nil {
 		return
 	}
 	r := l.order(l.orderOfRefund(f))
@@ -268,7 +268,7 @@ type skuChange struct {
 }
 
 func (l *Ledger) recordSKU(t EventType, c skuChange) {
-	e := l.journal.events
+	e := l.events()
 	if e == nil {
 		return
 	}

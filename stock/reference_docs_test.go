@@ -12,6 +12,7 @@ import (
 
 func TestDocsOfSKUSettings(t *testing.T) {
 	defaults := stock.DefaultSpec("")
+	defaults.ShadowTTLMS = stock.DefaultShadowTTLMS
 	var rows [][]string
 	for _, s := range stock.SKUSettings() {
 		initial := fmt.Sprint("`", reflect.ValueOf(s.In(&defaults)).Elem(), "`")

@@ -220,13 +220,13 @@ func (l *Ledger) advanceRefund(i uint64, event EventType) {
 	if event == EventRefunded {
 		f.refunded = l.now
 	} else {
-		l.journal.transitions.RefundsDue++
+		l.transitions().RefundsDue++
 	}
 	f.version = l.index
 	l.hash += f.hash(i)
 	l.countDue(f, 1)
 	l.scheduleRefund(i)
-	l.journal.record(l.index, l.number, f.counter)
+	l.noteChange(f.counter)
 	l.recordRefund(event, f)
 }
 

@@ -132,7 +132,7 @@ func (l *Ledger) undoSale(counter uint64, r *row, to State) {
 	r.ended = l.now
 	l.restock(units)
 	l.addUsed(r.user, -units)
-	l.journal.transitions.Cancelled++
+	l.transitions().Cancelled++
 	l.save(counter, r)
 	l.recordFreed(EventCancelled, counter, r, units)
 }
@@ -160,7 +160,7 @@ func PlanRepairs(books []*Book, add func(*Repair)) []PartialOrder {
 		}
 	}
 	for _, b := range books {
-		b.Each(p.visit)
+		b.EachReal(p.visit) // RaiseEpoch drops the shadow ledgers.
 	}
 	return p.cancelled
 }

@@ -24,6 +24,7 @@ func ReadSnapshot(r io.Reader) (*Book, error) {
 	b := NewBook()
 	b.level, b.epoch, b.issuer, b.settings = head.Level, head.Epoch, head.Issuer, head.Settings
 	b.now, b.index, b.flushed, b.lastNumber = head.Now, head.Index, head.Flushed, head.LastNumber
+	b.lastShadow = head.LastShadow
 	b.setPartitions(head.Partitions)
 	if field, reason := b.settings.Check(); field != "" || !validPartitions(head.Partitions) {
 		return nil, fmt.Errorf("%w: invalid shard settings or partitions: %s %s", ErrMalformed, field, reason)
@@ -83,13 +84,15 @@ func (b *Book) readLedgers(f *frameReader, n uint64) error {
 			return err
 		case last != nil && !last.precedes(l):
 			return fmt.Errorf("%w: SKU number %d out of order", ErrMalformed, l.number)
-		case l.number == 0 || l.number > b.lastNumber:
-			return fmt.Errorf("%w: SKU number %d of %d", ErrMalformed, l.number, b.lastNumber)
+		case l.Shadow() != IsShadow(l.Name()):
+			return fmt.Errorf("%w: SKU number %d has a name of the other kind", ErrMalformed, l.number)
+		case l.number&^ShadowBit == 0 || l.number&^ShadowBit > *b.lastNumberOf(l.Name()):
+			return fmt.Errorf("%w: SKU number %d of %d", ErrMalformed, l.number&^ShadowBit, *b.lastNumberOf(l.Name()))
 		case !b.Owns(l.partition) || l.settings != b.settings || l.now > b.now || l.index > b.index:
 			return fmt.Errorf("%w: SKU number %d is inconsistent with its shard", ErrMalformed, l.number)
 		}
 		l.level, l.journal = b.level, b.journal
-		b.insert(l)
+		b.insert(len(b.slots), l)
 		last = l
 	}
 	slices.SortFunc(b.slots, func(x, y *slot) int { return cmp.Compare(x.number, y.number) })

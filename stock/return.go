@@ -134,7 +134,7 @@ func (l *Ledger) takeBack(counter uint64, r *row, units, discarded int64, whole 
 	}
 	l.save(counter, r)
 	if units > 0 || whole {
-		l.journal.transitions.Returned++
+		l.transitions().Returned++
 		l.recordFreed(EventReturned, counter, r, units)
 	}
 }

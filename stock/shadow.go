@@ -8,7 +8,10 @@
 
 package stock
 
-import "cmp"
+import (
+	"cmp"
+	"math"
+)
 
 const (
 	// shadowPrefix is a control character, which CheckSKU rejects in the names from clients. It
@@ -83,3 +86,95 @@ func (s *Spec) shadowTTL() int64 {
 	}
 	return cmp.Or(s.ShadowTTLMS, DefaultShadowTTLMS)
 }
+
+// events returns the buffer for the ledger's events, or nil if it creates none.
+func (l *Ledger) events() *eventBuffer {
+	if l.Shadow() {
+		return nil
+	}
+	return l.journal.events
+}
+
+// noteChange records for storage that an order has changed or, with counter 0, the SKU itself.
+func (l *Ledger) noteChange(counter uint64) {
+	if !l.Shadow() {
+		l.journal.record(l.index, l.number, counter)
+	}
+}
+
+// noteEvicted skips shadow rows, because a database that lacks them is not behind.
+func (l *Ledger) noteEvicted(version uint64) {
+	if !l.Shadow() {
+		l.journal.noteEvicted(version)
+	}
+}
+
+// transitions returns the counters for the ledger's state changes.
+func (l *Ledger) transitions() *Transitions {
+	if l.Shadow() {
+		return &l.journal.uncounted
+	}
+	return &l.journal.transitions
+}
+
+// evictableUpTo returns the highest version that may leave memory. Shadow rows wait for no flush.
+func (l *Ledger) evictableUpTo(flushed uint64) uint64 {
+	if l.Shadow() {
+		return math.MaxUint64
+	}
+	return flushed
+}
+
+// shadowDeleteAt returns the time of a shadow SKU's timed deletion. Spec.DeleteAfterMS can bring it
+// forward, and waits for unpaid orders as on a real SKU.
+func (l *Ledger) shadowDeleteAt() Time {
+	at := l.createdAt.Add(l.spec.shadowTTL())
+	if l.spec.DeleteAfterMS != 0 && !l.hasUnpaid() {
+		return min(at, l.spec.deleteAt())
+	}
+	return at
+}
+
+// applyToShadow deletes a shadow SKU even if it is in use or broken. The outcome has the last
+// balances.
+func (c *Delete) applyToShadow(l *Ledger) Outcome {
+	if c.Number != 0 && (c.Number != l.number || l.now < l.shadowDeleteAt()) {
+		return refuse(Outdated)
+	}
+	last := l.View()
+	last.DeletedAt, last.Version = l.now, l.index
+	l.dropShadow()
+	return Outcome{Code: OK, SKU: last}
+}
+
+// dropShadow leaves an empty deleted ledger that only remembers administrative outcomes (R5). A
+// flush mark removes it once they have expired.
+func (l *Ledger) dropShadow() {
+	var kept outcomeCache
+	for _, r := range l.outcomes.list {
+		if r.Key.Space == spaceAdmin && r.Until > l.now {
+			kept.add(r.Key.Caller, r)
+		}
+	}
+	spec := DefaultSpec(l.spec.SKU)
+	spec.Pools = l.spec.Pools // The shard's actor needs them to update its index.
+	empty := newLedger(spec, l.number, l.epoch, l.issuer, l.settings, l.journal)
+	empty.level, empty.createdAt, empty.outcomes = l.level, l.createdAt, kept
+	empty.now, empty.index, empty.version = l.now, l.index, l.index
+	empty.deletion = &deletion{At: l.now, Purge: true}
+	*l = *empty
+}
+
+// inheritOutcomes moves the outcomes of a deleted shadow ledger to its successor, which then answers
+// a delayed copy of the Delete itself. No request has to pass the old ledger, so the successor can
+// be hot at once, and MaxDeletedPerName never refuses a deletion.
+func (l *Ledger) inheritOutcomes(deleted *Ledger) {
+	l.outcomes = deleted.outcomes
+	deleted.outcomes = outcomeCache{}
+}
+
+// EachReal is Each without the shadow ledgers.
+func (b *Book) EachReal(visit func(*Ledger)) { b.eachIn(Reach{1, ShadowBit - 1}, visit) }
+
+// EachShadow is Each without the real ledgers. Its cost does not depend on their number.
+func (b *Book) EachShadow(visit func(*Ledger)) { b.eachIn(Reach{ShadowBit, math.MaxUint32}, visit) }

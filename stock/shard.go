@@ -122,7 +122,8 @@ const MaxEpoch = 1<<15 - 1
 
 // RaiseEpoch hands a restored shard to its new cluster. New orders get that cluster's issuer, so
 // their IDs differ from the IDs in the old cluster and in other restores of the backup (R6).
-// A restore writes it as the first entry after the snapshot.
+// A restore writes it as the first entry after the snapshot. It deletes all shadow SKUs (R40), so
+// their ledgers must be attached.
 type RaiseEpoch struct {
 	Epoch  uint16
 	Issuer Issuer
@@ -156,6 +157,9 @@ func (c *RaiseEpoch) apply(l *Ledger) Outcome {
 	if c.Epoch > l.epoch {
 		l.forgetSales()
 		l.epoch, l.issuer = c.Epoch, c.Issuer
+		if l.Shadow() && !l.Deleted() {
+			l.dropShadow()
+		}
 	}
 	return Outcome{Code: OK}
 }

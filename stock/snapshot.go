@@ -55,6 +55,7 @@ type bookHead struct {
 	Erasures   []Erasure
 	Ledgers    uint64
 	LastNumber uint32
+	LastShadow uint32
 }
 
 // ledgerHead is a ledger's state without its tables.
@@ -116,7 +117,7 @@ func (b *Book) scalars() bookHead {
 	return bookHead{
 		Level: b.level, Epoch: b.epoch, Issuer: b.issuer, Partitions: b.partitions, Settings: b.settings,
 		Now: b.now, Index: b.index, Flushed: b.flushed, Erasures: b.erasures,
-		Ledgers: uint64(len(b.slots)), LastNumber: b.lastNumber,
+		Ledgers: uint64(len(b.slots)), LastNumber: b.lastNumber, LastShadow: b.lastShadow,
 	}
 }
 

@@ -78,7 +78,7 @@ func (l *Ledger) afterStore(counter uint64, r *row, journaled bool) {
 		l.queueForEviction(counter, r)
 	}
 	if r.isOrder() && !journaled {
-		l.journal.record(l.index, l.number, counter)
+		l.noteChange(counter)
 	}
 }
 

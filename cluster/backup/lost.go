@@ -152,12 +152,12 @@ func (l *Loss) compare(shard uint32, old, promoted *stock.Book) {
 		l.addGap(shard, "the old site ran on for %d ms and retention_ms is %d; look for evicted orders in its database",
 			old.Now()-promoted.Now(), retention)
 	}
-	promoted.Each(func(kept *stock.Ledger) {
+	promoted.EachReal(func(kept *stock.Ledger) {
 		if !kept.Deleted() && old.Ledger(kept.Number()) == nil {
 			l.addGap(shard, "the old site no longer has SKU %q; look for its orders in the old database", kept.Name())
 		}
 	})
-	old.Each(func(ledger *stock.Ledger) {
+	old.EachReal(func(ledger *stock.Ledger) {
 		l.compareOrders(ledger, promoted)
 		l.compareRefunds(ledger, promoted)
 	})
@@ -218,7 +218,7 @@ func (l *Loss) compareRefunds(old *stock.Ledger, promoted *stock.Book) {
 
 func countersOf(b *stock.Book) map[string]*Counters {
 	all := make(map[string]*Counters)
-	b.Each(func(l *stock.Ledger) {
+	b.EachReal(func(l *stock.Ledger) {
 		if v := l.View(); !l.Deleted() {
 			all[l.Name()] = &Counters{v.Spec.Stock, v.Held, v.Sold}
 		}

@@ -24,7 +24,7 @@ type Guard struct {
 // write adds a Withhold for each SKU that it changes. The books must have applied their repairs.
 func (g *Guard) write(books []*stock.Book, entries *entryWriter) error {
 	for _, book := range books {
-		book.Each(func(l *stock.Ledger) {
+		book.EachReal(func(l *stock.Ledger) {
 			sku := l.View()
 			c := &stock.Withhold{SKU: sku.Spec.SKU, Freeze: g.Freeze, Margin: g.Margin}
 			freezes, units := c.Effect(l)

@@ -121,7 +121,7 @@ func (c *Contents) verifyShard(id uint32, owned []stock.Partition, from io.Reade
 		return fmt.Errorf("%w: the shard's partitions differ from the cluster table", ErrUnsound)
 	}
 	s := ShardSummary{ID: id, Index: book.Index(), Epoch: book.Epoch(), Level: book.Level(), Clock: book.Now()}
-	book.Each(func(l *stock.Ledger) {
+	book.EachReal(func(l *stock.Ledger) {
 		s.Orders += l.Live()
 		s.hasCarts = s.hasCarts || l.HasCarts()
 		if l.Deleted() {

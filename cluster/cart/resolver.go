@@ -267,20 +267,20 @@ func (r *Resolver) finish(m message, acknowledged bool) {
 // acknowledged reports whether a Resolve or Done needs no repetition. It logs a return that found
 // the participant's row evicted, because an operator must then restock by hand.
 func acknowledged(logger *slog.Logger, sent stock.Request, out stock.Outcome) bool {
-	if c, ok := sent.(*stock.Resolve); ok && out.Code == stock.OrderNotFound && c.Part.Returned > c.Part.Discarded {
+	if c, ok := sent.(*stock.Resolve); ok && !c.Order.Shadow() && out.Code == stock.OrderNotFound && c.Part.Returned > c.Part.Discarded {
 		logger.Warn("a returned line was not restocked, because its row has left memory; adjust the SKU's stock",
 			"order", c.Order.String(), "sku", c.Part.SKU, "returned_qty", c.Part.Returned)
 	}
 	return stock.Acknowledges(out.Code)
 }
 
-// oldest returns the age of the oldest unacknowledged decision, or 0.
+// oldest returns the age of the oldest unacknowledged decision of a real order, or 0.
 func (r *Resolver) oldest() (age time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := time.Now()
 	for _, d := range r.orders {
-		if d.term.Err() == nil {
+		if d.term.Err() == nil && !d.Order.Shadow() {
 			age = max(age, now.Sub(d.since))
 		}
 	}

@@ -3,7 +3,7 @@ package stocktest
 import "holdfast/stock"
 
 // EverySetting returns a valid spec in which no setting has its default, except for the settings
-// that exclude others: pools, and those of ranks and waves.
+// that exclude others: pools, and those of ranks and waves. It is the spec of a real SKU.
 func EverySetting(name string) stock.Spec {
 	const opens stock.Time = 4_070_908_800_000 // 2099-01-01
 	return stock.Spec{
@@ -24,6 +24,8 @@ func ExampleOf(s *stock.SKUSetting, name string) stock.Spec {
 	case "allocation", "draw_at", "public_source":
 		spec.Mode, spec.Queue = stock.ModeHold, false
 		spec.Allocation, spec.DrawAt, spec.PublicSource = stock.AllocationRaffle, spec.OpensAt+1000, "drand round 5000000"
+	case "shadow_ttl_ms":
+		spec.ShadowTTLMS = 90_000
 	case "window_ms":
 		spec.Mode, spec.Queue = stock.ModeHold, false
 		spec.Allocation, spec.WindowMS = stock.AllocationScore, 3000

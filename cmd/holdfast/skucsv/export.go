@@ -17,11 +17,12 @@ type Export struct {
 	rows [][]any // nil is an empty cell
 }
 
-// exportColumns omits hot, because leaders set it themselves and an import would undo that.
+// exportColumns omits hot, because leaders set it themselves and an import would undo that. It omits
+// the settings of shadow SKUs, so that any export can be imported with either kind of key.
 func exportColumns() []string {
 	columns := []string{skuColumn, onHandColumn, soldSeenColumn}
 	for _, s := range stock.SKUSettings() {
-		if s.Name != "hot" {
+		if s.Name != "hot" && !s.ShadowOnly {
 			columns = append(columns, s.Name)
 		}
 	}
