@@ -40,3 +40,15 @@ func (p Party) Ceiling(held, total, limit int64) int64 {
 	}
 	return min(limit, max(limit-limit/8, total+(limit-total-held+1)/2))
 }
+
+// BoundShadowPending and BoundShadowMemory are Detail.Bound of a shadow request that was shed.
+const BoundShadowPending, BoundShadowMemory = "shadow_pending", "shadow_memory"
+
+// ShedFirst reports whether a request is refused long before real requests are. That applies to
+// shadow requests, except those that free memory: a deletion, and the last steps of a cart (R34).
+func ShedFirst(r Request) bool {
+	return IsShadowRequest(r) && r.Kind() != KindDelete && TraitsOf(r).Class != Completion
+}
+
+// ShadowLimit returns the total, of all parties, up to which ShedFirst requests may fill a bound.
+func ShadowLimit[N int | int64](limit N) N { return max(1, limit/4) }
