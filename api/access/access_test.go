@@ -244,3 +244,18 @@ func BenchmarkIdentify(b *testing.B) {
 		})
 	}
 }
+
+func TestShadowMarkIsNeverMisread(t *testing.T) {
+	line, _ := Entry(Caller{Name: "shop", Role: RoleOrder, Shadow: true}, "key")
+	for _, value := range []string{"true", "false"} {
+		entries, err := parseKeys([]byte(strings.Replace(line, "true", value, 1)))
+		if err != nil || entries[0].Shadow != (value == "true") {
+			t.Errorf("shadow: %s: %+v, %v", value, entries, err)
+		}
+	}
+	for _, value := range []string{"yes", "1", "", "[true]", "true, shadow: false"} {
+		if _, err := parseKeys([]byte(strings.Replace(line, "true", value, 1))); err == nil {
+			t.Errorf("shadow: %s is accepted", value)
+		}
+	}
+}

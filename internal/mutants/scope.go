@@ -1,0 +1,13 @@
+package mutants
+
+// scopes lists the bugs in how the API separates shadow keys from real keys.
+var scopes = []mutant{
+	{"id-crosses-scopes", "a real payment confirms an order of a rehearsal",
+		"api", "ok && id.Shadow() == sc.shadow", "ok", "api", "TestShadowScope$"},
+	{"shadow-key-opens-all-routes", "a rehearsal's key downloads a backup",
+		"api", "r.shadow == shadowClosed", "false", "api", "TestShadowScope$"},
+	{"shadow-key-lists-real-skus", "a rehearsal's key reads the real catalogue",
+		"api", "filter.Shadow = true", "", "api", "TestShadowScope$"},
+	{"shadow-order-is-diverted", "a rehearsal buys the stock of the overflow cluster",
+		"api", `l.DivertURL != "" && !req.scope.shadow`, `l.DivertURL != ""`, "api", "TestShadowOrdersGetOnlySpareRate"},
+}
