@@ -40,9 +40,9 @@ func addUp(requested []Line) (lines []stock.Line, problem string) {
 		case line.Qty > math.MaxInt64-lines[i].Qty:
 			return nil, "have quantities whose sum overflows"
 		case found && line.Amount.Present() != lines[i].Amount.Present():
-			return nil, fmt.Sprintf("have %.40q with and without an amount; give all its lines an amount, or none", line.SKU)
+			return nil, fmt.Sprintf("have %s with and without an amount; give all its lines an amount, or none", quoted(line.SKU))
 		case line.Amount.Value() > stock.MaxAmount-lines[i].Amount.Value():
-			return nil, fmt.Sprintf("have amounts for %.40q that add up to more than %d", line.SKU, int64(stock.MaxAmount))
+			return nil, fmt.Sprintf("have amounts for %s that add up to more than %d", quoted(line.SKU), int64(stock.MaxAmount))
 		}
 		lines[i].Qty += line.Qty
 		lines[i].Amount = lines[i].Amount.Add(line.Amount)
@@ -239,9 +239,9 @@ func (p *planner) record(check *stock.Check, out stock.Outcome) {
 func invalidPart(sku string, out stock.Outcome) stock.Outcome {
 	switch out.Detail.Field {
 	case fieldLines:
-		return invalidLines(fmt.Sprintf("cannot have %.40q, which has ranks or waves; order it with sku and qty", sku))
+		return invalidLines(fmt.Sprintf("cannot have %s, which has ranks or waves; order it with sku and qty", quoted(sku)))
 	case "pools":
-		return invalidLines(fmt.Sprintf("have a SKU whose pool %.40q has ranks or waves; use other pools", sku))
+		return invalidLines(fmt.Sprintf("have a SKU whose pool %s has ranks or waves; use other pools", quoted(sku)))
 	}
 	return listRefusal(out, sku)
 }
@@ -271,7 +271,7 @@ func (p *planner) addPools() stock.Outcome {
 			case known == nil:
 				p.pools = append(p.pools, p.add(stock.Line{SKU: sku}, true))
 			case !known.pool:
-				return invalidLines(fmt.Sprintf("must not have %.40q together with its pool %.40q", line.SKU, sku))
+				return invalidLines(fmt.Sprintf("must not have %s together with its pool %s", quoted(line.SKU), quoted(sku)))
 			}
 		}
 	}
@@ -383,7 +383,7 @@ func (p *planner) checkSpecs(items []*item) stock.Outcome {
 		}
 	}
 	if several && notHeld != "" {
-		return invalidLines(fmt.Sprintf("can have several SKUs only if all are in mode hold, and %.40q is not", notHeld))
+		return invalidLines(fmt.Sprintf("can have several SKUs only if all are in mode hold, and %s is not", quoted(notHeld)))
 	}
 	return stock.Outcome{}
 }
@@ -453,3 +453,6 @@ func refusalOf(refused []stock.Refusal) stock.Outcome {
 	detail.SKU, detail.Refused = first.SKU, refused
 	return stock.Outcome{Code: first.Code, Detail: &detail}
 }
+
+// quoted returns a SKU's name for the text of a refusal.
+func quoted(sku string) string { return fmt.Sprintf("%.40q", stock.PublicName(sku)) }
