@@ -64,10 +64,12 @@ type Config struct {
 	// Partitions maps each partition to its shard. Shard ids start at 1.
 	Partitions []uint32
 	// LogFull reports whether the log is above its soft limit. The gateway then rejects orders.
-	LogFull    func() bool
-	Now        func() time.Time
-	Logger     *slog.Logger
-	Registerer prometheus.Registerer
+	LogFull func() bool
+	// LogHalfFull is the same for half of the limit, and for shadow commands.
+	LogHalfFull func() bool
+	Now         func() time.Time
+	Logger      *slog.Logger
+	Registerer  prometheus.Registerer
 }
 
 // Gateway owns the actors of a node and routes requests to the local leader of their shard.
@@ -95,6 +97,7 @@ func NewGateway(cfg Config) *Gateway {
 		metrics: newMetrics(cfg.Registerer),
 		prefix:  "node-" + strconv.FormatUint(rand.Uint64(), 36) + "-",
 	}
+	g.metrics.discarded = newMetrics(nil)
 	quiet := slog.New(warningsOnly{cfg.Logger.Handler()})
 	g.system = actor.NewActorSystem(
 		actor.WithLoggerFactory(func(*actor.ActorSystem) *slog.Logger { return quiet }),

@@ -66,7 +66,7 @@ func (s *shardActor) mayPromote(l *stock.Ledger, next []item) bool {
 		c, ok := it.cmd.(*stock.Delete)
 		return ok && c.SKU == l.Name() || l.Shadow() && it.cmd.Kind() == stock.KindRaiseEpoch
 	}
-	return s.book.MayDetach(l) && !slices.ContainsFunc(next, deletes)
+	return s.book.MayDetach(l) && s.hasActorFor(l) && !slices.ContainsFunc(next, deletes)
 }
 
 // postponedItems returns the commands of the entry that waits for a ledger, if there is one.
@@ -85,7 +85,7 @@ func (s *shardActor) retire(h *skuHandler) {
 	delete(s.promoting, h.ledger.Number())
 	h.reportIdleStock(0)
 	for _, parked := range h.admission.Clear() {
-		s.r.metrics.parked.Dec()
+		h.metrics().parked.Dec()
 		s.r.send(parked.Owner.(*pending))
 		for _, f := range h.admission.Finish(parked) {
 			s.r.send(f.Owner.(*pending))

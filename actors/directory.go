@@ -30,6 +30,8 @@ type directoryEntry struct {
 	sealed bool
 	// autoFrozen is published.AutoFrozen.
 	autoFrozen bool
+	// shadow never changes.
+	shadow bool
 }
 
 // release returns n admission tokens of the SKU. e may be nil.
@@ -47,6 +49,7 @@ type directory struct {
 	sealed sync.Map    // *directoryEntry -> string, for SKUs whose draw is sealed
 	sorted sortedNames // the keys of byName
 	pools  poolIndex
+	shadow shadowSet
 
 	autoFrozen sync.Map // *directoryEntry -> string, for SKUs that have frozen themselves
 
@@ -98,8 +101,11 @@ func (d *directory) add(l *stock.Ledger) *directoryEntry {
 	if d.byNumber == nil {
 		d.byNumber = make(map[uint32]*directoryEntry)
 	}
-	e := &directoryEntry{}
+	e := &directoryEntry{shadow: l.Shadow()}
 	d.byNumber[l.Number()] = e
+	if e.shadow {
+		d.shadow.add(e)
+	}
 	if !l.Deleted() {
 		d.byName.Store(l.Name(), e)
 		d.sorted.note(l.Name())
@@ -119,6 +125,7 @@ func (d *directory) removeName(l *stock.Ledger) {
 func (d *directory) remove(number uint32) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	d.shadow.remove(d.byNumber[number])
 	d.short.Delete(d.byNumber[number])
 	d.sealed.Delete(d.byNumber[number])
 	d.autoFrozen.Delete(d.byNumber[number])
@@ -136,6 +143,7 @@ func (d *directory) clear() {
 	d.sorted.clear()
 	d.pools.clear()
 	d.hot.Clear()
+	d.shadow.clear()
 	d.refunds = nil
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -294,19 +302,19 @@ func (g *Gateway) healthyReplica(sku string) *Replica {
 	return r
 }
 
-// SKUNames iterates over the SKUs of the local replicas and whether each is hot, hot SKUs first.
+// SKUNames iterates over the real SKUs of the local replicas and whether each is hot, hot first.
 func (g *Gateway) SKUNames() iter.Seq2[string, bool] {
 	return func(yield func(string, bool) bool) {
 		for _, r := range g.Replicas() {
 			for _, name := range r.directory.hot.Range {
-				if !yield(name.(string), true) {
+				if !stock.IsShadow(name.(string)) && !yield(name.(string), true) {
 					return
 				}
 			}
 		}
 		for _, r := range g.Replicas() {
 			for name, l := range r.directory.byName.Range {
-				if l.(*directoryEntry).pid.Load() == nil && !yield(name.(string), false) {
+				if e := l.(*directoryEntry); !e.shadow && e.pid.Load() == nil && !yield(name.(string), false) {
 					return
 				}
 			}
@@ -322,12 +330,12 @@ type Inspection struct {
 	Waves    []stock.Wave `json:",omitempty"`
 }
 
-// Inspect reads a SKU from a healthy local replica, leader or follower. If ctx ends before the
+// Inspect reads a real SKU from a healthy local replica, leader or follower. If ctx ends before the
 // SKU's actor responds, the result has the published availability, but no Expiring and no Waves.
 func (g *Gateway) Inspect(ctx context.Context, sku string, now stock.Time) (Inspection, bool) {
 	a, ok := g.Availability(sku)
 	r := g.Replica(g.ShardOf(stock.PartitionOf(sku)))
-	if !ok || r == nil {
+	if !ok || r == nil || stock.IsShadow(sku) {
 		return Inspection{}, false
 	}
 	var result atomic.Pointer[Inspection]

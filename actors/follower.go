@@ -144,12 +144,12 @@ func (h *skuHandler) decideAtFollower(p *pending, at *ReadIndex) {
 		out, decided = h.ledger.DecideAtFollower(p.flight.Req, at.Clock)
 	}
 	if !decided {
-		h.r.metrics.follower[leftToLeader].Inc()
+		h.metrics().follower[leftToLeader].Inc()
 		p.finish(stock.Outcome{Code: stock.NoLeader})
 		return
 	}
-	h.r.metrics.follower[decidedHere].Inc()
-	h.r.metrics.refused(out)
+	h.metrics().follower[decidedHere].Inc()
+	h.metrics().refused(out)
 	p.finish(out)
 }
 
@@ -289,7 +289,7 @@ func (x *readIndexer) fetch(ctx context.Context) (ReadIndex, error) {
 // giveUp leaves the requests to the leader.
 func (x *readIndexer) giveUp(groups []*requestGroup) {
 	for _, group := range groups {
-		x.r.metrics.follower[noReadIndex].Add(float64(group.sent))
+		x.r.metrics.of(group.shedFirst).follower[noReadIndex].Add(float64(group.sent))
 		for i := range group.requests {
 			if p := &group.requests[i]; !p.rejected() {
 				p.finish(stock.Outcome{Code: stock.NoLeader})

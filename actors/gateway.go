@@ -23,7 +23,7 @@ func (g *Gateway) Do(ctx context.Context, req stock.Request) stock.Outcome {
 
 // DoAll executes independent requests and returns their outcomes in the same order. The outcome is
 // NoLeader if this node does not lead the shard of a request. Requests of the class
-// stock.Completion must not share a call with other classes.
+// stock.Completion must not share a call with other classes. The same holds for stock.ShedFirst.
 func (g *Gateway) DoAll(ctx context.Context, reqs []stock.Request) []stock.Outcome {
 	outs := make([]stock.Outcome, len(reqs))
 	if len(reqs) == 0 || g.draining.Load() && !completes(reqs[0]) {
@@ -32,13 +32,20 @@ func (g *Gateway) DoAll(ctx context.Context, reqs []stock.Request) []stock.Outco
 		}
 		return outs
 	}
-	logFull := g.cfg.LogFull != nil && g.cfg.LogFull() && stock.TraitsOf(reqs[0]).Class != stock.Operator && !completes(reqs[0])
+	logFull := g.logFullFor(reqs[0])
 	if r := g.commonLeader(reqs); r != nil && !logFull {
 		g.launch(ctx, r, reqs).wait(ctx, outs)
 	} else {
 		g.scatter(ctx, reqs, outs, logFull)
 	}
 	return outs
+}
+
+func (g *Gateway) logFullFor(req stock.Request) bool {
+	if stock.ShedFirst(req) {
+		return g.cfg.LogHalfFull != nil && g.cfg.LogHalfFull()
+	}
+	return g.cfg.LogFull != nil && g.cfg.LogFull() && stock.TraitsOf(req).Class != stock.Operator && !completes(req)
 }
 
 // sameSKU reports whether a and b are orders for the same SKU. It saves a lookup in batches.
@@ -90,8 +97,7 @@ func (g *Gateway) scatter(ctx context.Context, reqs []stock.Request, outs []stoc
 	var shares []share
 	for i, req := range reqs {
 		if logFull && needsLog(req) {
-			outs[i] = overloaded(boundLog)
-			g.metrics.overloaded[boundLog].Inc()
+			outs[i] = g.metrics.rejected(req, boundLog)
 			continue
 		}
 		r := g.leader(req.Target().Partition())
@@ -128,7 +134,10 @@ func (g *Gateway) launch(ctx context.Context, r *Replica, reqs []stock.Request) 
 func (r *Replica) takeTokens(reqs []stock.Request) *requestGroup {
 	group := newRequestGroup(r, reqs)
 	group.tokens, _ = r.tokensFor(reqs[0])
-	group.share = r.shareOf(stock.PartyOf(reqs[0]))
+	group.shedFirst = stock.ShedFirst(reqs[0])
+	if !group.shedFirst { // A real key with the same name keeps its whole share.
+		group.share = r.shareOf(stock.PartyOf(reqs[0]))
+	}
 	tokens := r.acquire(r.acquirePerSKU(group.requests, group.share), reqs[0], group.share)
 	group.setSent(tokens)
 	for i := range group.requests {
@@ -146,8 +155,7 @@ func (r *Replica) takeTokens(reqs []stock.Request) *requestGroup {
 
 // reject answers a request that got no admission token.
 func (r *Replica) reject(p *pending, bound string) {
-	p.setOutcome(overloaded(bound))
-	r.metrics.overloaded[bound].Inc()
+	p.setOutcome(r.metrics.rejected(p.flight.Req, bound))
 }
 
 // dispatch sends the requests in order, with one message for each actor.
@@ -239,6 +247,9 @@ type requestGroup struct {
 	requests []pending
 	tokens   *atomic.Int64 // Replica.tokens or Replica.completions
 	share    *tokenShare   // is charged for the tokens; may be nil
+	// shedFirst is stock.ShedFirst. reserved is the group's part of Replica.shadowReserved.
+	shedFirst bool
+	reserved  atomic.Int32
 	// readIndex is set for requests that a follower may refuse, and that must not be proposed.
 	readIndex *ReadIndex
 	// sent counts the requests that got a token, and left those of them without an outcome.
@@ -353,6 +364,9 @@ func (g *requestGroup) answered(sku *directoryEntry, n int64) {
 	sku.release(n)
 	g.share.add(-n)
 	if g.left.Add(-n) == 0 {
+		if g.shedFirst {
+			g.replica.shadowReserved.Add(-int64(g.reserved.Load()))
+		}
 		close(g.done)
 	}
 }

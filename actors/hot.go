@@ -80,10 +80,13 @@ func (s *shardActor) detectHot(h *skuHandler, clock stock.Time) {
 	if s.promoting[number] != 0 || len(s.hot)+len(s.promoting) >= maxHotDetected {
 		return
 	}
+	if h.shadow && s.hotShadow+len(s.promoting) >= maxHotShadow {
+		return
+	}
 	meta := stock.Meta{Key: fmt.Sprintf("hot-%d-%d", s.term, clock), Deadline: clock.Add(promotionTimeoutMS)}
 	s.promoting[number] = meta.Deadline
 	s.output.propose(&stock.Update{Meta: meta, SKU: h.ledger.Name(), Patch: stock.Patch{Hot: new(true)}}, nil, s.term)
-	s.r.metrics.detected.Inc()
+	h.metrics().detected.Inc()
 }
 
 // promote moves a SKU to its own actor.
@@ -102,8 +105,8 @@ func (s *shardActor) promote(ctx actor.Context, handler *skuHandler) {
 	ctx.Send(pid, &wake{})
 	handler.dirEntry.pid.Store(pid)
 	s.r.directory.hot.Store(handler.dirEntry, handler.ledger.Name())
-	s.r.metrics.hot.Inc()
-	s.r.metrics.promotions.Inc()
+	s.countHot(h, 1)
+	handler.metrics().promotions.Inc()
 }
 
 // demote requests the ledger back from a hot SKU's actor.
@@ -122,8 +125,8 @@ func (s *shardActor) attachLedger(ctx actor.Context, m *returnedLedger) {
 		return
 	}
 	delete(s.hot, number)
-	s.r.metrics.hot.Dec()
-	s.r.metrics.demotions.Inc()
+	s.countHot(h, -1)
+	handler.metrics().demotions.Inc()
 	handler.output = &s.output
 	handler.expiry = nil
 	for _, msg := range h.buffered {
@@ -145,7 +148,7 @@ func (s *shardActor) attachLedger(ctx actor.Context, m *returnedLedger) {
 func (s *shardActor) restore(ctx actor.Context, m *restored) {
 	for _, h := range s.hot {
 		ctx.Stop(h.pid)
-		s.r.metrics.hot.Dec()
+		s.countHot(h, -1)
 	}
 	s.abandonAll()
 	s.r.directory.clear()
@@ -167,7 +170,9 @@ func (s *shardActor) restore(ctx actor.Context, m *restored) {
 		}
 	})
 	for _, handler := range hot {
-		s.promote(ctx, handler)
+		if s.hasActorFor(handler.ledger) {
+			s.promote(ctx, handler)
+		}
 	}
 	close(m.done)
 }

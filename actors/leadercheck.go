@@ -23,12 +23,12 @@ func (b *outputBuffer) reply(p *pending, out stock.Outcome, term uint64) {
 	_, order := p.flight.Req.(*stock.Place)
 	switch {
 	case !out.Code.DependsOnState():
-		r.metrics.refused(out)
+		p.metrics().refused(out)
 		p.finish(out)
 	case r.cfg.FastRefusals && order && !out.Code.Executed():
 		out.Unconfirmed = true
-		r.metrics.refused(out)
-		r.metrics.fast.Inc()
+		p.metrics().refused(out)
+		p.metrics().fast.Inc()
 		p.finish(out)
 	default:
 		if p.isRetry() {
@@ -70,7 +70,7 @@ func (r *Replica) isSoleLeader(term uint64) bool {
 func (r *Replica) release(replies []unconfirmedReply) {
 	var all batchCompletion
 	for i := range replies {
-		r.metrics.refused(replies[i].out)
+		replies[i].p.metrics().refused(replies[i].out)
 		all.finish(replies[i].p, replies[i].out)
 	}
 	all.end()

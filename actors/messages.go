@@ -123,7 +123,7 @@ func undeliverableAll(priority []any, requests []*pending) {
 func undeliverable(msg any) {
 	switch m := msg.(type) {
 	case *pending:
-		m.group.replica.metrics.lost.Inc()
+		m.metrics().lost.Inc()
 		m.finish(stock.Outcome{Code: stock.NoLeader})
 	case *bundle:
 		for _, p := range m.requests {

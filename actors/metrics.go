@@ -1,6 +1,7 @@
 package actors
 
 import (
+	"slices"
 	"strconv"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -17,6 +18,8 @@ type metrics struct {
 	checks     [endOfResults]prometheus.Counter
 	follower   [endOfFollowerResults]prometheus.Counter
 	overloaded map[string]prometheus.Counter // by bound
+	// discarded counts shadow traffic, and is not registered.
+	discarded *metrics
 
 	parked, hot, broken, unconfirmed                          prometheus.Gauge
 	detected, promotions, demotions, full, voided, applyWaits prometheus.Counter
@@ -133,6 +136,15 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	return m
 }
 
+// rejected counts a request that reached a bound before its actor, and returns its outcome.
+func (m *metrics) rejected(req stock.Request, bound string) stock.Outcome {
+	if stock.IsShadowRequest(req) {
+		return overloaded(stock.BoundShadowPending)
+	}
+	m.overloaded[bound].Inc()
+	return overloaded(bound)
+}
+
 func (m *metrics) refused(out stock.Outcome) {
 	m.outcomes[0][out.Code].Inc()
 	m.overload(out)
@@ -237,7 +249,7 @@ func (c replicaCollector) Collect(ch chan<- prometheus.Metric) {
 		gauge(descTerm, float64(r.Term()))
 		gauge(descClock, float64(aheadMS)/1000)
 		gauge(descHash, float64(hashIndex))
-		gauge(descShortfall, float64(len(r.directory.shortfalls())))
+		gauge(descShortfall, float64(len(slices.DeleteFunc(r.directory.shortfalls(), stock.IsShadow))))
 		gauge(descFrozen, float64(len(r.directory.namesIn(&r.directory.autoFrozen))))
 		gauge(descSealed, r.directory.longestSealed(r.clock.now()).Seconds())
 		gauge(descIdleStock, r.idleStockSeconds())

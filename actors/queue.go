@@ -33,7 +33,7 @@ func (h *skuHandler) serveQueue(clock stock.Time) (at stock.Time, ok bool) {
 			t.step = step
 			h.output.propose(step, nil, h.term)
 		}
-		h.r.metrics.untracked.Add(float64(h.admission.TakeUntracked()))
+		h.metrics().untracked.Add(float64(h.admission.TakeUntracked()))
 		h.reportIdleStock(h.admission.IdleStockSince(h.ledger, clock))
 	}
 	return at, true
@@ -41,7 +41,7 @@ func (h *skuHandler) serveQueue(clock stock.Time) (at stock.Time, ok bool) {
 
 func (h *skuHandler) reportIdleStock(since stock.Time) {
 	switch {
-	case since == h.queue.idleSince:
+	case since == h.queue.idleSince, h.shadow:
 		return
 	case since == 0:
 		h.r.idleStock.Delete(h.ledger.Number())

@@ -55,6 +55,9 @@ type Replica struct {
 	// changedAllAt is the last entry or snapshot that may have changed any ledger.
 	changedAllAt atomic.Uint64
 
+	shadowBudget   atomic.Pointer[ShadowBudget]
+	shadowReserved atomic.Int64 // bytes for the shadow commands in flight
+
 	completions atomic.Int64 // tokens in use by the class stock.Completion
 	// leading ends with the newest term that was opened. It is nil before the first.
 	leading atomic.Pointer[context.Context]

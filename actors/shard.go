@@ -26,6 +26,8 @@ type shardActor struct {
 
 	handlers map[uint32]*skuHandler // active cold SKUs, by number
 	hot      map[uint32]*hotSKU     // SKUs with their own actor
+	// hotShadow counts the shadow SKUs in hot.
+	hotShadow int
 	// promoting holds the deadlines of the automatic promotions in flight, by SKU number.
 	promoting map[uint32]stock.Time
 	// queues names the cold SKUs with a queue, by number. serveAt is their next evaluation.
@@ -71,7 +73,7 @@ func (s *shardActor) Receive(ctx actor.Context) {
 		undeliverableAll(s.box.close())
 		undeliverableAll(s.postponed, nil)
 		s.abandonAll()
-		s.r.metrics.hot.Sub(float64(len(s.hot)))
+		s.r.metrics.hot.Sub(float64(len(s.hot) - s.hotShadow))
 	}
 }
 
@@ -157,14 +159,16 @@ func (s *shardActor) request(ctx actor.Context, p *pending, clock stock.Time) {
 
 // admitNew admits a request for an unknown SKU, which has no handler yet.
 func (s *shardActor) admitNew(p *pending, clock stock.Time) {
-	switch action, out := s.book.AdmitNew(p.flight.Req, clock); {
-	case action == stock.Reply:
+	if action, out := s.book.AdmitNew(p.flight.Req, clock); action == stock.Reply {
 		s.output.reply(p, out, s.term)
-	case s.r.memoryPressure().Refuses(p.flight.Req, nil):
-		s.output.reply(p, overloaded(boundMemory), s.term)
-	default:
-		s.output.propose(p.flight.Req.(stock.Command), p, s.term)
+		return
 	}
+	bound := s.r.reserveMemory(p, nil)
+	if bound != "" {
+		s.output.reply(p, overloaded(bound), s.term)
+		return
+	}
+	s.output.propose(p.flight.Req.(stock.Command), p, s.term)
 }
 
 // handler returns the handler of a cold SKU and creates it if necessary.
@@ -310,7 +314,7 @@ func (s *shardActor) reply(it item, out stock.Outcome) {
 		return
 	}
 	joined := it.p.flight.TakeJoined()
-	s.r.metrics.answered(out)
+	it.p.metrics().answered(out)
 	it.p.finish(out)
 	for _, f := range joined {
 		s.output.reply(f.Owner.(*pending), out, it.term)
@@ -339,6 +343,9 @@ func (s *shardActor) applyToShard(ctx actor.Context, at stock.Position, e *entry
 	s.forgetRemoved()
 	if it.p != nil {
 		s.replies = append(s.replies, reply{it.p, out})
+	}
+	if it.cmd.Kind() == stock.KindFlushSpan {
+		s.measureShadowSKUs(reach)
 	}
 	if stock.TraitsOf(it.cmd).OpensTerm {
 		s.open(ctx, e.term)

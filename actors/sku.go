@@ -25,6 +25,7 @@ type skuHandler struct {
 	expiry  stock.Command
 	retryAt stock.Time
 	replies []reply
+	shadow  bool
 	touched bool // listed in shardActor.touched
 	// inDemand is set by the first request for a cold SKU that is not of the class stock.Catalogue.
 	inDemand bool
@@ -46,6 +47,7 @@ type reply struct {
 
 func newSKUHandler(r *Replica, l *stock.Ledger, dirEntry *directoryEntry, term uint64, t *outputBuffer) *skuHandler {
 	h := &skuHandler{r: r, ledger: l, dirEntry: dirEntry, term: term, output: t, refunds: r.directory.refundSet()}
+	h.shadow = l.Shadow()
 	h.admission.MaxParked = r.cfg.MaxParked
 	h.admission.MaxRemembered = r.cfg.MaxRemembered
 	h.admission.MaxRecords = r.cfg.MaxRecords
@@ -93,15 +95,16 @@ func (h *skuHandler) dispatch(f *stock.Flight, action stock.Action, out stock.Ou
 		}
 		h.output.reply(p, out, h.term)
 	case stock.Propose:
-		if h.r.memoryPressure().Refuses(f.Req, h.ledger) {
-			joined, out := h.admission.Finish(f), overloaded(boundMemory)
+		bound := h.r.reserveMemory(p, h.ledger)
+		if bound != "" {
+			joined, out := h.admission.Finish(f), overloaded(bound)
 			h.output.reply(p, out, h.term)
 			h.replyToDuplicates(joined, out)
 			return
 		}
 		h.output.propose(f.Req.(stock.Command), p, h.term)
 	case stock.Park:
-		h.r.metrics.parked.Inc()
+		h.metrics().parked.Inc()
 	case stock.Join:
 		// The original may be in the log, so this duplicate must not time out as "not executed".
 		if _, order := f.Req.(*stock.Place); order {
@@ -113,10 +116,11 @@ func (h *skuHandler) dispatch(f *stock.Flight, action stock.Action, out stock.Ou
 // passCheck replies to a Check that would let a Place be proposed. It needs no leadership check,
 // because it promises nothing: the log decides the Begin or Prepare that follows.
 func (h *skuHandler) passCheck(p *pending, out stock.Outcome) {
-	if h.r.memoryPressure().Refuses(p.flight.Req, h.ledger) {
-		out = overloaded(boundMemory)
+	bound := h.r.reserveMemory(p, h.ledger)
+	if bound != "" {
+		out = overloaded(bound)
 	}
-	h.r.metrics.refused(out)
+	h.metrics().refused(out)
 	p.finish(out)
 }
 
@@ -205,7 +209,7 @@ func (h *skuHandler) publishAndReply() {
 	for i := range h.replies {
 		a := &h.replies[i]
 		joined := h.admission.Finish(&a.p.flight)
-		h.r.metrics.answered(a.out)
+		h.metrics().answered(a.out)
 		all.finish(a.p, a.out)
 		if len(joined) > 0 {
 			h.replyToDuplicates(joined, a.out)
@@ -224,15 +228,18 @@ func (h *skuHandler) publishAndReply() {
 func (h *skuHandler) publish() {
 	a := h.ledger.Availability()
 	h.dirEntry.published.Store(&a)
+	if h.shadow {
+		h.r.directory.shadow.update(h.dirEntry, h.ledger)
+	}
 	if short := a.Shortfall > 0; short != h.dirEntry.short {
 		h.dirEntry.short = short
 		mark(&h.r.directory.short, h.dirEntry, a.SKU, short)
 	}
-	if sealed := a.Draw == stock.DrawSealed; sealed != h.dirEntry.sealed {
+	if sealed := a.Draw == stock.DrawSealed; sealed != h.dirEntry.sealed && !h.shadow {
 		h.dirEntry.sealed = sealed
 		mark(&h.r.directory.sealed, h.dirEntry, a.SKU, sealed)
 	}
-	if a.AutoFrozen != h.dirEntry.autoFrozen {
+	if a.AutoFrozen != h.dirEntry.autoFrozen && !h.shadow {
 		h.dirEntry.autoFrozen = a.AutoFrozen
 		mark(&h.r.directory.autoFrozen, h.dirEntry, a.SKU, a.AutoFrozen)
 	}
@@ -274,7 +281,7 @@ func (h *skuHandler) retryParked() {
 	}
 	now := h.r.clock.now()
 	h.admission.Reconsider(h.ledger, now, h.abandoned, func(f *stock.Flight, action stock.Action, out stock.Outcome) {
-		h.r.metrics.parked.Dec()
+		h.metrics().parked.Dec()
 		if action == 0 {
 			action, out = stock.Reply, stock.Outcome{Code: stock.DeadlineExceeded}
 		}
@@ -312,7 +319,7 @@ func (h *skuHandler) close() {
 	h.term = 0
 	h.reportIdleStock(0)
 	for _, f := range h.admission.Clear() {
-		h.r.metrics.parked.Dec()
+		h.metrics().parked.Dec()
 		p := f.Owner.(*pending)
 		joined := h.admission.Finish(f)
 		p.finish(stock.Outcome{Code: stock.NoLeader})

@@ -52,6 +52,7 @@ func (s *shardActor) sweep(ctx actor.Context) {
 		return
 	}
 	s.hotSweepAt = now.Add(sweepEveryMS)
+	s.shedShadowSKUs(now)
 	for _, h := range s.hot {
 		h.send(ctx, &sweep{})
 	}

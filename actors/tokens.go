@@ -94,5 +94,8 @@ func (r *Replica) tokensFor(req stock.Request) (tokens *atomic.Int64, limit int)
 	if class == stock.Completion {
 		return &r.completions, stock.CompletionLimit(r.cfg.MaxTokens)
 	}
+	if stock.ShedFirst(req) {
+		return &r.tokens, stock.ShadowLimit(r.cfg.MaxTokens)
+	}
 	return &r.tokens, r.cfg.MaxTokens + class.Reserved(operatorTokens)
 }

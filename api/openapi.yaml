@@ -3512,7 +3512,7 @@ components:
     Watch:
       type: object
       required: [server_time, node, role, seconds, sku, skus, pipeline, nodes, shards, events,
-                 alerts]
+                 alerts, shadow_skus]
       properties:
         server_time: {$ref: '#/components/schemas/Time'}
         node: {type: string}
@@ -3532,6 +3532,7 @@ components:
           type: array
           items: {$ref: '#/components/schemas/WatchEvent'}
         alerts: {type: array, maxItems: 5, items: {$ref: '#/components/schemas/Alert'}}
+        shadow_skus: {$ref: '#/components/schemas/Count', description: Shadow SKUs in the cluster. Above 0 during a rehearsal.}
     WatchSeconds:
       description: Element i of each array belongs to the Unix second from + i.
       type: object

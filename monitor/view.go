@@ -47,6 +47,7 @@ func (m *Monitor) Watch(ctx context.Context, sku string, since int64) (*watch.Vi
 	limits := alert.Tolerance{StandbyLag: m.cfg.MaxStandbyLag, Now: now}
 	v.Pipeline, v.Alerts = worstStages(local, reports), alert.List(overview, shards, firing, limits)
 	v.Nodes, v.Shards = describeNodes(overview, shards, reports), describeShards(shards)
+	v.ShadowSKUs = countShadowSKUs(m.cfg.Members.Nodes())
 	followsBusiest := sku == ""
 	if followsBusiest && len(v.SKUs) > 0 {
 		sku = v.SKUs[0].SKU
@@ -62,6 +63,22 @@ func (m *Monitor) Watch(ctx context.Context, sku string, since int64) (*watch.Vi
 	slices.Reverse(v.Events)
 	slices.SortStableFunc(v.Events, func(a, b watch.Event) int { return b.At.Compare(a.At.Time) })
 	return v, nil
+}
+
+// countShadowSKUs takes each shard's count from the reachable replica that has applied the most.
+func countShadowSKUs(nodes []membership.NodeReport) (count int64) {
+	newest := make(map[uint32]membership.ReplicaProgress)
+	for _, node := range nodes {
+		for _, r := range node.Replicas {
+			if node.Reachable && r.Applied >= newest[r.Shard].Applied {
+				newest[r.Shard] = r.ReplicaProgress
+			}
+		}
+	}
+	for _, r := range newest {
+		count += r.ShadowSKUs
+	}
+	return count
 }
 
 func (m *Monitor) status(ctx context.Context) (meta.Overview, []meta.ShardStatus, error) {

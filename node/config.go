@@ -29,8 +29,8 @@ import (
 )
 
 // Config configures a node. Most fields match a flag of holdfast serve; see docs/configuration.md.
-// Zero values take the defaults of DefaultConfig, except BootstrapWait, DrainGrace, FeedBytes and
-// HotRPS.
+// Zero values take the defaults of DefaultConfig, except BootstrapWait, DrainGrace, FeedBytes,
+// HotRPS and ShadowMemoryPercent.
 type Config struct {
 	NodeID, DataDir string
 	// HTTP, Admin and Peer are listen addresses. Port 0 selects a free port.
@@ -108,6 +108,8 @@ type Config struct {
 
 	// MemoryLimit is in bytes; 0 means no limit. The caller sets the Go runtime's limit itself.
 	MemoryLimit int64
+	// ShadowMemoryPercent is the part of MemoryLimit that shadow SKUs may use.
+	ShadowMemoryPercent int
 
 	Logger          *slog.Logger
 	DroppedLogLines func() uint64     // lines that Logger could not write
@@ -174,6 +176,8 @@ func DefaultConfig() Config {
 		Retention: 24 * time.Hour,
 		// A SKU this busy gets its own actor, so that it does not delay the shard's other SKUs.
 		HotRPS: 2000,
+		// This fits between the use at which shadow SKUs stop growing and that which deletes them.
+		ShadowMemoryPercent: 10,
 		// A consumer can be down for days, unless a large sale fills the files first.
 		FeedBytes: 1 << 30, FeedAge: 7 * 24 * time.Hour,
 		// These bound the memory of waiting requests. A node may forward all that a shard admits.
@@ -201,7 +205,7 @@ func DefaultConfig() Config {
 func (c Config) withDefaults() Config {
 	defaults := DefaultConfig()
 	defaults.BootstrapWait, defaults.DrainGrace, defaults.FeedBytes, defaults.HotRPS = 0, 0, 0, 0
-	defaults.MaxFlushDelay = 0
+	defaults.MaxFlushDelay, defaults.ShadowMemoryPercent = 0, 0
 	defaults.Opening = func(string) {}
 	defaults.DroppedLogLines = func() uint64 { return 0 }
 	fillZeroFields(&c, defaults)
@@ -267,6 +271,8 @@ func (c *Config) check() error {
 		return configError("--feed-bytes %d: must be 0 or at least %d", c.FeedBytes, feed.MinBytes)
 	case c.RefusalEntries < 0 || c.RefusalEntries > monitor.MaxRefusalEntries:
 		return configError("--refusal-entries %d: must be 1 to %d", c.RefusalEntries, monitor.MaxRefusalEntries)
+	case c.ShadowMemoryPercent < 0 || c.ShadowMemoryPercent > maxShadowMemoryPercent:
+		return configError("--shadow-memory-percent %d: must be 0 to %d", c.ShadowMemoryPercent, maxShadowMemoryPercent)
 	case c.MaxStandbyLag < 0:
 		return configError("--max-standby-lag %v: must not be negative", c.MaxStandbyLag)
 	case c.Shards > meta.MaxShards:

@@ -233,7 +233,8 @@ func usedMemory() (used int64) {
 }
 
 func (n *Node) memory() membership.Memory {
-	return membership.Memory{Used: n.cfg.World.MemoryUsed(), Limit: n.cfg.MemoryLimit}
+	shadow := max(n.shadowInUse.Load(), n.gateway.ShadowUse().Bytes) // first, as it falls after Used
+	return membership.Memory{Used: n.cfg.World.MemoryUsed(), Limit: n.cfg.MemoryLimit, Shadow: shadow, ShadowLimit: n.cfg.shadowLimit()}
 }
 
 func pressureOf(m membership.Memory) stock.MemoryPressure {
@@ -305,6 +306,12 @@ func (n *Node) registerMetrics() {
 	f.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "holdfast_memory_used_bytes", Help: "Memory in use after the last garbage collection (memory-limit).",
 	}, func() float64 { return float64(c.World.MemoryUsed()) })
+	f.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "holdfast_shadow_bytes", Help: "Memory of the shadow SKUs in this node's replicas (shadow-memory-percent).",
+	}, func() float64 { return float64(n.gateway.ShadowUse().Bytes) })
+	f.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "holdfast_shadow_skus", Help: "Shadow SKUs in this node's replicas.",
+	}, func() float64 { return float64(n.gateway.ShadowUse().SKUs) })
 	registerLimits(f, "items", 1, map[string]int{
 		"max-pending": c.MaxPending, "max-parked": c.MaxParked, "max-remembered": c.MaxRemembered,
 		"max-records-per-caller": c.MaxRecords, "apply-backlog": c.ApplyBacklog, "flush-backlog": int(c.FlushBacklog),
@@ -317,7 +324,7 @@ func (n *Node) registerMetrics() {
 		"max-body-bytes": c.MaxBodyBytes, "max-batch-bytes": c.MaxBatchBytes, "max-body-memory": c.MaxBodyMemoryBytes,
 		"max-forwarded-bytes": c.MaxForwardedBytes, "snapshot-bytes": c.SnapshotBytes, "memory-limit": c.MemoryLimit,
 		"wal-segment-bytes": c.WALSegmentBytes, "wal-soft-bytes": c.WALSoftBytes, "wal-hard-bytes": c.WALHardBytes,
-		"feed-bytes": c.FeedBytes,
+		"feed-bytes": c.FeedBytes, "shadow-memory-percent": c.shadowLimit(),
 	})
 	registerLimits(f, "seconds", time.Second, map[string]time.Duration{
 		"body-timeout": c.BodyTimeout, "max-batch-wait": c.MaxBatchWait, "feed-age": c.FeedAge,

@@ -41,8 +41,9 @@ const (
 // maintainer applies the status of other nodes to the local components.
 type maintainer struct {
 	*Node
-	shards  []sinkState // indexed by shard id
-	raising atomic.Bool // a task raises the level or creates the ticket key
+	shards     []sinkState // indexed by shard id
+	raising    atomic.Bool // a task raises the level or creates the ticket key
+	collecting atomic.Bool // a task runs the garbage collector, or pauses after it
 	// The table versions of the last successful and the last failed write to tableFile.
 	savedVersion, failedVersion uint64
 }
@@ -70,6 +71,7 @@ func (t *trailingIndex) follow(now time.Time, index uint64) uint64 {
 func (mt *maintainer) run() {
 	defer mt.saveTable() // The last table may show that this node was removed.
 	for running := true; running; running = sleep(mt.ctx, maintenanceInterval) {
+		mt.releaseShadowMemory()
 		nodes := mt.nodeReports()
 		mt.monitor.Observe(nodes)
 		mt.peerMemoryShort.Store(anyLimitsPostponing(nodes))
@@ -117,7 +119,7 @@ func (mt *maintainer) maintainShard(
 		id, node := meta.RaftID(m.Node, m.Number), nodes[m.Node]
 		// The fullest voter counts. An unreachable voter does not, or a lost node would stop sales.
 		if m.Role == meta.Voter && node.Reachable {
-			pressure = max(pressure, pressureOf(node.Memory))
+			pressure = max(pressure, pressureOnRealOrders(node.Memory))
 		}
 		switch remote := node.Replica(local.Shard); {
 		case m.Node == mt.cfg.NodeID:
@@ -140,6 +142,9 @@ func (mt *maintainer) maintainShard(
 		}
 	}
 	r.SetMemoryPressure(pressure)
+	if budget, known := shadowBudget(local.Shard, members, nodes); known {
+		r.SetShadowBudget(budget)
+	}
 	if sources := slices.Concat(near, far); local.Missing.Any() && len(sources) > 0 {
 		mt.startOnce(&mt.shards[local.Shard].seeding, func() { mt.seed(local.Shard, sources) })
 	}

@@ -88,7 +88,8 @@ type Node struct {
 	cancel  context.CancelFunc
 	wg      sync.WaitGroup
 
-	peerMemoryShort atomic.Bool // see flushIsUrgent
+	peerMemoryShort atomic.Bool  // see flushIsUrgent
+	shadowInUse     atomic.Int64 // bytes; see releaseShadowMemory
 
 	replaced struct { // see stopReplaced
 		sync.Mutex
@@ -225,7 +226,7 @@ func (n *Node) openShards() (err error) {
 		return err
 	}
 	n.gateway = actors.NewGateway(actors.Config{
-		Partitions: meta.Partitions(n.id.Shards), LogFull: n.log.OverSoftBound,
+		Partitions: meta.Partitions(n.id.Shards), LogFull: n.log.OverSoftBound, LogHalfFull: n.logHalfFull,
 		Now: c.World.Now, Logger: c.Logger, Registerer: n.registry,
 	})
 	n.resolver = cart.NewResolver(cart.ResolverConfig{

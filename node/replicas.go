@@ -60,7 +60,7 @@ func (n *Node) newMachine(group *raftgroup.Group) (raftgroup.Machine, error) {
 	first.Settings = meta.DefaultSettings().ForShard(stock.DefaultSettings())
 	first.Settings.ExpiryBatch = cmp.Or(n.cfg.World.ExpiryBatch, first.Settings.ExpiryBatch)
 	first.Settings.RetentionMS = c.Retention.Milliseconds()
-	return n.gateway.NewReplica(actors.ReplicaConfig{
+	replica := n.gateway.NewReplica(actors.ReplicaConfig{
 		Shard: id, ID: meta.RaftID(c.NodeID, group.Number()), Log: group, Feed: events,
 		Init: first, FirstLevel: n.firstLevel(),
 		MaxTokens: c.MaxPending, MaxParked: c.MaxParked, MaxRemembered: c.MaxRemembered, MaxRecords: c.MaxRecords,
@@ -88,7 +88,10 @@ func (n *Node) newMachine(group *raftgroup.Group) (raftgroup.Machine, error) {
 				group.Fail(index, err)
 			}
 		},
-	}), nil
+	})
+	// This budget applies until the maintainer has the reports of the voters.
+	replica.SetShadowBudget(actors.ShadowBudget{Bytes: shadowRoom(n.memory()) / int64(n.id.Shards)})
+	return replica, nil
 }
 
 func replicaIDs(group *raftgroup.Group) (voters, learners []string) {
@@ -196,6 +199,8 @@ func (n *Node) report() (all []membership.ReplicaProgress) {
 			RetentionMS: settings.RetentionMS, SoldRetentionMS: settings.SoldRetentionMS, MaxOpenOrders: settings.MaxOpenOrders,
 		}
 		p.HashIndex, p.Hash = r.MarkedHash()
+		shadow := r.ShadowUse()
+		p.ShadowSKUs, p.ShadowBytes = shadow.SKUs, shadow.Bytes
 		if st, ok := flushing[id]; ok {
 			p.Flushed, p.LagOrders, p.LagMS, p.Seeding = st.Index, st.LagOrders, st.LagMS, !st.Complete
 			p.Postponed = st.Postponed

@@ -24,9 +24,8 @@ const (
 // call is the state of one request across its attempts.
 type call struct {
 	*Entry
-	meta  stock.Meta
-	party stock.Party
-	goal  goal
+	meta stock.Meta
+	goal goal
 	// change is nil for a placement.
 	change *Change
 	// newBegin returns a new command each time, because an actor may still read the previous copy.
@@ -50,8 +49,18 @@ type call struct {
 func (e *Entry) newCall(m stock.Meta, lines []Line, verify Verifier) *call {
 	m.Deadline = 0 // The forwarder derives it from the context.
 	return &call{
-		Entry: e, meta: m, party: stock.Party(m.Caller), lines: lines, verify: verify, tickets: make(map[string]*stock.Ticket),
+		Entry: e, meta: m, lines: lines, verify: verify, tickets: make(map[string]*stock.Ticket),
 	}
+}
+
+// shadow is valid once the goal has its coordinator, which precedes every use of a slot.
+func (c *call) shadow() bool { return stock.IsShadow(c.goal.coordinator) }
+
+func (c *call) party() stock.Party {
+	if c.shadow() {
+		return shadowCarts
+	}
+	return stock.Party(c.meta.Caller)
 }
 
 // runAfter is run for an order whose Place returned HasPools.
@@ -91,7 +100,7 @@ func (c *call) conclude(ctx context.Context, out stock.Outcome) stock.Outcome {
 		out.Replayed = false
 	}
 	out.Resent = false
-	return c.settle(ctx, c.party, out)
+	return c.settle(ctx, c.party(), out)
 }
 
 // attempt runs steps 1 to 5 once. After Aborted or Outdated, the caller starts again.
@@ -181,10 +190,10 @@ func (c *call) begin(ctx context.Context, plan *stock.Plan) stock.Outcome {
 			out.Code = stock.DeadlineExceeded
 		}
 	case out.Code == stock.OutcomeUnknown:
-		c.metrics.unknown.Inc()
+		c.metricsOf(c.shadow()).unknown.Inc()
 		c.finishLostBegin()
 	case out.Order != nil && !out.Replayed:
-		c.metrics.committed.Inc()
+		c.metricsOf(c.shadow()).committed.Inc()
 	case out.Resent:
 		c.copyInFlight, c.mayHaveCommitted = true, true
 	}
@@ -200,7 +209,7 @@ func (c *call) finishLostBegin() {
 	c.hasSlot = false
 	rest := &call{Entry: c.Entry, goal: c.goal, tickets: c.tickets}
 	lookup := c.newBegin(c.meta, &stock.Plan{})
-	c.start(c.party, func() {
+	c.start(c.party(), func() {
 		ctx, cancel := context.WithTimeout(rest.ctx, voteTimeout)
 		defer cancel()
 		if t := rest.cfg.Forwarder.Do(ctx, lookup).Transaction; t != nil {
@@ -225,7 +234,7 @@ func (c *call) follow(ctx context.Context, begun stock.Outcome) stock.Outcome {
 	}
 	c.hasSlot, c.undecided = false, true
 	prepares, decided, resolved := c.prepares(t), make(chan decision, 1), make(chan struct{})
-	started := c.start(c.party, func() {
+	started := c.start(c.party(), func() {
 		d := c.decide(t, prepares)
 		decided <- d
 		c.deliver(d.Decision, resolved)
@@ -273,15 +282,16 @@ func (e *Entry) decide(t *stock.Transaction, prepares []stock.Request) (d decisi
 	deciding, cancel := context.WithTimeout(e.ctx, decideTimeout)
 	defer cancel()
 	d.Outcome = e.cfg.Forwarder.Do(deciding, t.Decide(commit))
+	metrics := e.metricsOf(t.Order.Shadow())
 	switch d.Code {
 	case stock.OK:
-		e.metrics.committed.Inc()
+		metrics.committed.Inc()
 	case stock.Aborted:
-		e.metrics.aborted.Inc()
+		metrics.aborted.Inc()
 	case stock.Outdated:
-		e.metrics.outdated.Inc()
+		metrics.outdated.Inc()
 	default:
-		e.metrics.unknown.Inc()
+		metrics.unknown.Inc()
 	}
 	return d
 }
@@ -310,8 +320,11 @@ func (c *call) takeSlot() stock.Outcome {
 	if c.hasSlot {
 		return stock.Outcome{}
 	}
-	code := c.acquire(c.party)
+	code := c.acquire(c.party())
 	c.hasSlot = code == 0
+	if code == stock.Overloaded && c.shadow() {
+		return overloaded(stock.BoundShadowPending)
+	}
 	if code == stock.Overloaded {
 		c.metrics.overloaded.Inc()
 		return overloaded(BoundCarts)
@@ -322,7 +335,7 @@ func (c *call) takeSlot() stock.Outcome {
 func (c *call) releaseSlot() {
 	if c.hasSlot {
 		c.hasSlot = false
-		c.release(c.party)
+		c.release(c.party())
 	}
 }
 

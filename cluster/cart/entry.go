@@ -67,6 +67,8 @@ type Config struct {
 type Entry struct {
 	cfg     Config
 	metrics entryMetrics
+	// discarded counts shadow carts, and is not registered.
+	discarded entryMetrics
 
 	ctx    context.Context // of the steps that outlast their request; cancelled by Close
 	cancel context.CancelFunc
@@ -92,6 +94,7 @@ func New(cfg Config) *Entry {
 	}
 	e := &Entry{cfg: cfg, slotsBy: make(map[stock.Party]int64)}
 	e.metrics = newEntryMetrics(cfg.Registerer, e.Pending)
+	e.discarded = newEntryMetrics(nil, e.Pending)
 	e.ctx, e.cancel = context.WithCancel(context.Background())
 	return e
 }
@@ -177,6 +180,9 @@ func (e *Entry) settle(ctx context.Context, party stock.Party, out stock.Outcome
 	if out.Code == stock.Busy { // The time ended while the forwarder was repeating the request.
 		out.Code = stock.DeadlineExceeded
 	}
+	if d != nil && d.Order.Shadow() {
+		party = shadowCarts
+	}
 	if d == nil || e.acquire(party) != 0 {
 		return out
 	}
@@ -216,6 +222,9 @@ func (e *Entry) resolve(d *stock.Decision) bool {
 	return all
 }
 
+// shadowCarts is the party of all shadow carts. No key has this name.
+const shadowCarts stock.Party = "(shadow)"
+
 // acquire takes a slot from the party's share. It returns 0, or the reason why it cannot.
 func (e *Entry) acquire(party stock.Party) stock.Code {
 	e.mu.Lock()
@@ -223,6 +232,8 @@ func (e *Entry) acquire(party stock.Party) stock.Code {
 	switch {
 	case e.draining:
 		return stock.Draining
+	case party == shadowCarts && e.slots >= int64(stock.ShadowLimit(e.cfg.MaxCarts)):
+		return stock.Overloaded
 	case e.slots >= party.Ceiling(e.slotsBy[party], e.slots, int64(e.cfg.MaxCarts)):
 		return stock.Overloaded
 	}
@@ -261,6 +272,13 @@ func (e *Entry) start(party stock.Party, run func()) bool {
 
 // entryMetrics has a counter for each result of a transaction.
 type entryMetrics struct{ committed, aborted, outdated, unknown, overloaded prometheus.Counter }
+
+func (e *Entry) metricsOf(shadow bool) *entryMetrics {
+	if shadow {
+		return &e.discarded
+	}
+	return &e.metrics
+}
 
 func newEntryMetrics(reg prometheus.Registerer, pending func() int64) entryMetrics {
 	f := promauto.With(reg)

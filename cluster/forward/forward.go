@@ -106,6 +106,8 @@ type Forwarder struct {
 	metrics *metrics
 	outbox  *outbox
 	spread  spreadTable
+	// discarded counts shadow requests, and is not registered.
+	discarded *metrics
 	// listings has one element per listing in progress.
 	listings chan struct{}
 
@@ -143,6 +145,7 @@ func New(cfg Config) *Forwarder {
 		hints: make(map[uint32]route), hinted: make(chan struct{}), listings: make(chan struct{}, maxListings),
 		lookups: make(map[string]load),
 	}
+	f.discarded = newMetrics(nil)
 	f.waiting = [endOfWaits]waitCount{
 		forLeader:   newWaitCount(boundLeaderless, cfg.MaxLeaderless, f.metrics.leaderless),
 		forDecision: newWaitCount(boundBusy, cfg.maxBusy, f.metrics.busy),
@@ -380,8 +383,18 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	return m
 }
 
+func (f *Forwarder) metricsOf(r stock.Request) *metrics {
+	if stock.IsShadowRequest(r) {
+		return f.discarded
+	}
+	return f.metrics
+}
+
 // overload counts a request that reached a bound and returns its outcome.
-func (m *metrics) overload(bound string) stock.Outcome {
-	m.overloaded.WithLabelValues(bound).Inc()
+func (f *Forwarder) overload(r stock.Request, bound string) stock.Outcome {
+	if stock.IsShadowRequest(r) {
+		bound = stock.BoundShadowPending
+	}
+	f.metricsOf(r).overloaded.WithLabelValues(bound).Inc()
 	return stock.Outcome{Code: stock.Overloaded, Detail: &stock.Detail{Bound: bound}}
 }

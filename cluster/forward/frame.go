@@ -228,7 +228,9 @@ func (f *Forwarder) respond(q *requests, resp *response, requestBytes int) ([]by
 		resp.verdict, resp.outcomes = verdictTruncated, resp.outcomes[:len(resp.outcomes)/2]
 		body, err = resp.append(body[:0])
 	}
-	f.metrics.served[resp.verdict].Add(float64(len(q.list)))
+	if len(q.list) > 0 {
+		f.metricsOf(q.list[0]).served[resp.verdict].Add(float64(len(q.list)))
+	}
 	return body, err
 }
 

@@ -70,6 +70,24 @@ type laneKey struct {
 	kind          peer.Kind
 }
 
+func laneOf(r stock.Request, to route, shard uint32, kind peer.Kind) laneKey {
+	return laneKey{
+		node: to.node, address: to.address, shard: shard,
+		caller: callerOf(r), class: stock.TraitsOf(r).Class, party: partyOf(r), kind: kind,
+	}
+}
+
+// shedFirst is the party of all stock.ShedFirst requests, so that they share neither a frame nor a
+// part of a bound with a real key of the same name. No key has this name.
+const shedFirst stock.Party = "(shadow)"
+
+func partyOf(r stock.Request) stock.Party {
+	if stock.ShedFirst(r) {
+		return shedFirst
+	}
+	return stock.PartyOf(r)
+}
+
 // lane exists while it has a sender goroutine. Invariant: 0 < senders <= maxFrames
 type lane struct {
 	laneKey
@@ -124,6 +142,9 @@ func (o *outbox) post(key laneKey, b *batch) (bound string) {
 		maxBytes = maxRequests * MaxRequestBytes
 	}
 	switch {
+	case key.party == shedFirst && used.requests+int64(b.count) > int64(stock.ShadowLimit(o.f.cfg.MaxForwarded)),
+		key.party == shedFirst && used.bytes+int64(len(b.body)) > stock.ShadowLimit(o.f.cfg.MaxForwardedBytes):
+		return stock.BoundShadowPending
 	case used.requests+int64(b.count) > key.party.Ceiling(own.requests, used.requests, maxRequests):
 		return boundForwarded
 	case used.bytes+int64(len(b.body)) > key.party.Ceiling(own.bytes, used.bytes, maxBytes):

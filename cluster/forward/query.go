@@ -227,6 +227,9 @@ var errLookups = errors.New("forward: too many availability queries in flight")
 func (f *Forwarder) lookUp(ctx context.Context, node string, req peer.Request, limit int64) ([]byte, error) {
 	inFlight := f.countLookups(node, 1)
 	defer f.countLookups(node, -1)
+	if stock.IsShadow(string(req.Body)) && inFlight > stock.ShadowLimit(limit) {
+		return nil, errLookups
+	}
 	if inFlight > limit {
 		f.metrics.overloaded.WithLabelValues(boundLookups).Inc()
 		return nil, errLookups

@@ -75,7 +75,11 @@ func (t *spreadTable) add(c crowd, now time.Time, voters func() []string) (full 
 	if now.Before(t.crowds[c].until) {
 		return false
 	}
-	if len(t.crowds) >= maxSpread {
+	limit := maxSpread
+	if stock.IsShadow(c.sku) {
+		limit = stock.ShadowLimit(limit)
+	}
+	if len(t.crowds) >= limit {
 		// Looking at one random element bounds the work, and soon finds an expired element.
 		for old, s := range t.crowds {
 			if now.Before(s.until) {
@@ -117,7 +121,7 @@ func (f *Forwarder) noteRefusals(requests []request) {
 		}
 		shard := f.cfg.Gateway.ShardOf(r.req.Target().Partition())
 		if f.spread.add(previous, time.Now(), func() []string { return f.voters(shard) }) {
-			f.metrics.notSpread.Inc()
+			f.metricsOf(r.req).notSpread.Inc()
 		}
 	}
 }
@@ -168,10 +172,7 @@ func (f *Forwarder) chooseFollowers(rs []stock.Request, outs []stock.Outcome) ma
 		if node == f.route(shard).node {
 			continue
 		}
-		key := laneKey{
-			node: node, address: f.cfg.Routes.AddressOf(node), shard: shard,
-			caller: callerOf(r), class: stock.TraitsOf(r).Class, party: stock.PartyOf(r), kind: peer.KindRefusals,
-		}
+		key := laneOf(r, route{node: node, address: f.cfg.Routes.AddressOf(node)}, shard, peer.KindRefusals)
 		lanes[key] = append(lanes[key], i)
 	}
 	return lanes
@@ -193,7 +194,7 @@ func (f *Forwarder) refuseAt(ctx context.Context, to laneKey, rs []stock.Request
 	if bound := f.outbox.post(to, b); bound != "" {
 		return
 	}
-	f.metrics.follower.Add(float64(len(indexes)))
+	f.metricsOf(rs[indexes[0]]).follower.Add(float64(len(indexes)))
 	waiting, cancel := context.WithDeadline(ctx, b.deadline)
 	defer cancel()
 	var d delivery

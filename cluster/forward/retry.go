@@ -167,7 +167,7 @@ func (c *shardCall) send(to route, part []*request) {
 		c.sendRemote(to, a, copies)
 		return
 	}
-	c.f.metrics.local.Add(float64(len(part)))
+	c.f.metricsOf(copies[0]).local.Add(float64(len(part)))
 	ctx, cancel := context.WithCancel(c.ctx)
 	a.cancel = cancel
 	if !c.f.start(func() {
@@ -190,7 +190,7 @@ func (c *shardCall) nextCopy(r *request, deadline stock.Time) stock.Request {
 		r.deadline = deadline
 	}
 	if r.unresolved > 0 {
-		c.f.metrics.resends.Inc()
+		c.f.metricsOf(r.req).resends.Inc()
 	}
 	next := stock.Clone(r.req) // An actor may still read the previous copy.
 	m := next.(stock.Command).Head()
@@ -201,7 +201,7 @@ func (c *shardCall) nextCopy(r *request, deadline stock.Time) stock.Request {
 func (c *shardCall) sendRemote(to route, a *attempt, copies []stock.Request) {
 	// typicalRequestBytes exceeds most encoded requests, so that a batch's buffer rarely grows.
 	const typicalRequestBytes = 192
-	c.f.metrics.remote.Add(float64(len(copies)))
+	c.f.metricsOf(copies[0]).remote.Add(float64(len(copies)))
 	b := &batch{
 		body: make([]byte, 0, len(copies)*typicalRequestBytes), count: len(copies), deadline: c.until,
 		onDone: func(d delivery) { c.report(a, d) },
@@ -224,14 +224,14 @@ func (c *shardCall) sendRemote(to route, a *attempt, copies []stock.Request) {
 		}
 		b.attempt = max(b.attempt, uint16(min(a.requests[i].unresolved, math.MaxUint16)))
 	}
-	first := copies[0]
-	key := laneKey{to.node, to.address, c.shard, callerOf(first), stock.TraitsOf(first).Class, stock.PartyOf(first), b.pageBytes > 0, peer.KindRequests}
+	key := laneOf(copies[0], to, c.shard, peer.KindRequests)
+	key.listings = b.pageBytes > 0
 	if bound := c.f.outbox.post(key, b); bound != "" {
 		c.remove(a)
 		for _, r := range a.requests {
 			c.notExecuted(r, a, stock.DeadlineExceeded)
 			if r.unresolved == 0 {
-				c.finish(r, c.f.metrics.overload(bound))
+				c.finish(r, c.f.overload(r.req, bound))
 			}
 		}
 	}
@@ -368,7 +368,7 @@ func (c *shardCall) cancelAttempts() {
 // giveUp finishes r with a "not executed" outcome, or as unknown if a copy may have been proposed.
 func (c *shardCall) giveUp(r *request, out stock.Outcome) {
 	if r.unresolved > 0 {
-		c.f.metrics.unknown.Inc()
+		c.f.metricsOf(r.req).unknown.Inc()
 		out = stock.Outcome{Code: stock.OutcomeUnknown}
 	}
 	c.finish(r, out)

@@ -60,7 +60,7 @@ func (c *shardCall) countWaiting() {
 		}
 		for _, r := range c.requests {
 			if r.waits(w) {
-				c.giveUp(r, c.f.metrics.overload(c.f.waiting[w].bound))
+				c.giveUp(r, c.f.overload(r.req, c.f.waiting[w].bound))
 			}
 		}
 		c.f.addWaiting(w, c.requests[0].req, -now[w])
@@ -71,12 +71,15 @@ func (c *shardCall) countWaiting() {
 // addWaiting counts n more waiting requests like r. It returns false if they exceed their party's
 // part of the limit. n may be negative.
 func (f *Forwarder) addWaiting(w wait, r stock.Request, n int) bool {
-	count, party := &f.waiting[w], stock.PartyOf(r)
+	count, party := &f.waiting[w], partyOf(r)
 	limit := count.limit + stock.TraitsOf(r).Class.Reserved(operatorRequests)
 	count.gauge.Add(float64(n))
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	ceiling := party.Ceiling(count.byParty[party].requests, count.total, int64(limit))
+	if party == shedFirst {
+		ceiling = int64(stock.ShadowLimit(count.limit))
+	}
 	count.total += int64(n)
 	addLoad(count.byParty, party, n, 0)
 	return n < 0 || count.total <= ceiling

@@ -45,6 +45,8 @@ type NodeReport struct {
 // Memory is a node's memory use in bytes. Limit is 0 if there is no limit.
 type Memory struct {
 	Used, Limit int64
+	// Shadow is the part of Used that shadow ledgers take. A ShadowLimit of 0 allows none.
+	Shadow, ShadowLimit int64
 }
 
 // ReplicaReport is the status of one replica.
@@ -70,6 +72,8 @@ type ReplicaProgress struct {
 	LogTime stock.Time
 	// Hash is the state hash at HashIndex, which replicas compare to detect divergence (R24).
 	HashIndex, Hash uint64
+	// ShadowBytes is the memory of the ledgers of the ShadowSKUs.
+	ShadowSKUs, ShadowBytes int64
 	// Sink is the kind of storage, or "". It is complete up to the index Flushed.
 	Sink      string
 	Flushed   uint64

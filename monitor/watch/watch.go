@@ -33,6 +33,8 @@ type View struct {
 	Shards   meta.List[Shard]      `json:"shards"`
 	Events   meta.List[Event]      `json:"events"`
 	Alerts   meta.List[Alert]      `json:"alerts"`
+	// ShadowSKUs is above 0 during a rehearsal. The traffic and the SKUs above are all real.
+	ShadowSKUs int64 `json:"shadow_skus"`
 }
 
 // Seconds is the traffic of all public listeners. Element i of each list belongs to the Unix second

@@ -221,6 +221,9 @@ function header() {
   return h('header',
     brand(),
     h('div.subject', view === 'sale' && watch ? saleHeading() : h('h1', views[view].title)),
+    watch?.shadow_skus > 0 && h('span.pill',
+      { id: 'rehearsal', 'data-colour': 'held', title: 'Shadow traffic loads the nodes. Orders, requests and latency exclude it.' },
+      'Rehearsal running'),
     h('div.actions', watch?.role === 'admin' && views[view].actions?.(state)),
     h('nav', tab('sale'), tab('skus'), mayRead && tab('promotions'), tab('cluster'), mayRead && [tab('audit'), tab('explain')]),
     h('div.clock', watch && [h('span.pulse'), state.outage && 'offline ', clock(now)]));

@@ -87,6 +87,8 @@ func (o *nodeOptions) nodeFlags(f *pflag.FlagSet) {
 	f.StringVar(&o.DataDir, "data-dir", o.DataDir, "directory for the log, snapshots, change feed and SQLite database")
 	f.Int64Var(&c.MemoryLimit, "memory-limit", c.MemoryLimit,
 		"memory limit in bytes; new orders are rejected at 90% (default: GOMEMLIMIT, else 80% of the machine's or cgroup's memory)")
+	f.IntVar(&c.ShadowMemoryPercent, "shadow-memory-percent", c.ShadowMemoryPercent,
+		"percentage of the memory limit that shadow SKUs may use, at most 50; 0 allows none")
 	f.DurationVar(&o.drainTimeout, "drain-timeout", 20*time.Second, "time limit for a graceful shutdown")
 }
 
@@ -280,6 +282,7 @@ func checkSetting(f *pflag.Flag) error {
 	}
 	zeroAllowed := slices.Contains([]string{
 		"memory-limit", "bootstrap-wait", "drain-grace", "hot-rps", "feed-bytes", "max-queue-polls", "max-flush-delay",
+		"shadow-memory-percent",
 	}, f.Name)
 	if strings.HasPrefix(value, "-") || !zeroAllowed && (value == "0" || value == "0s") {
 		return usagef("--%s must be positive", f.Name)
