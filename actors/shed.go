@@ -15,9 +15,9 @@ const (
 	// maxHotShadow is the part of maxHotDetected that shadow SKUs can take. It also applies to those
 	// that a client marks as hot. Further ones stay in the shard actor.
 	maxHotShadow = 32
-	// shadowCommandBytes is reserved for a record or SKU until its call ends. It is about the size of
-	// an order with the longest strings.
-	shadowCommandBytes = 1024
+	// These sizes are reserved for a new record or SKU until its call ends. They are about those of
+	// an order and of a SKU with the longest strings.
+	shadowRecordBytes, shadowSKUBytes = 1024, 3072
 	// maxShadowDeletes limits the deletions of one sweep, because orders wait behind them.
 	maxShadowDeletes = 4096
 	// shadowDeleteTimeoutMS is far above a commit. The next sweep repeats a lost deletion.
@@ -128,12 +128,16 @@ func (s *shadowSet) names(limit int) (names []string) {
 func (r *Replica) reserveMemory(p *pending, l *stock.Ledger) (bound string) {
 	req := p.flight.Req
 	if p.group.shedFirst && addsShadowRecord(req, l) {
-		used := r.directory.shadow.bytes.Load() + r.shadowReserved.Load()
+		used := r.shadowReserved.Load() + r.directory.shadow.bytes.Load()
 		if budget := r.shadowBudget.Load(); budget != nil && used >= budget.Bytes {
 			return stock.BoundShadowMemory
 		}
-		p.group.reserved.Add(shadowCommandBytes)
-		r.shadowReserved.Add(shadowCommandBytes)
+		bytes := int32(shadowRecordBytes)
+		if l == nil || l.Deleted() {
+			bytes = shadowSKUBytes
+		}
+		p.group.reserved.Add(bytes)
+		r.shadowReserved.Add(int64(bytes))
 	}
 	if r.memoryPressure().Refuses(req, l) {
 		return boundMemory

@@ -217,8 +217,8 @@ const (
 	boundQuotes     = "quotes"
 
 	boundShadowRate    = "shadow_rate"
-	boundShadowPending = "shadow_pending"
-	boundShadowMemory  = "shadow_memory"
+	boundShadowPending = stock.BoundShadowPending
+	boundShadowMemory  = stock.BoundShadowMemory
 
 	boundWaitingRoomConns = "max-waiting-room-conns"
 	boundWaitingRoom      = "waiting-room-requests"

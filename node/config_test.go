@@ -34,6 +34,7 @@ func TestCheck(t *testing.T) {
 		"too long a flush delay": func(c *Config) { c.MaxFlushDelay = time.Minute + 1 },
 		"too short a retention":  func(c *Config) { c.Retention = time.Minute },
 		"a wrong file of keys":   func(c *Config) { c.Access.APIKeys = keys },
+		"too much shadow memory": func(c *Config) { c.ShadowMemoryPercent = 51 },
 		"no file of keys":        func(c *Config) { c.Access.APIKeys = keys + ".none" },
 		"half a pair":            func(c *Config) { c.Access.TLSCert = keys },
 		"no certificate":         func(c *Config) { c.Access.TLSCert, c.Access.TLSKey = keys, keys },

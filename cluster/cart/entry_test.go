@@ -167,3 +167,22 @@ func TestBusyDoesNotReachTheClient(t *testing.T) {
 		}
 	}
 }
+
+func TestShadowGetsAQuarterOfTheCarts(t *testing.T) {
+	t.Parallel()
+	a, b := stock.ShadowName("a"), stock.ShadowName("b")
+	withLedgers(t, "a=9 b=9 "+a+"=9 "+b+"=9", func(t *testing.T, w *ledgers) {
+		w.cfg.MaxCarts = 8
+		w.on("Prepare", w.slow(time.Second))
+		for i := range 2 {
+			go w.place(strconv.Itoa(i), a+" "+b)
+			synctest.Wait()
+		}
+		w.want(w.place("more", a+" "+b), "overloaded shadow_pending")
+		w.want(w.place("real", "a b"), "ok a=1 b=1")
+		synctest.Wait()
+		if rejected, committed := count(w.metrics.overloaded), count(w.metrics.committed); rejected != 0 || committed != 1 {
+			t.Errorf("the metrics count %v rejected and %v committed carts", rejected, committed)
+		}
+	})
+}

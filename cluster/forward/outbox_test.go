@@ -275,3 +275,49 @@ func TestBackoffThatEndsDuringStallIsNotMissed(t *testing.T) {
 		}
 	})
 }
+
+func TestShadowGetsAQuarterOfTheForwarder(t *testing.T) {
+	for bound, change := range map[string]func(*Config){
+		boundForwarded:      func(c *Config) { c.MaxForwarded = 32 },
+		boundForwardedBytes: func(c *Config) { c.MaxForwardedBytes = MaxRequestBytes },
+		boundLeaderless:     func(c *Config) { c.MaxLeaderless = 32 },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			w, shadow := newWorld(t, 1, 2, change), stock.ShadowName("shoe")
+			defer w.close()
+			w.create("shoe", 1000)
+			w.create(shadow, 1000)
+			if bound != boundLeaderless {
+				w.lead(w.shardOfSKU("shoe"), "n2")
+				w.nodes["n2"].stop()
+			}
+			send := func(r stock.Request) chan stock.Outcome {
+				answer := make(chan stock.Outcome, 1)
+				w.wg.Go(func() { answer <- w.nodes["n1"].do(time.Minute, r) })
+				synctest.Wait()
+				return answer
+			}
+			var flood chan stock.Outcome
+			sent := 0
+			for ; len(flood) == 0; sent++ {
+				c := order(fmt.Sprint("k", sent), 1)
+				c.SKU = shadow
+				flood = send(c)
+			}
+			if out := <-flood; sent == 1 || out.Code != stock.Overloaded || out.Detail.Bound != stock.BoundShadowPending {
+				t.Errorf("%s: shadow order %d ends with %+v", bound, sent, out)
+			}
+			passing := []chan stock.Outcome{send(&stock.Delete{SKU: shadow})}
+			for i := range 2 * sent {
+				passing = append(passing, send(order(fmt.Sprint("r", i), 1)))
+			}
+			w.nodes["n2"].resume()
+			w.lead(w.shardOfSKU("shoe"), "n2")
+			for i, answer := range passing {
+				if out := <-answer; out.Code != stock.OK {
+					t.Errorf("%s: request %d behind the flood: %v", bound, i, out.Code)
+				}
+			}
+		})
+	}
+}

@@ -1612,6 +1612,11 @@ export interface components {
              * @description Deletes the SKU and its draw this long after closes_at, as with purge. 0 is never. The default is 0.
              */
             delete_after_ms?: number;
+            /**
+             * Format: int64
+             * @description Only with a shadow key. Deletes the SKU and all its orders this long after its creation. The default is 3600000.
+             */
+            shadow_ttl_ms?: number;
         };
         /** @description Limits beyond which the SKU freezes itself. An empty object has no limits. */
         AutoFreeze: {
@@ -1753,6 +1758,11 @@ export interface components {
              * @description 0, or at least 1000.
              */
             delete_after_ms?: number | null;
+            /**
+             * Format: int64
+             * @description Only with a shadow key. It must match that of an existing SKU.
+             */
+            shadow_ttl_ms?: number | null;
         };
         DeletedSku: {
             sku: components["schemas"]["SkuName"];
@@ -2006,6 +2016,8 @@ export interface components {
             /** @description Node ID. Empty if there is no leader. */
             leader: string;
             as_of_index: components["schemas"]["LogIndex"];
+            /** @description Only a shadow SKU has it. */
+            shadow_ttl_ms?: components["schemas"]["Count"];
         };
         Shortfall: {
             shortfall: components["schemas"]["Count"];
@@ -2485,6 +2497,8 @@ export interface components {
             /** @description Recent events of the cluster and the SKU, newest first, regardless of since. */
             events: components["schemas"]["WatchEvent"][];
             alerts: components["schemas"]["Alert"][];
+            /** @description Shadow SKUs in the cluster. Above 0 during a rehearsal. */
+            shadow_skus: components["schemas"]["Count"];
         };
         /** @description Element i of each array belongs to the Unix second from + i. */
         WatchSeconds: {
@@ -2663,6 +2677,7 @@ export interface components {
             /** @enum {string} */
             event: "request" | "response" | "denied";
             request_id: string;
+            /** @description A shadow key's name is followed by "(shadow)". */
             key_name: string;
             remote: string;
             /** @enum {string} */
@@ -3264,6 +3279,7 @@ export interface components {
         Problem: {
             headers: {
                 "X-Request-Id": components["headers"]["X-Request-Id"];
+                "Holdfast-Shadow": components["headers"]["Holdfast-Shadow"];
                 "Retry-After": components["headers"]["Retry-After"];
                 "Server-Timing": components["headers"]["Server-Timing"];
                 "Holdfast-Shard": components["headers"]["Holdfast-Shard"];
@@ -3284,6 +3300,7 @@ export interface components {
         NotModified: {
             headers: {
                 "X-Request-Id": components["headers"]["X-Request-Id"];
+                "Holdfast-Shadow": components["headers"]["Holdfast-Shadow"];
                 ETag: components["headers"]["ETag"];
                 [name: string]: unknown;
             };
@@ -3293,6 +3310,7 @@ export interface components {
         Sku: {
             headers: {
                 "X-Request-Id": components["headers"]["X-Request-Id"];
+                "Holdfast-Shadow": components["headers"]["Holdfast-Shadow"];
                 [name: string]: unknown;
             };
             content: {
@@ -3303,6 +3321,7 @@ export interface components {
         Draw: {
             headers: {
                 "X-Request-Id": components["headers"]["X-Request-Id"];
+                "Holdfast-Shadow": components["headers"]["Holdfast-Shadow"];
                 [name: string]: unknown;
             };
             content: {
@@ -3313,6 +3332,7 @@ export interface components {
         PlanOnly: {
             headers: {
                 "X-Request-Id": components["headers"]["X-Request-Id"];
+                "Holdfast-Shadow": components["headers"]["Holdfast-Shadow"];
                 [name: string]: unknown;
             };
             content: {
@@ -3323,6 +3343,7 @@ export interface components {
         ChangeStarted: {
             headers: {
                 "X-Request-Id": components["headers"]["X-Request-Id"];
+                "Holdfast-Shadow": components["headers"]["Holdfast-Shadow"];
                 [name: string]: unknown;
             };
             content: {
@@ -3451,6 +3472,8 @@ export interface components {
         "Holdfast-Leader": string;
         /** @description Advertised hosts and ports of that shard's voters, separated by commas. Sent if an order got sold_out, sold_out_pending, not_started, ended or frozen. Send the next orders for that order's SKU to these nodes in turn, until one is accepted. Marked retries still go to the leader. Only a hint. */
         "Holdfast-Voters": string;
+        /** @description Present if the request has a shadow key. No real stock was read or changed. */
+        "Holdfast-Shadow": true;
         /** @description Present if a refusal skipped the leadership check (--refusals fast). */
         "Holdfast-Refusal": "unconfirmed";
         /** @description Seconds to wait. Sent with 429, 503, not_started and ticket_not_active. */
@@ -3491,6 +3514,7 @@ export interface operations {
             200: {
                 headers: {
                     "X-Request-Id": components["headers"]["X-Request-Id"];
+                    "Holdfast-Shadow": components["headers"]["Holdfast-Shadow"];
                     [name: string]: unknown;
                 };
                 content: {
@@ -3538,6 +3562,7 @@ export interface operations {
             201: {
                 headers: {
                     "X-Request-Id": components["headers"]["X-Request-Id"];
+                    "Holdfast-Shadow": components["headers"]["Holdfast-Shadow"];
                     "Holdfast-Shard": components["headers"]["Holdfast-Shard"];
                     "Holdfast-Leader": components["headers"]["Holdfast-Leader"];
                     Location: components["headers"]["Location"];
@@ -3620,6 +3645,7 @@ export interface operations {
             200: {
                 headers: {
                     "X-Request-Id": components["headers"]["X-Request-Id"];
+                    "Holdfast-Shadow": components["headers"]["Holdfast-Shadow"];
                     "Holdfast-Shard": components["headers"]["Holdfast-Shard"];
                     "Holdfast-Leader": components["headers"]["Holdfast-Leader"];
                     "Holdfast-Voters": components["headers"]["Holdfast-Voters"];
@@ -3698,6 +3724,7 @@ export interface operations {
             200: {
                 headers: {
                     "X-Request-Id": components["headers"]["X-Request-Id"];
+                    "Holdfast-Shadow": components["headers"]["Holdfast-Shadow"];
                     "Server-Timing": components["headers"]["Server-Timing"];
                     [name: string]: unknown;
                 };
@@ -3766,6 +3793,7 @@ export interface operations {
             200: {
                 headers: {
                     "X-Request-Id": components["headers"]["X-Request-Id"];
+                    "Holdfast-Shadow": components["headers"]["Holdfast-Shadow"];
                     "Server-Timing": components["headers"]["Server-Timing"];
                     [name: string]: unknown;
                 };
@@ -3829,6 +3857,7 @@ export interface operations {
             200: {
                 headers: {
                     "X-Request-Id": components["headers"]["X-Request-Id"];
+                    "Holdfast-Shadow": components["headers"]["Holdfast-Shadow"];
                     "Server-Timing": components["headers"]["Server-Timing"];
                     [name: string]: unknown;
                 };
@@ -3894,6 +3923,7 @@ export interface operations {
             200: {
                 headers: {
                     "X-Request-Id": components["headers"]["X-Request-Id"];
+                    "Holdfast-Shadow": components["headers"]["Holdfast-Shadow"];
                     "Server-Timing": components["headers"]["Server-Timing"];
                     [name: string]: unknown;
                 };
@@ -3962,6 +3992,7 @@ export interface operations {
             200: {
                 headers: {
                     "X-Request-Id": components["headers"]["X-Request-Id"];
+                    "Holdfast-Shadow": components["headers"]["Holdfast-Shadow"];
                     "Server-Timing": components["headers"]["Server-Timing"];
                     [name: string]: unknown;
                 };
@@ -4011,6 +4042,7 @@ export interface operations {
             200: {
                 headers: {
                     "X-Request-Id": components["headers"]["X-Request-Id"];
+                    "Holdfast-Shadow": components["headers"]["Holdfast-Shadow"];
                     "Server-Timing": components["headers"]["Server-Timing"];
                     [name: string]: unknown;
                 };
@@ -4078,6 +4110,7 @@ export interface operations {
             200: {
                 headers: {
                     "X-Request-Id": components["headers"]["X-Request-Id"];
+                    "Holdfast-Shadow": components["headers"]["Holdfast-Shadow"];
                     "Server-Timing": components["headers"]["Server-Timing"];
                     "Idempotent-Replayed": components["headers"]["Idempotent-Replayed"];
                     "Holdfast-Order-State": components["headers"]["Holdfast-Order-State"];
@@ -4140,6 +4173,7 @@ export interface operations {
             200: {
                 headers: {
                     "X-Request-Id": components["headers"]["X-Request-Id"];
+                    "Holdfast-Shadow": components["headers"]["Holdfast-Shadow"];
                     [name: string]: unknown;
                 };
                 content: {
@@ -4200,6 +4234,7 @@ export interface operations {
             200: {
                 headers: {
                     "X-Request-Id": components["headers"]["X-Request-Id"];
+                    "Holdfast-Shadow": components["headers"]["Holdfast-Shadow"];
                     [name: string]: unknown;
                 };
                 content: {
@@ -4239,6 +4274,7 @@ export interface operations {
             200: {
                 headers: {
                     "X-Request-Id": components["headers"]["X-Request-Id"];
+                    "Holdfast-Shadow": components["headers"]["Holdfast-Shadow"];
                     ETag: components["headers"]["ETag"];
                     [name: string]: unknown;
                 };
@@ -4294,6 +4330,7 @@ export interface operations {
             200: {
                 headers: {
                     "X-Request-Id": components["headers"]["X-Request-Id"];
+                    "Holdfast-Shadow": components["headers"]["Holdfast-Shadow"];
                     [name: string]: unknown;
                 };
                 content: {
@@ -4339,6 +4376,7 @@ export interface operations {
             200: {
                 headers: {
                     "X-Request-Id": components["headers"]["X-Request-Id"];
+                    "Holdfast-Shadow": components["headers"]["Holdfast-Shadow"];
                     [name: string]: unknown;
                 };
                 content: {
@@ -4411,6 +4449,7 @@ export interface operations {
             200: {
                 headers: {
                     "X-Request-Id": components["headers"]["X-Request-Id"];
+                    "Holdfast-Shadow": components["headers"]["Holdfast-Shadow"];
                     [name: string]: unknown;
                 };
                 content: {
@@ -4452,6 +4491,7 @@ export interface operations {
             201: {
                 headers: {
                     "X-Request-Id": components["headers"]["X-Request-Id"];
+                    "Holdfast-Shadow": components["headers"]["Holdfast-Shadow"];
                     [name: string]: unknown;
                 };
                 content: {
@@ -4486,6 +4526,7 @@ export interface operations {
             200: {
                 headers: {
                     "X-Request-Id": components["headers"]["X-Request-Id"];
+                    "Holdfast-Shadow": components["headers"]["Holdfast-Shadow"];
                     [name: string]: unknown;
                 };
                 content: {
@@ -4524,6 +4565,7 @@ export interface operations {
             200: {
                 headers: {
                     "X-Request-Id": components["headers"]["X-Request-Id"];
+                    "Holdfast-Shadow": components["headers"]["Holdfast-Shadow"];
                     [name: string]: unknown;
                 };
                 content: {
@@ -4619,6 +4661,7 @@ export interface operations {
             200: {
                 headers: {
                     "X-Request-Id": components["headers"]["X-Request-Id"];
+                    "Holdfast-Shadow": components["headers"]["Holdfast-Shadow"];
                     "Server-Timing": components["headers"]["Server-Timing"];
                     [name: string]: unknown;
                 };
@@ -4688,6 +4731,7 @@ export interface operations {
             201: {
                 headers: {
                     "X-Request-Id": components["headers"]["X-Request-Id"];
+                    "Holdfast-Shadow": components["headers"]["Holdfast-Shadow"];
                     [name: string]: unknown;
                 };
                 content: {
@@ -4761,6 +4805,7 @@ export interface operations {
             200: {
                 headers: {
                     "X-Request-Id": components["headers"]["X-Request-Id"];
+                    "Holdfast-Shadow": components["headers"]["Holdfast-Shadow"];
                     [name: string]: unknown;
                 };
                 content: {
@@ -4845,6 +4890,7 @@ export interface operations {
             200: {
                 headers: {
                     "X-Request-Id": components["headers"]["X-Request-Id"];
+                    "Holdfast-Shadow": components["headers"]["Holdfast-Shadow"];
                     "Idempotent-Replayed": components["headers"]["Idempotent-Replayed"];
                     [name: string]: unknown;
                 };
@@ -4950,6 +4996,7 @@ export interface operations {
             200: {
                 headers: {
                     "X-Request-Id": components["headers"]["X-Request-Id"];
+                    "Holdfast-Shadow": components["headers"]["Holdfast-Shadow"];
                     [name: string]: unknown;
                 };
                 content: {
@@ -6025,6 +6072,7 @@ export interface operations {
             200: {
                 headers: {
                     "X-Request-Id": components["headers"]["X-Request-Id"];
+                    "Holdfast-Shadow": components["headers"]["Holdfast-Shadow"];
                     [name: string]: unknown;
                 };
                 content: {
@@ -6062,6 +6110,7 @@ export interface operations {
             200: {
                 headers: {
                     "X-Request-Id": components["headers"]["X-Request-Id"];
+                    "Holdfast-Shadow": components["headers"]["Holdfast-Shadow"];
                     [name: string]: unknown;
                 };
                 content: {
@@ -6096,6 +6145,7 @@ export interface operations {
             200: {
                 headers: {
                     "X-Request-Id": components["headers"]["X-Request-Id"];
+                    "Holdfast-Shadow": components["headers"]["Holdfast-Shadow"];
                     [name: string]: unknown;
                 };
                 content: {
@@ -6127,6 +6177,7 @@ export interface operations {
             200: {
                 headers: {
                     "X-Request-Id": components["headers"]["X-Request-Id"];
+                    "Holdfast-Shadow": components["headers"]["Holdfast-Shadow"];
                     ETag: components["headers"]["ETag"];
                     [name: string]: unknown;
                 };

@@ -1,0 +1,38 @@
+package node
+
+import (
+	"runtime"
+	"testing"
+
+	"holdfast/stock"
+)
+
+// BenchmarkShadowDeletion compares the heap after deleting a million shadow orders with the heap
+// before them. A real sale comes first, because it fills the log's cache and other bounded buffers.
+func BenchmarkShadowDeletion(b *testing.B) {
+	n, sku := openWithoutSink(b), stock.ShadowName("shoe")
+	heap := func() float64 {
+		var stats runtime.MemStats
+		runtime.GC()
+		runtime.GC() // empties the pools
+		runtime.ReadMemStats(&stats)
+		return float64(stats.HeapAlloc)
+	}
+	n.sellOut(b, "shoe", 200_000)
+	before := heap()
+	for b.Loop() {
+		n.sellOut(b, sku, 1_000_000)
+		full, reported := heap(), n.gateway.ShadowUse().Bytes
+		if out := n.carts.Do(b.Context(), &stock.Delete{SKU: sku}); out.Code != stock.OK {
+			b.Fatal(out.Code)
+		}
+		after := heap()
+		b.ReportMetric(before/1e6, "MB-before")
+		b.ReportMetric(full/1e6, "MB-full")
+		b.ReportMetric(after/before, "after/before")
+		b.ReportMetric(float64(reported)/(full-after), "reported/freed")
+		if after > 1.1*before {
+			b.Errorf("the heap has %.0f bytes before, %.0f with and %.0f after the shadow orders", before, full, after)
+		}
+	}
+}
