@@ -668,6 +668,8 @@ class Sku(SkuSettings):
     leader: str
     """Node ID. Empty if there is no leader."""
     as_of_index: int
+    shadow_ttl_ms: NotRequired[int]
+    """Only a shadow SKU has it."""
 
 
 class SkuPage(TypedDict):
@@ -737,6 +739,8 @@ class SkuItem(TypedDict):
     """Replaces all limits. An empty object removes them. It cannot be null."""
     delete_after_ms: NotRequired[int | None]
     """0, or at least 1000."""
+    shadow_ttl_ms: NotRequired[int | None]
+    """Only with a shadow key. It must match that of an existing SKU."""
 
 
 class UpsertSkus(TypedDict):
@@ -807,6 +811,9 @@ class CreateSku(TypedDict):
     delete_after_ms: NotRequired[int]
     """Deletes the SKU and its draw this long after closes_at, as with purge. 0 is never. The
     default is 0."""
+    shadow_ttl_ms: NotRequired[int]
+    """Only with a shadow key. Deletes the SKU and all its orders this long after its creation. The
+    default is 3600000."""
 
 
 class UpdateSku(TypedDict):
