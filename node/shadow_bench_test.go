@@ -3,12 +3,14 @@ package node
 import (
 	"runtime"
 	"testing"
+	"time"
 
+	"holdfast/internal/waittest"
 	"holdfast/stock"
 )
 
 // BenchmarkShadowDeletion compares the heap after deleting a million shadow orders with the heap
-// before them. A real sale comes first, because it fills the log's cache and other bounded buffers.
+// before them. A real sale comes first, because it grows the node's bounded buffers.
 func BenchmarkShadowDeletion(b *testing.B) {
 	n, sku := openWithoutSink(b), stock.ShadowName("shoe")
 	heap := func() float64 {
@@ -26,7 +28,12 @@ func BenchmarkShadowDeletion(b *testing.B) {
 		if out := n.carts.Do(b.Context(), &stock.Delete{SKU: sku}); out.Code != stock.OK {
 			b.Fatal(out.Code)
 		}
-		after := heap()
+		// The SKU's actor keeps its last batch until it stops, a second after the deletion.
+		deleted, after := time.Now(), heap()
+		for after > 1.1*before && time.Since(deleted) < waittest.Patience {
+			after = heap()
+		}
+		b.ReportMetric(time.Since(deleted).Seconds(), "s-to-free")
 		b.ReportMetric(before/1e6, "MB-before")
 		b.ReportMetric(full/1e6, "MB-full")
 		b.ReportMetric(after/before, "after/before")
