@@ -12,6 +12,9 @@
 # memory limit in bytes; new orders are rejected at 90% (default: GOMEMLIMIT, else 80% of the machine's or cgroup's memory)
 #memory-limit: 0
 
+# percentage of the memory limit that shadow SKUs may use, at most 50; 0 allows none
+#shadow-memory-percent: 10
+
 # time limit for a graceful shutdown
 #drain-timeout: 20s
 
