@@ -1,4 +1,4 @@
-// This file separates rehearsals from real sales (docs/rehearsal.md). Authentication selects one of
+// This file separates rehearsals from real sales (docs/security.md). Authentication selects one of
 // two scopes, and handlers reach the Core, the queues and the counters only through it.
 //
 // Invariants:
@@ -173,57 +173,13 @@ func (c shadowCore) Shards() []stock.Partition { return c.all.Shards() }
 // Locate implements Core.
 func (c shadowCore) Locate(sku string) (uint32, string) { return c.all.Locate(stock.ShadowName(sku)) }
 
-// shadowRequest returns r for shadow ledgers. It panics on an unknown type, which could otherwise
-// reach a real ledger.
+// shadowRequest panics if a handler has bypassed scope.orderID, or sends a type that is closed.
 func shadowRequest(r stock.Request) stock.Request {
-	switch r := r.(type) {
-	case *stock.Place:
-		return edited(r, func(r *stock.Place) { addPrefix(&r.SKU) })
-	case *stock.Fence:
-		return edited(r, func(r *stock.Fence) { addPrefix(&r.SKU) })
-	case *stock.GetOutcome:
-		return edited(r, func(r *stock.GetOutcome) { addPrefix(&r.SKU) })
-	case *stock.Return:
-		return edited(r, func(r *stock.Return) { addPrefix(&r.SKU) })
-	case *stock.ListOrders:
-		return edited(r, func(r *stock.ListOrders) { addPrefix(&r.SKU) })
-	case *stock.SyncQueue:
-		return edited(r, func(r *stock.SyncQueue) { addPrefix(&r.SKU) })
-	case *stock.GetSKU:
-		return edited(r, func(r *stock.GetSKU) { addPrefix(&r.SKU) })
-	case *stock.Update:
-		return edited(r, func(r *stock.Update) { addPrefix(&r.SKU) })
-	case *stock.Adjust:
-		return edited(r, func(r *stock.Adjust) { addPrefix(&r.SKU) })
-	case *stock.Freeze:
-		return edited(r, func(r *stock.Freeze) { addPrefix(&r.SKU) })
-	case *stock.Delete:
-		return edited(r, func(r *stock.Delete) { addPrefix(&r.SKU) })
-	case *stock.GetShortfall:
-		return edited(r, func(r *stock.GetShortfall) { addPrefix(&r.SKU) })
-	case *stock.GetDraw:
-		return edited(r, func(r *stock.GetDraw) { addPrefix(&r.SKU) })
-	case *stock.SubmitDraw:
-		return edited(r, func(r *stock.SubmitDraw) { addPrefix(&r.SKU) })
-	case *stock.Create:
-		return edited(r, func(r *stock.Create) { renameSpec(&r.Spec, stock.ShadowName) })
-	case *stock.Upsert:
-		return edited(r, shadowUpsert)
-	case *stock.FindRefunds:
-		return edited(r, func(r *stock.FindRefunds) { r.Shadow = true })
-	case *stock.GetOrder, *stock.Amend, *stock.Confirm, *stock.Pay, *stock.MarkRefunded, *stock.Cancel, *stock.ListRefunds:
-		if r.Target().Shadow() { // These have an ID and no name.
-			return r
-		}
+	renamed, ok := stock.ShadowRequest(r)
+	if !ok {
+		panic(fmt.Sprintf("api: a shadow %T could reach a real ledger", r))
 	}
-	panic(fmt.Sprintf("api: a shadow %T could reach a real ledger", r))
-}
-
-func shadowUpsert(c *stock.Upsert) {
-	addPrefix(&c.SKU)
-	if c.Patch.Pools != nil {
-		c.Patch.Pools = new(renamedPools(*c.Patch.Pools, stock.ShadowName))
-	}
+	return renamed
 }
 
 func shadowLines(lines []cart.Line) []cart.Line {
@@ -252,7 +208,7 @@ func publicOrder(o *stock.Order) {
 
 func publicSKU(k *stock.SKU) {
 	k.Spec = k.Effective() // The default of shadow_ttl_ms depends on the prefix.
-	renameSpec(&k.Spec, stock.PublicName)
+	k.SKU, k.Pools = stock.PublicName(k.SKU), k.Pools.Renamed(stock.PublicName)
 }
 
 func publicDetail(d *stock.Detail) {
@@ -261,14 +217,6 @@ func publicDetail(d *stock.Detail) {
 		removePrefix(&r.SKU)
 		r.Detail = edited(r.Detail, publicDetail)
 	})
-}
-
-func renameSpec(spec *stock.Spec, rename func(string) string) {
-	spec.SKU, spec.Pools = rename(spec.SKU), renamedPools(spec.Pools, rename)
-}
-
-func renamedPools(pools stock.Pools, rename func(string) string) stock.Pools {
-	return stock.PoolsOf(editedAll(pools.Names(), func(name *string) { *name = rename(*name) })...)
 }
 
 // addPrefix leaves an absent name empty.

@@ -193,6 +193,14 @@ func TestShadowScopeHidesThePrefix(t *testing.T) {
 	}
 }
 
+func TestShadowSKUShowsItsLifetime(t *testing.T) {
+	s := newTwins(t).using(shadowKey)
+	const brief = `{"stock":1,"shadow_ttl_ms":1000}`
+	s.wantMembers(s.want(s.admin("PUT /v1/skus/shoe", `{"stock":1}`), 201, ""), `{"shadow_ttl_ms":3600000}`)
+	s.wantMembers(s.want(s.admin("PUT /v1/skus/cup", brief), 201, ""), brief)
+	s.want(s.using(realKey).admin("PUT /v1/skus/cup", brief), 400, "invalid_value")
+}
+
 func TestShadowScopeOfCursors(t *testing.T) {
 	twins := newTwins(t)
 	for key := range otherKey {
@@ -327,9 +335,9 @@ func TestShadowOrdersGetOnlySpareRate(t *testing.T) {
 			s.server.SetLimits(l)
 			shadow.wantOrders(map[string]int{"ok": 5, boundShadowRate: 3}, highPriority)
 			shop.wantOrders(map[string]int{"ok": 10, "diverted": 1})
-			time.Sleep(time.Second)
+			<-time.After(time.Second)
 			shadow.wantOrders(map[string]int{boundShadowRate: 1}, markedRetry)
-			time.Sleep(time.Second)
+			<-time.After(time.Second)
 			shop.wantOrders(map[string]int{"ok": 4})
 			if got := fmt.Sprint(shadow.batch(2)); got != "[ok shadow_rate]" {
 				t.Errorf("%s: the batch got %s", bound, got)

@@ -55,7 +55,7 @@ var storageAndAPI = []mutant{
 	{"share-unlimited", "one key takes all connections, body memory and feed waits",
 		"internal/share", `party == "" ||`, "true ||", "api", "TestOneKeyCannotHold"},
 	{"retry-diverted", "a retry goes to the overflow cluster, so one idempotency key buys twice",
-		"api", `l.DivertURL == "" || o.Retry`, `l.DivertURL == ""`, "api", "TestOnlyNewSingleOrdersAreDiverted"},
+		"api", "!req.diverts(l) || o.Retry", "!req.diverts(l)", "api", "TestOnlyNewSingleOrdersAreDiverted"},
 	{"count-without-sold-seen", "an imported count with an empty sold_seen subtracts every past sale",
 		"cmd/holdfast/skucsv", `quantity != "" && p.lacksSoldSeen()`, "false", "cmd/holdfast/skucsv", "TestUnusableFiles"},
 	{"negative-count-sent", "a negative quantity is refused, so the old stock stays on sale",
