@@ -167,6 +167,7 @@ func TestEveryDocumentedFieldOccurs(t *testing.T) {
 	seen.addText(t, "Order", s.public(order+"/return", `{}`, "Idempotency-Key: r").body)
 	s.core.Before = fixedOutcome(stock.Outcome{Code: stock.OK, Refund: &stock.Refund{Reason: stock.RefundTooLate}})
 	seen.addText(t, "Payment", s.public(pay, `{"payment_id":"after the eviction"}`).body)
+	seen.addText(t, "Sku", newTwins(t).using(shadowKey).admin("PUT /v1/skus/cap", `{"stock":1}`).body)
 
 	for name, schema := range spec().Components.Schemas {
 		// See TestProblemSchemaMatchesTheCodes, TestWebhooksMatchTheContract and

@@ -38,7 +38,7 @@ func TestOpenAPIHasEverySetting(t *testing.T) {
 				t.Errorf("%s lists %s: %v, want %v", name, s.Name, listed, want)
 			}
 		}
-		if s.ShadowOnly && schemas["Sku"].Value.AllOf[1].Value.Properties[s.Name] == nil {
+		if s.ShadowOnly && schemas["Sku"].Value.Properties[s.Name] == nil {
 			t.Errorf("Sku does not list %s", s.Name)
 		}
 		if !s.ShadowOnly && !slices.Contains(schemas["SkuSettings"].Value.Required, s.Name) {
