@@ -272,8 +272,12 @@ func TestOutcomesExpireInBatches(t *testing.T) {
 	for left := n; left > 0; {
 		m.expire(500)
 		left -= min(left, expireOutcomes)
-		if len(m.list) != left || len(m.index) != left {
-			t.Fatalf("%d and %d are left, want %d", len(m.list), len(m.index), left)
+		indexed := 0
+		if m.shares != nil {
+			indexed = len(m.shares.index)
+		}
+		if len(m.list) != left || indexed != left {
+			t.Fatalf("%d and %d are left, want %d", len(m.list), indexed, left)
 		}
 	}
 	if m.list != nil {

@@ -1,6 +1,6 @@
 // Package stock is the deterministic state machine that sells limited stock. It has no clock, I/O,
 // goroutines or randomness, and no result depends on map order. So the same log produces the same
-// outcomes and state on every replica. R1 to R39 refer to the rules in docs/protocol.md.
+// outcomes and state on every replica. R1 to R40 refer to the rules in docs/protocol.md.
 //
 // A [Book] is the state of a shard and holds one [Ledger] per SKU. An order passes through the
 // package three times:

@@ -167,6 +167,11 @@ type replica struct {
 // apply routes a command to the book, a detached ledger, or all of them.
 func (p *replica) apply(h stock.Header, index uint64, c stock.Command) stock.Outcome {
 	at := p.book.Begin(h, index)
+	for number, l := range p.detached {
+		if l.Shadow() && c.Kind() == stock.KindRaiseEpoch {
+			p.attach(number)
+		}
+	}
 	if stock.TraitsOf(c).Broadcast() {
 		reach := p.book.Reach(at, c)
 		out := p.book.Apply(at, c)

@@ -9,11 +9,11 @@ import (
 )
 
 func TestOrderIDRoundTrip(t *testing.T) {
-	form := regexp.MustCompile(`^h[0-9a-z]{10,28}$`)
+	form := regexp.MustCompile(`^[hr][0-9a-z]{10,28}$`)
 	rapid.Check(t, func(t *rapid.T) {
 		id := drawOrderID(t)
 		s := id.String()
-		if !form.MatchString(s) || !strings.HasPrefix(s, id.Partition.IDPrefix()) {
+		if !form.MatchString(s) || strings.HasPrefix(s, id.Partition.IDPrefix()) == id.Shadow() {
 			t.Fatalf("%+v is %q", id, s)
 		}
 		for _, s := range []string{s, strings.ToUpper(s)} {
@@ -29,7 +29,8 @@ func TestOrderIDText(t *testing.T) {
 		"h0000000100":                   {},
 		"h3vk7m2q119":                   {Partition: 123, Issuer: 20_172_887, SKU: 1, Counter: 9},
 		"h000000021010":                 {SKU: 32, Counter: 32},
-		"hzzzzzzz73zzzzzzfzzzzzzzzzzzz": {Issuer: MaxIssuer, Partition: Partitions - 1, SKU: 1<<32 - 1, Counter: 1<<64 - 1},
+		"hzzzzzzz71zzzzzzfzzzzzzzzzzzz": {Issuer: MaxIssuer, Partition: Partitions - 1, SKU: 1<<31 - 1, Counter: 1<<64 - 1},
+		"rzzzzzzz71zzzzzzfzzzzzzzzzzzz": {Issuer: MaxIssuer, Partition: Partitions - 1, SKU: 1<<32 - 1, Counter: 1<<64 - 1},
 	} {
 		if back, ok := ParseOrderID(text); id.String() != text || !ok || back != id {
 			t.Errorf("%+v is %q, and %q is %+v, %v", id, id.String(), text, back, ok)
@@ -48,7 +49,7 @@ func TestIDPrefixesSortLikePartitions(t *testing.T) {
 func TestParseOrderIDRefuses(t *testing.T) {
 	for name, text := range map[string]string{
 		"nothing": "", "no counter": "h3vk7m2q11", "too long": "h" + strings.Repeat("1", MaxOrderIDChars),
-		"a rehearsal": "r3vk7m2q119", "no letter": "03vk7m2q119",
+		"another letter": "s3vk7m2q119", "a shadow number after h": "h3vk7m2q720000019", "no letter": "03vk7m2q119",
 		"a leading zero in the counter": "h3vk7m2q1109", "a leading zero in the SKU number": "h3vk7m2q2019",
 		"no SKU number": "h3vk7m2q019", "a length beyond the end": "h3vk7m2qz19",
 		"a SKU number of 2^32": "h3vk7m2q740000009", "a counter of 2^64": "h3vk7m2q11g000000000000",

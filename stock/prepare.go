@@ -161,7 +161,7 @@ func (c *Prepare) apply(l *Ledger) Outcome {
 func (c *Prepare) earlyVote(l *Ledger, now Time) (Outcome, bool) {
 	s := l.standingOf(c.Order)
 	switch {
-	case l.Deleted() || c.To != l.address():
+	case l.Deleted() || c.To != l.address() || c.Order.Shadow() != l.Shadow():
 		return refuse(SKUNotFound), true
 	case l.spec.Mode != ModeHold || l.issues(c.Order) || c.Qty < 1:
 		return notAllHeld(), true

@@ -67,7 +67,7 @@ func (c *Resolve) follow(l *Ledger, s *standing) {
 
 // preview answers a Resolve that is not newer than what the participant has applied (R33).
 func (c *Resolve) preview(l *Ledger) (Outcome, bool) {
-	if c.Part.Address != l.address() || l.issues(c.Order) {
+	if c.Part.Address != l.address() || l.issues(c.Order) || c.Order.Shadow() != l.Shadow() {
 		return refuse(OrderNotFound), true
 	}
 	s := l.standingOf(c.Order)

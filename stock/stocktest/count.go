@@ -49,6 +49,8 @@ func (o *Oracle) upsertExisting(s *sku, at stock.Position, c *stock.Upsert) stoc
 	spec, no := s.patched(at.Now, &c.Patch, o.settings.RetentionMS)
 	differs := differingImmutable(&s.row.Spec, &c.Patch)
 	switch {
+	case c.Patch.ShadowTTLMS != nil && !s.shadow():
+		return onlyForShadows()
 	case s.row.Broken:
 		return refuse(stock.Frozen)
 	case differs != nil:
@@ -127,7 +129,7 @@ func (g *generator) upsert() stock.Command {
 		c.Count = g.count(c.SKU)
 		return c
 	}
-	c.SKU = oneOf(g, skuNames...)
+	c.SKU = oneOf(g, g.skus()...)
 	spec := g.spec(c.SKU)
 	if g.roll(4) != 3 {
 		c.Stock = &spec.Stock

@@ -62,13 +62,16 @@ func (o *Oracle) delete(s *sku, at stock.Position, c *stock.Delete) stock.Outcom
 		return refuseWith(stock.Overloaded, stock.Detail{Bound: "max_deleted_per_name"})
 	}
 	return once(s.done, at, &c.Meta, func() stock.Outcome {
+		if s.shadow() {
+			return s.deleteShadow(at, c)
+		}
 		due := s.row.DeleteAfterMS != 0 && at.Now >= s.row.ClosesAt.Add(s.row.DeleteAfterMS)
 		switch {
 		case s.row.Broken:
 			return refuse(stock.Frozen)
 		case c.Number != 0 && (c.Number != s.row.Number || !due):
 			return refuse(stock.Outdated)
-		case s.waiting() > 0, s.votes() > 0, slices.ContainsFunc(s.rows, (*row).inProgress):
+		case s.hasUnpaid():
 			return refuseWith(stock.SKUInUse, stock.Detail{Reason: "unpaid_orders"})
 		case s.hadOrders && !s.row.Frozen && !s.ended(at.Now):
 			return refuseWith(stock.SKUInUse, stock.Detail{Reason: "selling"})
@@ -81,6 +84,10 @@ func (o *Oracle) delete(s *sku, at stock.Position, c *stock.Delete) stock.Outcom
 		s.touch(at)
 		return s.outcome()
 	})
+}
+
+func (s *sku) hasUnpaid() bool {
+	return s.waiting() > 0 || s.votes() > 0 || slices.ContainsFunc(s.rows, (*row).inProgress)
 }
 
 // retentions returns how long a SKU keeps its keys, and its sold orders and paid refunds.
@@ -97,7 +104,7 @@ func (o *Oracle) removeDeleted(now stock.Time, c *stock.FlushSpan) {
 		_, retention := o.retentions(s)
 		reached := c.First <= s.row.Number && s.row.Number <= c.Last
 		empty := !s.hasKeys(now) && len(s.refunds) == 0
-		return s.deleted() && reached && empty && s.row.Version <= c.Index && s.row.DeletedAt.Add(retention) <= now
+		return s.deleted() && reached && empty && (s.shadow() || s.row.Version <= c.Index) && s.row.DeletedAt.Add(retention) <= now
 	})
 }
 

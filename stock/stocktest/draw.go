@@ -61,7 +61,7 @@ func (g *generator) sku() string {
 	case k == 49:
 		return farSKU
 	case len(g.oracle.skus) == 0:
-		return skuNames[0]
+		return g.skus()[0]
 	}
 	return oneOf(g, g.oracle.skus...).row.SKU
 }
@@ -263,8 +263,8 @@ func (g *generator) squeeze() stock.Command {
 // create draws a new SKU, or an existing SKU with the same or a different spec.
 func (g *generator) create() stock.Command {
 	n := len(g.oracle.skus)
-	if n < len(skuNames) && (n == 0 || g.roll(2) == 0) {
-		return &stock.Create{Meta: g.nodeMeta(), Spec: g.spec(skuNames[n])}
+	if n < len(g.skus()) && (n == 0 || g.roll(2) == 0) {
+		return &stock.Create{Meta: g.nodeMeta(), Spec: g.spec(g.skus()[n])}
 	}
 	spec := oneOf(g, g.oracle.skus...).creation
 	live, _ := g.oracle.find(spec.SKU)
@@ -283,7 +283,7 @@ func (g *generator) create() stock.Command {
 	case 5:
 		spec = g.spec(oneOf(g, spec.SKU, spec.SKU, spec.SKU, noSKU, farSKU))
 		if spec.SKU == noSKU {
-			spec.SKU = skuNames[0]
+			spec.SKU = g.skus()[0]
 		}
 	}
 	return &stock.Create{Meta: g.nodeMeta(), Spec: spec}
@@ -291,6 +291,9 @@ func (g *generator) create() stock.Command {
 
 func (g *generator) spec(name string) stock.Spec {
 	spec := g.plainSpec(name)
+	if isShadow(name) {
+		spec.ShadowTTLMS = oneOf[int64](g, 1000, 1000, 0)
+	}
 	if g.autoFreezes {
 		spec.AutoFreeze = g.autoFreeze()
 	}

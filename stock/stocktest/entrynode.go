@@ -194,7 +194,7 @@ func (g *generator) ticket(name string) *stock.Ticket {
 }
 
 func (g *generator) line() stock.Line {
-	name := oneOf(g, skuNames...)
+	name := oneOf(g, g.skus()...)
 	return stock.Line{SKU: name, Qty: oneOf(g, 1, 1, 1, 2, 2, 3, min(g.oracle.Counters(name).Available, 9)+1), Optional: g.roll(5) == 4}
 }
 
@@ -241,7 +241,7 @@ func (g *generator) beginChange() stock.Command {
 			wanted[p.SKU] = stock.Line{SKU: p.SKU, Qty: max(1, min(p.Qty, 9)+oneOf[int64](g, 0, 1, -1)), Optional: g.roll(5) == 4}
 		}
 	}
-	if line := g.line(); len(wanted) == 0 || g.roll(2) == 1 && !slices.Contains(poolNames, o.SKU) {
+	if line := g.line(); len(wanted) == 0 || g.roll(2) == 1 && !slices.Contains(g.pools(), o.SKU) {
 		wanted[line.SKU] = line
 	}
 	lines := g.pricedLines(wanted)
@@ -355,9 +355,9 @@ func (g *generator) suitCarts(spec *stock.Spec) {
 	if spec.Queue {
 		spec.LimitPerUser = 7
 	}
-	if slices.Contains(poolNames, spec.SKU) {
+	if slices.Contains(g.pools(), spec.SKU) {
 		spec.Stock *= 2
-	} else if pools := oneOf(g, nil, nil, poolNames[:1], poolNames); pools != nil {
+	} else if pools := oneOf(g, nil, nil, g.pools()[:1], g.pools()); pools != nil {
 		spec.Pools, spec.LatePaymentMS = stock.PoolsOf(pools...), 0
 	}
 }

@@ -34,7 +34,9 @@ func newFixture(t *testing.T, tea stock.Spec) *fixture {
 	settings := stock.DefaultSettings()
 	settings.RetentionMS, settings.SoldRetentionMS = 100, 100
 	g.do(&stock.Init{Epoch: 3, Issuer: 3, Partitions: allPartitions(), Settings: settings})
-	tea.SKU = "tea"
+	if !stock.IsShadow(tea.SKU) {
+		tea.SKU = "tea"
+	}
 	g.code(g.do(&stock.Create{Meta: stock.Meta{Key: "c"}, Spec: tea, Seed: stock.Hash{1}}), stock.OK)
 	return g
 }

@@ -1,6 +1,6 @@
 // Package stocktest tests package stock against an independent implementation of its rules.
 //
-// [Oracle] implements R1 to R8, R22, R27 to R29, R31 to R37 and R39 with loops over plain slices.
+// [Oracle] implements R1 to R8, R22, R27 to R29, R31 to R37, R39 and R40 with loops over slices.
 // It has no indexes and shares no logic with package stock. [Random] and [Sequence] generate
 // commands that aim at edge cases, and [Compare] reports the first difference between two outcomes.
 //
@@ -25,6 +25,7 @@ type Oracle struct {
 	// skus is sorted by SKU number, and includes the deleted SKUs that are in memory.
 	skus       []*sku
 	lastNumber uint32
+	lastShadow uint32
 	now        stock.Time
 	done       map[scope]remembered
 	// erasures are pending; erased counts all erasures.
@@ -115,6 +116,7 @@ func (o *Oracle) apply(at stock.Position, c stock.Command) (stock.Outcome, bool)
 		if c.Epoch > o.epoch {
 			o.issuer = c.Issuer
 			o.forgetSales()
+			o.dropShadows(at)
 		}
 		o.epoch = max(o.epoch, c.Epoch)
 	case *stock.SetSettings:
@@ -213,7 +215,7 @@ func (o *Oracle) numbered(id stock.OrderID) (*sku, stock.Outcome) {
 		return nil, wrongShard()
 	}
 	for _, s := range o.skus {
-		if s.row.Number == id.SKU {
+		if s.row.Number == id.SKU && !s.dropped() {
 			return s, stock.Outcome{}
 		}
 	}

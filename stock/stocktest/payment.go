@@ -265,7 +265,7 @@ func (o *Oracle) evictRefunds(s *sku, now stock.Time, flushed uint64) {
 	slices.SortStableFunc(paid, func(a, b *refund) int { return cmp.Compare(a.RefundedAt, b.RefundedAt) })
 	_, retention := o.retentions(s)
 	for n, f := range paid {
-		if int64(n) >= o.settings.EvictBatch || f.Version > flushed || f.RefundedAt.Add(retention) > now {
+		if int64(n) >= o.settings.EvictBatch || f.Version > flushed && !s.shadow() || f.RefundedAt.Add(retention) > now {
 			return
 		}
 		s.refunds = slices.DeleteFunc(s.refunds, func(other *refund) bool { return other == f })

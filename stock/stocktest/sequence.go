@@ -99,7 +99,7 @@ type generator struct {
 
 // mix selects optional groups of commands. A short sequence reaches the corners of a rule more
 // often if it has fewer kinds of commands.
-type mix struct{ payments, queues, counts, erasures, deletions, carts, entries, autoFreezes bool }
+type mix struct{ payments, queues, counts, erasures, deletions, carts, entries, autoFreezes, shadows bool }
 
 // generate returns n steps: Init, Open, two Creates, then random commands.
 func generate(roll func(int) int, n int, m mix) []Step {
@@ -107,7 +107,7 @@ func generate(roll func(int) int, n int, m mix) []Step {
 	opening := []func() stock.Command{g.init, g.open, g.create, g.create}
 	if m.carts {
 		opening = opening[:2]
-		for _, name := range slices.Concat(poolNames, skuNames) {
+		for _, name := range slices.Concat(g.pools(), g.skus()) {
 			opening = append(opening, func() stock.Command { return &stock.Create{Meta: stock.Meta{Key: name}, Spec: g.spec(name)} })
 		}
 	}
@@ -143,6 +143,9 @@ func (g *generator) emit(c stock.Command) {
 func (g *generator) any() stock.Command {
 	if c := g.resume(); c != nil && g.roll(6) == 5 {
 		return c
+	}
+	if g.shadows && (len(g.oracle.skus) == 0 || g.roll(7) == 6) {
+		return g.shadowCommand()
 	}
 	if g.autoFreezes && g.roll(12) == 11 {
 		return g.autoFreezeCommand()
@@ -253,6 +256,9 @@ func (g *generator) moment() stock.Time {
 		}
 	}
 	for _, s := range g.oracle.skus {
+		if s.row.ShadowTTLMS != 0 {
+			note(s.row.CreatedAt.Add(s.row.ShadowTTLMS))
+		}
 		note(s.row.OpensAt)
 		note(s.row.ClosesAt)
 		if g.entries {

@@ -222,7 +222,7 @@ func (o *Oracle) create(at stock.Position, c *stock.Create) stock.Outcome {
 	s = &sku{
 		creation: c.Spec, evictedUnits: map[string]int64{}, refused: map[retryKey]remembered{}, done: map[scope]remembered{},
 		row: stock.SKU{
-			Spec: c.Spec, Number: o.lastNumber + 1, Available: c.Spec.Stock, CreatedAt: at.Now, CountedAt: at.Now, Version: at.Index,
+			Spec: c.Spec, Available: c.Spec.Stock, CreatedAt: at.Now, CountedAt: at.Now, Version: at.Index,
 			DrawsAt: c.Spec.DrawAt,
 		},
 		evictedWaveUnits: map[string]int64{},
@@ -237,7 +237,7 @@ func (o *Oracle) create(at stock.Position, c *stock.Create) stock.Outcome {
 		if no := checkCreation(&c.Spec, c.Seed); no.Code != 0 {
 			return no
 		}
-		o.skus, o.lastNumber = append(o.skus, s), s.row.Number
+		o.add(s)
 		s.switchFeatures(at, &c.Spec)
 		return s.outcome()
 	})
@@ -269,6 +269,7 @@ func (s *sku) createAgain(spec *stock.Spec) stock.Outcome {
 		{"waves", spec.Waves == was.Waves},
 		{"delete_after_ms", spec.DeleteAfterMS == was.DeleteAfterMS},
 		{"auto_freeze", spec.AutoFreeze == was.AutoFreeze},
+		{"shadow_ttl_ms", shadowTTL(spec) == shadowTTL(was)},
 	}...)
 	if differs != nil {
 		return refuseWith(stock.SKUExists, stock.Detail{Differs: differs})
@@ -466,7 +467,7 @@ func (o *Oracle) settled(s *sku, early bool) []*row {
 
 func (o *Oracle) evictable(s *sku, r *row, now stock.Time, c *stock.FlushSpan) bool {
 	old := o.keptUntil(s, r, c.Early) <= now && s.deletion.Deadline <= now
-	durable := r.fence || r.order.Version <= c.Index
+	durable := r.fence || s.shadow() || r.order.Version <= c.Index
 	over := s.row.ClosesAt == 0 || now >= s.row.ClosesAt
 	exported := !s.ranked() || s.deleted() || now >= s.row.ClosesAt.Add(o.settings.RetentionMS)
 	return old && durable && over && exported

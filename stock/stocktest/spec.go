@@ -46,6 +46,7 @@ func setImmutable(spec *stock.Spec, p *stock.Patch) {
 	set(&spec.WindowMS, p.WindowMS)
 	set(&spec.PublicSource, p.PublicSource)
 	set(&spec.Waves, p.Waves)
+	set(&spec.ShadowTTLMS, p.ShadowTTLMS)
 }
 
 // differingImmutable names the settings that a patch would change although they are immutable.
@@ -59,7 +60,8 @@ func differingImmutable(was *stock.Spec, p *stock.Patch) []string {
 		field{"draw_at", spec.DrawAt == was.DrawAt},
 		field{"window_ms", spec.WindowMS == was.WindowMS},
 		field{"public_source", spec.PublicSource == was.PublicSource},
-		field{"waves", spec.Waves == was.Waves})
+		field{"waves", spec.Waves == was.Waves},
+		field{"shadow_ttl_ms", shadowTTL(&spec) == shadowTTL(was)})
 }
 
 // checkAllocation returns the refusal of a forbidden combination of settings, or zero.
@@ -95,6 +97,8 @@ func checkAllocation(spec *stock.Spec) stock.Outcome {
 // checkCreation has the rules that a later patch need not keep.
 func checkCreation(spec *stock.Spec, seed stock.Hash) stock.Outcome {
 	switch {
+	case spec.ShadowTTLMS != 0 && !isShadow(spec.SKU):
+		return onlyForShadows()
 	case spec.DrawAt > spec.ClosesAt:
 		return invalidValue("draw_at", "must be at most closes_at")
 	case spec.Allocation != stock.AllocationFirstCome && seed == stock.Hash{}:

@@ -20,6 +20,9 @@ func TestOracleHasEverySetting(t *testing.T) {
 	for _, s := range stock.SKUSettings() {
 		t.Run(s.Name, func(t *testing.T) {
 			example := stocktest.ExampleOf(s, "tea")
+			if s.ShadowOnly {
+				example.SKU = stock.ShadowName("tea")
+			}
 			if field, reason := example.Check(); field != "" {
 				t.Fatalf("ExampleOf: %s %s", field, reason)
 			}
@@ -56,7 +59,7 @@ func TestGeneratorDrawsEverySetting(t *testing.T) {
 	for seed := range uint64(100) {
 		for _, step := range slices.Concat(
 			stocktest.RandomPayments(seed, 60), stocktest.RandomQueues(seed, 60), stocktest.RandomCarts(seed, 10), stocktest.RandomAllocations(seed, 60),
-			stocktest.RandomAutoFreezes(seed, 20),
+			stocktest.RandomAutoFreezes(seed, 20), stocktest.RandomShadows(seed, 10),
 		) {
 			for _, s := range stock.SKUSettings() {
 				if c, ok := step.Command.(*stock.Create); ok && !valueOf(s, c.Spec).Equal(valueOf(s, defaults)) {
