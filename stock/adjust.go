@@ -18,7 +18,7 @@ func (c *Adjust) Target() Target { return skuTarget(c.SKU) }
 
 func (c *Adjust) fields(codec *Codec) {
 	codec.byReflection(c)
-	codec.Check(len(c.SKU) <= MaxLedgerNameBytes, "SKU too long")
+	codec.Check(len(PublicName(c.SKU)) <= MaxNameBytes, "SKU too long")
 	codec.Check(len(c.Reason) <= MaxReasonBytes, "reason too long")
 }
 

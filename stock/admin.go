@@ -19,7 +19,7 @@ func (c *Create) Target() Target { return skuTarget(c.Spec.SKU) }
 
 func (c *Create) fields(codec *Codec) {
 	codec.byReflection(c)
-	codec.Check(len(c.Spec.SKU) <= MaxLedgerNameBytes, "SKU too long")
+	codec.Check(len(PublicName(c.Spec.SKU)) <= MaxNameBytes, "SKU too long")
 }
 
 // applyToShard creates the SKU. Book.Apply calls it only if the name is unused.
@@ -111,7 +111,7 @@ func (c *Update) Target() Target { return skuTarget(c.SKU) }
 
 func (c *Update) fields(codec *Codec) {
 	codec.byReflection(c)
-	codec.Check(len(c.SKU) <= MaxLedgerNameBytes, "SKU too long")
+	codec.Check(len(PublicName(c.SKU)) <= MaxNameBytes, "SKU too long")
 }
 
 func (c *Update) apply(l *Ledger) Outcome {
@@ -182,7 +182,7 @@ func (c *Freeze) Target() Target { return skuTarget(c.SKU) }
 
 func (c *Freeze) fields(codec *Codec) {
 	codec.byReflection(c)
-	codec.Check(len(c.SKU) <= MaxLedgerNameBytes, "SKU too long")
+	codec.Check(len(PublicName(c.SKU)) <= MaxNameBytes, "SKU too long")
 }
 
 func (c *Freeze) apply(l *Ledger) Outcome {

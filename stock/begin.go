@@ -69,7 +69,7 @@ func (c *Codec) plan(p *Plan) {
 	c.Bool(&p.Optional)
 	if present(c, &p.Refusal) {
 		c.Array(3)
-		c.Text(&p.Refusal.SKU, MaxLedgerNameBytes)
+		c.skuName(&p.Refusal.SKU)
 		Uint(c, &p.Refusal.Code, MaxCode)
 		c.Check(p.Refusal.Code != 0 && !p.Refusal.Code.Executed(), "not a refusal")
 		if present(c, &p.Refusal.Detail) {
@@ -250,7 +250,7 @@ func (c *BeginPlace) Target() Target { return skuTarget(c.SKU) }
 
 func (c *BeginPlace) fields(codec *Codec) {
 	codec.keyed(KindBeginPlace, &c.Meta, 5)
-	codec.Text(&c.SKU, MaxLedgerNameBytes)
+	codec.skuName(&c.SKU)
 	codec.Text(&c.User, MaxUserBytes)
 	codec.Text(&c.ClientRef, MaxClientRefBytes)
 	Uint(codec, &c.Lines, math.MaxUint64)

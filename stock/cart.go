@@ -305,7 +305,7 @@ func (c *Codec) link(k *Link) {
 
 func (c *Codec) address(a *Address) {
 	c.Array(2)
-	c.Text(&a.SKU, MaxLedgerNameBytes)
+	c.skuName(&a.SKU)
 	Uint(c, &a.Number, math.MaxUint32)
 }
 
@@ -337,7 +337,7 @@ func (c *Codec) contents(k *Contents) {
 	c.Check(validParts(k.Parts), "inconsistent parts")
 	for i := range Slice(c, &k.Dropped, MaxLines) {
 		c.Array(2)
-		c.Text(&k.Dropped[i].SKU, MaxLedgerNameBytes)
+		c.skuName(&k.Dropped[i].SKU)
 		Uint(c, &k.Dropped[i].Code, MaxCode)
 	}
 }

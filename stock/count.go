@@ -155,7 +155,7 @@ func (q *GetShortfall) Target() Target { return skuTarget(q.SKU) }
 
 func (q *GetShortfall) fields(codec *Codec) {
 	codec.kind(kindGetShortfall, 1)
-	codec.Text(&q.SKU, MaxLedgerNameBytes)
+	codec.skuName(&q.SKU)
 }
 
 func (*GetShortfall) maxPageBytes() int { return maxOrderPageBytes(MaxShortfallOrders) }

@@ -64,7 +64,7 @@ func (c *Delete) Target() Target { return skuTarget(c.SKU) }
 
 func (c *Delete) fields(codec *Codec) {
 	codec.keyed(KindDelete, &c.Meta, 3)
-	codec.Text(&c.SKU, MaxLedgerNameBytes)
+	codec.skuName(&c.SKU)
 	codec.Bool(&c.Purge)
 	Uint(codec, &c.Number, math.MaxUint32)
 }

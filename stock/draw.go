@@ -359,7 +359,7 @@ func (q *GetDraw) Target() Target { return skuTarget(q.SKU) }
 
 func (q *GetDraw) fields(codec *Codec) {
 	codec.kind(kindGetDraw, 3)
-	codec.Text(&q.SKU, MaxLedgerNameBytes)
+	codec.skuName(&q.SKU)
 	Uint(codec, &q.After, math.MaxUint64)
 	Uint(codec, &q.Limit, MaxDrawPage)
 }
@@ -414,7 +414,7 @@ func (c *SubmitDraw) Target() Target { return skuTarget(c.SKU) }
 
 func (c *SubmitDraw) fields(codec *Codec) {
 	codec.keyed(KindSubmitDraw, &c.Meta, 2)
-	codec.Text(&c.SKU, MaxLedgerNameBytes)
+	codec.skuName(&c.SKU)
 	codec.Text(&c.PublicValue, MaxPublicValueBytes)
 }
 

@@ -17,7 +17,7 @@ func (*Expire) Head() *Meta { return nil }
 
 func (c *Expire) fields(codec *Codec) {
 	codec.kind(KindExpire, 1)
-	codec.Text(&c.SKU, MaxLedgerNameBytes)
+	codec.skuName(&c.SKU)
 }
 
 // apply works in bounded batches, so that every apply is short (R3).

@@ -16,7 +16,7 @@ func (c *Fence) Target() Target { return skuTarget(c.SKU) }
 
 func (c *Fence) fields(codec *Codec) {
 	codec.keyed(KindFence, &c.Meta, 1)
-	codec.Text(&c.SKU, MaxLedgerNameBytes)
+	codec.skuName(&c.SKU)
 }
 
 // apply blocks a key, or returns the order that already uses it.
@@ -68,7 +68,7 @@ func (q *GetOutcome) Target() Target { return skuTarget(q.SKU) }
 
 func (q *GetOutcome) fields(codec *Codec) {
 	codec.kind(kindGetOutcome, 4)
-	codec.Text(&q.SKU, MaxLedgerNameBytes)
+	codec.skuName(&q.SKU)
 	codec.Text(&q.Caller, MaxNameBytes)
 	codec.Text(&q.Key, MaxKeyBytes)
 	codec.Bool(&q.Refusals)

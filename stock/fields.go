@@ -15,6 +15,12 @@ func (c *Codec) orderID(id *OrderID) {
 	Uint(c, &id.Counter, math.MaxUint64)
 }
 
+// skuName allows one more byte only for the prefix of a shadow SKU.
+func (c *Codec) skuName(name *string) {
+	c.Text(name, MaxLedgerNameBytes)
+	c.Check(len(*name) <= MaxNameBytes || IsShadow(*name), "SKU too long")
+}
+
 // Outcome encodes or decodes an outcome.
 func (c *Codec) Outcome(o *Outcome) {
 	c.Array(12)
@@ -101,7 +107,7 @@ func (c *Codec) detail(d *Detail) {
 	c.orderID(&d.Order)
 	c.Time(&d.CountedAt)
 	c.Int(&d.Revision)
-	c.Text(&d.SKU, MaxLedgerNameBytes)
+	c.skuName(&d.SKU)
 }
 
 func (c *Codec) user(u *userRow) {
@@ -114,7 +120,7 @@ func (c *Codec) user(u *userRow) {
 func (c *Codec) returnRecord(r *returnRecord) {
 	c.Array(13)
 	c.Text(&r.key, MaxKeyBytes)
-	c.Text(&r.sku, MaxLedgerNameBytes)
+	c.skuName(&r.sku)
 	c.Text(&r.totals, maxCartBytes)
 	Uint(c, &r.caller, math.MaxUint32)
 	c.Bool(&r.restock)

@@ -55,7 +55,7 @@ type RefundSKU struct {
 
 func (c *Codec) page(p *Page) {
 	c.Array(6)
-	c.Text(&p.SKU, MaxLedgerNameBytes)
+	c.skuName(&p.SKU)
 	Uint(c, &p.Number, math.MaxUint32)
 	Uint(c, &p.Next, math.MaxUint64)
 	for i := range Slice(c, &p.Orders, MaxPageSize) {
@@ -135,7 +135,7 @@ func (q *ListOrders) Target() Target { return skuTarget(q.SKU) }
 func (q *ListOrders) fields(codec *Codec) {
 	codec.kind(kindListOrders, 7)
 	codec.reader(&q.Reader)
-	codec.Text(&q.SKU, MaxLedgerNameBytes)
+	codec.skuName(&q.SKU)
 	codec.Text(&q.User, MaxUserBytes)
 	Uint(codec, &q.Limit, MaxPageSize)
 	Uint(codec, &q.Number, math.MaxUint32)

@@ -135,7 +135,7 @@ func (o *Order) PaidLate() bool { return o.ExpiresAt != 0 && o.ConfirmedAt >= o.
 func (c *Codec) order(o *Order) {
 	c.Array(22)
 	c.orderID(&o.ID)
-	c.Text(&o.SKU, MaxLedgerNameBytes)
+	c.skuName(&o.SKU)
 	c.Text(&o.User, MaxUserBytes)
 	c.Text(&o.Caller, MaxNameBytes)
 	c.Text(&o.Key, MaxKeyBytes)

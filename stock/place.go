@@ -34,7 +34,7 @@ func (c *Place) Target() Target { return skuTarget(c.SKU) }
 
 func (c *Place) fields(codec *Codec) {
 	codec.keyed(KindPlace, &c.Meta, 8)
-	codec.Text(&c.SKU, MaxLedgerNameBytes)
+	codec.skuName(&c.SKU)
 	codec.Text(&c.User, MaxUserBytes)
 	codec.Int(&c.Qty)
 	codec.Text(&c.ClientRef, MaxClientRefBytes)

@@ -58,7 +58,7 @@ func (q *Check) Target() Target { return skuTarget(q.SKU) }
 
 func (q *Check) fields(codec *Codec) {
 	codec.kind(kindCheck, 5)
-	codec.Text(&q.SKU, MaxLedgerNameBytes)
+	codec.skuName(&q.SKU)
 	codec.Text(&q.Caller, MaxNameBytes)
 	codec.ask(&q.Ask)
 	codec.Int(&q.HoldTTLMS)

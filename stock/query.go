@@ -47,7 +47,7 @@ func (q *GetSKU) Target() Target { return skuTarget(q.SKU) }
 
 func (q *GetSKU) fields(codec *Codec) {
 	codec.kind(kindGetSKU, 1)
-	codec.Text(&q.SKU, MaxLedgerNameBytes)
+	codec.skuName(&q.SKU)
 }
 
 func (*GetSKU) answer(_ *Admission, l *Ledger, _ Time, _ *Flight) (Action, Outcome) {

@@ -172,7 +172,7 @@ func (*AdvanceQueue) Head() *Meta { return nil }
 
 func (c *AdvanceQueue) fields(codec *Codec) {
 	codec.byReflection(c)
-	codec.Check(len(c.SKU) <= MaxLedgerNameBytes, "SKU too long")
+	codec.Check(len(PublicName(c.SKU)) <= MaxNameBytes, "SKU too long")
 }
 
 func (c *AdvanceQueue) apply(l *Ledger) Outcome {

@@ -72,7 +72,7 @@ func (q *SyncQueue) Target() Target { return skuTarget(q.SKU) }
 
 func (q *SyncQueue) fields(codec *Codec) {
 	codec.kind(kindSyncQueue, 7)
-	codec.Text(&q.SKU, MaxLedgerNameBytes)
+	codec.skuName(&q.SKU)
 	codec.Text(&q.Node, MaxNameBytes)
 	codec.Int(&q.PollRate)
 	Uint(codec, &q.Queue, math.MaxUint64)

@@ -27,7 +27,7 @@ func (c *Return) Target() Target { return orderTarget(c.Order) }
 func (c *Return) fields(codec *Codec) {
 	codec.keyed(KindReturn, &c.Meta, 4)
 	codec.orderID(&c.Order)
-	codec.Text(&c.SKU, MaxLedgerNameBytes)
+	codec.skuName(&c.SKU)
 	codec.Int(&c.Qty)
 	codec.Bool(&c.Restock)
 }

@@ -296,7 +296,7 @@ func (p *Patch) usedRows() int {
 // spec encodes or decodes [name, stock, [setting, ...]]. A decoder needs a zero Spec.
 func (c *Codec) spec(s *Spec) {
 	c.Array(3)
-	c.Text(&s.SKU, MaxLedgerNameBytes)
+	c.skuName(&s.SKU)
 	c.Int(&s.Stock)
 	n := c.Len(s.usedRows(), len(skuSettings))
 	for _, setting := range skuSettings[:n] {

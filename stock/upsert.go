@@ -47,7 +47,7 @@ func (c *Upsert) Target() Target { return skuTarget(c.SKU) }
 
 func (c *Upsert) fields(codec *Codec) {
 	codec.keyed(KindUpsert, &c.Meta, 6)
-	codec.Text(&c.SKU, MaxLedgerNameBytes)
+	codec.skuName(&c.SKU)
 	if present(codec, &c.Stock) {
 		codec.Int(c.Stock)
 	}

@@ -28,7 +28,7 @@ func (*Withhold) Head() *Meta { return nil }
 
 func (c *Withhold) fields(codec *Codec) {
 	codec.kind(KindWithhold, 3)
-	codec.Text(&c.SKU, MaxLedgerNameBytes)
+	codec.skuName(&c.SKU)
 	codec.Bool(&c.Freeze)
 	codec.Int(&c.Margin)
 	codec.Check(c.Margin >= 0, "negative margin")
