@@ -36,7 +36,7 @@ func (r *Result) Summary() (rows [][]string) {
 		add("  latency", "%s", formatPercentiles(r.FailedLatency))
 	}
 	if len(r.Reasons) > 0 {
-		add("reasons", "%s (including the warm-up)", formatReasons(r.Reasons))
+		add("reasons", "%s%s", formatReasons(r.Reasons), when(r.Rehearsal == nil, " (including the warm-up)"))
 	}
 	if q := r.Queue; q != nil {
 		add("queue", "%s joined (%s/s), %s polls, %s active", commas(q.Joined), formatNumber(q.JoinsPerS),
@@ -59,12 +59,17 @@ func (r *Result) Summary() (rows [][]string) {
 			commas(r.Late), commas(r.Delayed), commas(r.Abandoned))
 		add("  lag", "%s", formatPercentiles(r.Lag))
 	}
-	add("generator", "at most %s orders/s", formatNumber(r.CeilingPerS))
-	add("fsync", "4 KiB, before the run: p50 %s, p99 %s, max %s%s", formatMS(r.Fsync.P50), formatMS(r.Fsync.P99),
-		formatMS(r.FsyncSlowest), when(r.FsyncDelayMS > 0, "; "+formatMS(r.FsyncDelayMS)+" added during the run"))
+	if r.Rehearsal == nil {
+		add("generator", "at most %s orders/s", formatNumber(r.CeilingPerS))
+		add("fsync", "4 KiB, before the run: p50 %s, p99 %s, max %s%s", formatMS(r.Fsync.P50), formatMS(r.Fsync.P99),
+			formatMS(r.FsyncSlowest), when(r.FsyncDelayMS > 0, "; "+formatMS(r.FsyncDelayMS)+" added during the run"))
+	}
 	add("machine", "%s", formatMachine(r.Machine, r.Commit))
-	add("audit", "%s: %v; %s orders checked%s", passOrFail(r.Audit.Passed()), r.Audit, commas(r.Audited),
-		when(r.Stored > 0, ", "+commas(r.Stored)+" in storage"))
+	if r.Rehearsal == nil || r.Rehearsal.audited {
+		add("audit", "%s: %v; %s orders checked%s", passOrFail(r.Audit.Passed()), r.Audit, commas(r.Audited),
+			when(r.Stored > 0, ", "+commas(r.Stored)+" in storage"))
+	}
+	r.Rehearsal.summarize(add)
 	for _, t := range r.Thresholds {
 		add("threshold", "%s %s (%.6g)", passOrFail(t.Passed), t.Text, t.Value)
 	}
@@ -72,6 +77,9 @@ func (r *Result) Summary() (rows [][]string) {
 }
 
 func (r *Result) loopText() string {
+	if r.Rehearsal != nil {
+		return r.Rehearsal.load
+	}
 	if r.Scenario == queue {
 		return "visitors poll and order through " + plural(r.Clients, "client")
 	}

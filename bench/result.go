@@ -84,6 +84,7 @@ type Result struct {
 	FeedGaps   *int             `json:"feed_gaps,omitempty"`
 	Queue      *visitors.Report `json:"queue,omitempty"`
 	Allocation *Allocation      `json:"allocation,omitempty"`
+	Rehearsal  *Rehearsal       `json:"rehearsal,omitempty"`
 }
 
 // Fsync is the duration of a durable 4 KiB write before the run, in milliseconds.
@@ -143,12 +144,19 @@ func ReadResult(path string) (*Result, error) {
 }
 
 // Err returns ErrAudit if the audit failed, and otherwise ErrThreshold if a threshold was missed or
-// the change feed dropped events.
+// the change feed dropped events. For a rehearsal, it also returns an error that followed the load.
 func (r *Result) Err() error {
+	if r.Rehearsal != nil {
+		return errors.Join(r.checkLimits(), r.Rehearsal.incomplete)
+	}
+	return r.checkLimits()
+}
+
+func (r *Result) checkLimits() error {
 	if !r.Audit.Passed() {
 		return fmt.Errorf("%w: %v", ErrAudit, r.Audit)
 	}
-	var missed []string
+	missed := r.Rehearsal.missed()
 	for _, t := range r.Thresholds {
 		if !t.Passed {
 			unit := t.Text[strings.LastIndexAny(t.Text, "0123456789")+1:]

@@ -6,7 +6,7 @@
 //  4. It waits for the database and audits the target against the log (package sale).
 //
 // A run that fails its audit is an error, however fast it was. [Compare] repeats runs for Holdfast,
-// Redis and PostgreSQL and reports ratios.
+// Redis and PostgreSQL and reports ratios. [Rehearse] measures a production cluster on shadow SKUs.
 package bench
 
 import (

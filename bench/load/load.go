@@ -51,9 +51,18 @@ type Config struct {
 	Burst      time.Duration
 	Seed       uint64
 	OnInterval func(Interval) // optional; called about once per second, from one goroutine
+	// Schedule, if set, replaces the Poisson arrivals of an open loop. Its times must ascend.
+	Schedule iter.Seq[Arrival]
 
 	dropBacklog bool                // discard calls that are still scheduled at the end
 	sleep       func(time.Duration) // replaces preciseSleep in virtual time
+}
+
+// Arrival is one call of an open loop.
+type Arrival struct {
+	Due    time.Duration // since the start of the run
+	Orders int
+	SKU    int // an index that only the Call interprets
 }
 
 // Loop returns Open or Closed.
@@ -73,6 +82,8 @@ type CallResult struct {
 	Counts
 	// Reasons counts refusals and failures by code. It accumulates over all calls of a client.
 	Reasons map[string]int64
+	// Arrival is the input of a call in an open loop.
+	Arrival Arrival
 }
 
 // generator is one run. All times are relative to start.
@@ -181,16 +192,17 @@ func (g *generator) closedLoop(ctx context.Context) {
 func (g *generator) openLoop(ctx context.Context) {
 	var clients sync.WaitGroup
 	var pending atomic.Int64 // calls in the backlog or in flight
-	backlog := make(chan time.Duration, backlogLength)
+	backlog := make(chan Arrival, backlogLength)
 	var idle clientStack
 	for range g.Clients {
 		clients.Go(func() {
-			for due := range backlog {
+			for a := range backlog {
 				if ctx.Err() != nil || g.callCtx.Err() != nil {
-					g.abandon(due)
+					g.abandon(a)
 				} else {
 					client := idle.pop()
-					g.invoke(client, due, g.elapsed()-due)
+					g.results[client].Arrival = a
+					g.invoke(client, a.Due, g.elapsed()-a.Due)
 					idle.push(client)
 				}
 				pending.Add(-1)
@@ -198,12 +210,9 @@ func (g *generator) openLoop(ctx context.Context) {
 		})
 	}
 
-	from, until := time.Duration(0), g.end()
-	if g.Burst > 0 {
-		from, until = g.Warmup, g.Warmup+g.Burst
-	}
 	var now time.Duration
-	for due := range arrivals(g.Seed, g.Rate/float64(g.Batch), from, until) {
+	for a := range g.schedule {
+		due := a.Due
 		if due > now {
 			now = g.waitUntil(ctx, due)
 		}
@@ -213,13 +222,33 @@ func (g *generator) openLoop(ctx context.Context) {
 		if pending.Add(1) > int64(g.Clients) && due >= g.Warmup {
 			g.delayed.Add(1)
 		}
-		backlog <- due
+		backlog <- a
 		if g.dropBacklog && g.elapsed() > g.end() {
 			break
 		}
 	}
 	close(backlog)
 	clients.Wait()
+	if g.Schedule != nil { // It may end with idle time.
+		Sleep(ctx, g.end()-g.elapsed())
+	}
+}
+
+// schedule yields the calls of an open loop.
+func (g *generator) schedule(yield func(Arrival) bool) {
+	if g.Schedule != nil {
+		g.Schedule(yield)
+		return
+	}
+	from, until := time.Duration(0), g.end()
+	if g.Burst > 0 {
+		from, until = g.Warmup, g.Warmup+g.Burst
+	}
+	for due := range arrivals(g.Seed, g.Rate/float64(g.Batch), from, until) {
+		if !yield(Arrival{Due: due, Orders: g.Batch}) {
+			return
+		}
+	}
 }
 
 // clientStack reuses the client that finished last. Taking turns would keep every client's buffers

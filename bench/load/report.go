@@ -22,6 +22,27 @@ type Report struct {
 	Abandoned uint64 // orders that were due but never sent
 }
 
+// NewReport returns a report without calls.
+func NewReport() *Report { return &Report{Stats: newStats(), Reasons: make(map[string]int64)} }
+
+// Append adds a later run, as if it had followed without a pause. It empties next.Stats.
+func (r *Report) Append(next *Report) {
+	r.drain(&next.Stats)
+	r.Within.add(next.Within)
+	for reason, n := range next.Reasons {
+		r.Reasons[reason] += n
+	}
+	for _, i := range next.Intervals {
+		i.At += r.Window
+		r.Intervals = append(r.Intervals, i)
+	}
+	r.Window += next.Window
+	r.Late += next.Late
+	r.Delayed += next.Delayed
+	r.Abandoned += next.Abandoned
+	r.Interrupted = next.Interrupted
+}
+
 // Stats holds counts and histograms. Histogram values are nanoseconds, one value per order.
 type Stats struct {
 	Totals   Counts
@@ -156,15 +177,15 @@ func (g *generator) record(client int, c Counts, due, lag time.Duration) {
 }
 
 // abandon records a call that will never be made, with the time it has waited.
-func (g *generator) abandon(due time.Duration) {
-	if due < g.Warmup {
+func (g *generator) abandon(a Arrival) {
+	if a.Due < g.Warmup {
 		return
 	}
-	g.abandoned.Add(uint64(g.Batch))
+	g.abandoned.Add(uint64(a.Orders))
 	r := &g.recorders[0]
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	observe(r.measured.Latency, g.elapsed()-due, int64(g.Batch))
+	observe(r.measured.Latency, g.elapsed()-a.Due, int64(a.Orders))
 }
 
 // collectIntervals closes an interval every second and at each phase change, until done is closed.

@@ -39,6 +39,7 @@ var testedPages = []struct {
 	{page: "docs/catalogue.md", needs: [][2]string{{"curl", "curl"}, {"cut", "coreutils"}}, guide: true},
 	{page: "docs/carts.md", needs: [][2]string{{"curl", "curl"}, {"cut", "coreutils"}, {"awk", "mawk"}}, guide: true},
 	{page: "docs/promotions.md", needs: [][2]string{{"curl", "curl"}, {"jq", "jq"}}, guide: true},
+	{page: "docs/rehearsal.md", needs: [][2]string{{"jq", "jq"}}, guide: true},
 	{page: "docs/payments.md", needs: [][2]string{{"awk", "mawk"}}, guide: true},
 	{page: "docs/waiting-room.md", needs: [][2]string{{"curl", "curl"}, {"sed", "sed"}}, guide: true},
 	{page: "docs/allocation.md", needs: [][2]string{{"curl", "curl"}, {"awk", "mawk"}, {"sed", "sed"}}, guide: true},

@@ -102,7 +102,7 @@ The exit code is 98 if the audit fails, and 99 if a threshold is missed.`,
 
 // prepareBench validates the flags, so that a long run cannot fail at its end because of a typo.
 // Environment variables that do not apply to the target are ignored: other commands share them.
-func (a *app) prepareBench(b *benchOptions) (err error) {
+func (a *app) prepareBench(b *benchOptions) error {
 	given := func(flag string) bool { return a.settings[flag].Origin.Kind == config.Flag }
 	b.Target = cmp.Or(b.Target, b.DefaultTarget())
 	if b.AdminAddr == "" && isDefaultListener(b.Target) {
@@ -118,6 +118,14 @@ func (a *app) prepareBench(b *benchOptions) (err error) {
 	if !b.HasBuyers() && (given("buyers") || given("units")) {
 		return usagef("--buyers and --units are for --scenario queue or raffle")
 	}
+	if err := b.readInputs(); err != nil {
+		return err
+	}
+	return cmp.Or(b.Check(), checkProgram("program", b.Program))
+}
+
+// readInputs parses the thresholds, and checks the files that the flags name.
+func (b *benchOptions) readInputs() (err error) {
 	b.Thresholds = make([]bench.Threshold, len(b.thresholds))
 	for i, text := range b.thresholds {
 		b.Thresholds[i], err = bench.ParseThreshold(text)
@@ -139,7 +147,7 @@ func (a *app) prepareBench(b *benchOptions) (err error) {
 	if err := writeReport(b.reportPath, nil); err != nil {
 		return usagef("--report: %w", err)
 	}
-	return cmp.Or(b.Check(), checkProgram("program", b.Program))
+	return nil
 }
 
 // checkProgram accepts an empty path, which selects the default.
@@ -158,6 +166,10 @@ func isDefaultListener(target string) bool {
 func (a *app) runBench(ctx context.Context, b *benchOptions) error {
 	ctx, release := a.stopOnSignal(ctx, false)
 	defer release()
+	if strings.HasPrefix(b.Target, "http") {
+		a.note("warning: the SKUs and orders of this run will stay in the cluster, its database and its change feed; " +
+			"to test a production cluster, use 'holdfast rehearse'")
+	}
 	b.Progress = bench.NewProgress(a.Err, columns(a.Err))
 	unwatch := context.AfterFunc(ctx, func() {
 		b.Progress.Printf("interrupted: stopping the load and auditing; interrupt again to exit immediately")

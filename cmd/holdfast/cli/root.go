@@ -47,7 +47,7 @@ Exit codes:
     3   node or cluster unreachable
     4   corrupt data, disk failure, or a failed check
     98  guarantee violated: a unit was oversold, or an order lost or duplicated
-    99  benchmark threshold missed`
+    99  benchmark threshold missed, or rehearsal stopped by its guard`
 
 // Process holds the arguments, environment and standard streams of one invocation.
 type Process struct {
@@ -86,7 +86,7 @@ func Run(p Process) int {
 
 func (a *app) root() *cobra.Command {
 	root := groupCommand("holdfast", "Sell limited stock without overselling", "  holdfast demo",
-		a.serveCommand(), a.doctorCommand(), a.configCommand(), a.demoCommand(), a.benchCommand(),
+		a.serveCommand(), a.doctorCommand(), a.configCommand(), a.demoCommand(), a.benchCommand(), a.rehearseCommand(),
 		a.orderCommand(), a.queueCommand(), a.skuCommand(), a.promotionsCommand(), a.drawCommand(), a.userCommand(),
 		a.topCommand(), a.explainCommand(), a.feedCommand(),
 		a.clusterCommand(), a.walCommand(), a.keysCommand(), a.versionCommand(), a.completionCommand(), a.manCommand())

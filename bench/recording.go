@@ -1,0 +1,291 @@
+package bench
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"math"
+	"os"
+	"slices"
+	"time"
+
+	"holdfast/api/operator"
+	"holdfast/bench/load"
+	"holdfast/client"
+	"holdfast/monitor/watch"
+	"holdfast/stock"
+)
+
+const (
+	maxClones          = 100
+	maxRecordedSeconds = 86_400
+	// maxArrivals, per second, is beyond any generator. It keeps sums from overflowing.
+	maxArrivals = 100_000_000
+	// watchDelay is how long a second may take to appear in /v1/watch.
+	watchDelay = 4 * time.Second
+)
+
+// Recording is the shape of a sale. It has no users, keys or order IDs.
+type Recording struct {
+	SKUs []RecordedSKU `json:"skus"`
+}
+
+// RecordedSKU is the demand for one SKU. The percentages are of its accepted orders.
+type RecordedSKU struct {
+	SKU              string  `json:"sku"`
+	Stock            *int64  `json:"stock"`    // nil means that of the real SKU
+	Arrivals         []int64 `json:"arrivals"` // orders in each second
+	PaidPercent      float64 `json:"paid_percent"`
+	CancelledPercent float64 `json:"cancelled_percent"`
+}
+
+// Orders returns the sum of the arrivals.
+func (s RecordedSKU) Orders() int64 { return sumOf(s.Arrivals) }
+
+func sumOf(counts []int64) (sum int64) {
+	for _, n := range counts {
+		sum += n
+	}
+	return sum
+}
+
+// ReadRecording reads and validates a file.
+func ReadRecording(path string) (*Recording, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	var r Recording
+	decoder := json.NewDecoder(f)
+	decoder.DisallowUnknownFields()
+	if err := decoder.Decode(&r); err != nil {
+		return nil, fmt.Errorf("%s is not a sale as 'holdfast rehearse record' writes it: %w", path, err)
+	}
+	if _, err := decoder.Token(); !errors.Is(err, io.EOF) {
+		return nil, fmt.Errorf("%s has text after its JSON object", path)
+	}
+	if err := r.check(); err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	return &r, nil
+}
+
+func (r *Recording) check() error {
+	if len(r.SKUs) == 0 {
+		return errors.New("skus is empty")
+	}
+	var names []string
+	for _, s := range r.SKUs {
+		names = append(names, s.SKU)
+		switch {
+		case s.Stock != nil && (*s.Stock < 0 || *s.Stock > stock.MaxStock):
+			return fmt.Errorf("stock of %q must be between 0 and %d", s.SKU, int64(stock.MaxStock))
+		case len(s.Arrivals) == 0 || len(s.Arrivals) > maxRecordedSeconds:
+			return fmt.Errorf("arrivals of %q must have 1 to %s seconds", s.SKU, commas(maxRecordedSeconds))
+		case slices.Min(s.Arrivals) < 0 || slices.Max(s.Arrivals) > maxArrivals:
+			return fmt.Errorf("arrivals of %q must be between 0 and %s", s.SKU, commas(maxArrivals))
+		case s.PaidPercent < 0 || s.CancelledPercent < 0 || s.PaidPercent+s.CancelledPercent > 100:
+			return fmt.Errorf("paid_percent and cancelled_percent of %q must be at least 0, and at most 100 together", s.SKU)
+		}
+	}
+	return checkSKUNames(names)
+}
+
+func checkSKUNames(names []string) error {
+	if len(names) > maxClones {
+		return fmt.Errorf("a rehearsal has at most %d SKUs, not %d", maxClones, len(names))
+	}
+	for i, name := range names {
+		if flaw := stock.CheckSKU(name); flaw != "" {
+			return fmt.Errorf("the SKU name %q %s", name, flaw)
+		}
+		if slices.Contains(names[:i], name) {
+			return fmt.Errorf("the SKU %q occurs twice", name)
+		}
+	}
+	return nil
+}
+
+// Record reads the sale of the last period from the change feed and /v1/watch. Without names, it
+// records all SKUs that had orders. The warnings describe what the recording lacks.
+func Record(ctx context.Context, c *client.Client, skus []string, period time.Duration) (_ *Recording, warnings []string, err error) {
+	if period < time.Second || period > maxRecordedSeconds*time.Second {
+		return nil, nil, invalidf("--since must be between 1s and 24h")
+	}
+	if err := checkSKUNames(skus); err != nil {
+		return nil, nil, invalidf("--sku: %v", err)
+	}
+	view, err := operator.Watch(ctx, c, "", 0)
+	end := view.ServerTime.Unix() + 1
+	for start := time.Now(); err == nil && view.Seconds.End() < end && time.Since(start) < watchDelay; {
+		load.Sleep(ctx, time.Second/2)
+		view, err = operator.Watch(ctx, c, "", 0)
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	r := newSaleRecorder(skus, end-int64(period/time.Second), end)
+	q := client.FeedQuery{Cursor: client.FeedStart, Types: []string{"order"}}
+	if len(skus) == 1 {
+		q.SKU = skus[0]
+	}
+	for more := true; more; {
+		page, err := c.Feed(ctx, q)
+		if err != nil {
+			return nil, nil, fmt.Errorf("read the change feed: %w", err)
+		}
+		for _, e := range page.Events {
+			if err := r.add(e); err != nil {
+				return nil, nil, err
+			}
+		}
+		q.Cursor, more = page.NextCursor, page.More
+	}
+	if len(r.skus) == 0 {
+		return nil, nil, fmt.Errorf("the change feed has no such order in the last %v; check --sku, or raise --since", period)
+	}
+	warnings = r.warnings(&view.Seconds)
+	return r.recording(&view.Seconds), warnings, nil
+}
+
+// saleRecorder counts the orders that were placed in the Unix seconds [from, end).
+type saleRecorder struct {
+	wanted    []string // empty means all
+	from, end int64
+	skus      map[string]*recordedDemand
+	unsettled map[string]*recordedDemand // by order ID; nil for an order outside the period
+}
+
+type recordedDemand struct {
+	arrivals                       []int64
+	stock, placed, paid, cancelled int64
+	takenBefore                    int64 // units that were held or sold before the first placement
+}
+
+func newSaleRecorder(skus []string, from, end int64) *saleRecorder {
+	return &saleRecorder{skus, from, end, make(map[string]*recordedDemand), make(map[string]*recordedDemand)}
+}
+
+func (r *saleRecorder) add(e client.Event) error {
+	data, err := e.OrderData()
+	if err != nil {
+		return err
+	}
+	// The rows of a pool repeat the orders of other SKUs.
+	if !slices.Contains(r.wanted, e.SKU) && (len(r.wanted) > 0 || data.Pool) {
+		return nil
+	}
+	d, known := r.unsettled[data.Order]
+	switch e.Type {
+	case "order.opened", "order.entered":
+		r.unsettled[data.Order] = r.place(e, 0)
+	case "order.held":
+		if !known { // Otherwise an entry has won.
+			r.unsettled[data.Order] = r.place(e, data.Qty)
+		}
+	case "order.confirmed":
+		if !known && data.PaymentID == "" { // mode on_order
+			d = r.place(e, data.Qty)
+		}
+		if d != nil {
+			d.paid++
+		}
+		delete(r.unsettled, data.Order)
+	case "order.cancelled":
+		if d != nil {
+			d.cancelled++
+		}
+		delete(r.unsettled, data.Order)
+	case "order.expired", "order.lost":
+		delete(r.unsettled, data.Order)
+	}
+	if len(r.skus) > maxClones {
+		return invalidf("more than %d SKUs had orders; select some with --sku", maxClones)
+	}
+	return nil
+}
+
+// place counts a new order that took the given units. It returns nil outside the period.
+func (r *saleRecorder) place(e client.Event, taken int64) *recordedDemand {
+	second := e.Timestamp.Unix()
+	if second < r.from || second >= r.end {
+		return nil
+	}
+	d := r.skus[e.SKU]
+	if d == nil {
+		d = &recordedDemand{
+			arrivals: make([]int64, r.end-r.from), stock: e.Stock.Available + taken, takenBefore: e.Stock.Held + e.Stock.Sold - taken,
+		}
+		r.skus[e.SKU] = d
+	}
+	d.arrivals[second-r.from]++
+	d.placed++
+	return d
+}
+
+// busy returns the range of the arrivals without the idle seconds at both ends.
+func (r *saleRecorder) busy() (first, end int) {
+	first = math.MaxInt
+	for _, d := range r.skus {
+		for i, n := range d.arrivals {
+			if n > 0 {
+				first, end = min(first, i), max(end, i+1)
+			}
+		}
+	}
+	return first, end
+}
+
+func (r *saleRecorder) warnings(traffic *watch.Seconds) (list []string) {
+	if first, _ := r.busy(); r.from+int64(first) < traffic.From {
+		list = append(list, fmt.Sprintf("refusals before %s are missing, because nodes keep their counts for 15 minutes and in memory; "+
+			"the real sale may have had more arrivals", time.Unix(traffic.From, 0).UTC().Format(time.RFC3339)))
+	}
+	for _, name := range r.wanted {
+		if d := r.skus[name]; d == nil {
+			list = append(list, name+" had no orders in this period, and is left out")
+		} else if d.takenBefore > 0 {
+			list = append(list, fmt.Sprintf("%s units of %s were taken before the first recorded order; "+
+				"if they belong to this sale, raise --since", commas(d.takenBefore), name))
+		}
+	}
+	return list
+}
+
+func (r *saleRecorder) recording(traffic *watch.Seconds) *Recording {
+	names := slices.Sorted(maps.Keys(r.skus))
+	r.addRefusals(names, traffic)
+	first, end := r.busy()
+	var all Recording
+	for _, name := range names {
+		d := r.skus[name]
+		paid := math.Round(100 * float64(d.paid) / float64(d.placed))
+		cancelled := math.Round(100 * float64(d.cancelled) / float64(d.placed))
+		all.SKUs = append(all.SKUs, RecordedSKU{name, &d.stock, d.arrivals[first:end], paid, min(cancelled, 100-paid)})
+	}
+	return &all
+}
+
+// addRefusals divides the refusals of each second by the SKUs' placements, without losing any.
+func (r *saleRecorder) addRefusals(names []string, traffic *watch.Seconds) {
+	for second := max(r.from, traffic.From); second < min(r.end, traffic.End()); second++ {
+		var refused, placed int64
+		for _, counts := range traffic.Refusals {
+			refused += counts[second-traffic.From]
+		}
+		for _, d := range r.skus {
+			placed += d.placed
+		}
+		for _, name := range names {
+			d := r.skus[name]
+			share := (refused*d.placed + placed/2) / placed
+			d.arrivals[second-r.from] += share
+			refused -= share
+			placed -= d.placed
+		}
+	}
+}

@@ -1,0 +1,115 @@
+package bench
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"holdfast/client"
+	"holdfast/monitor/watch"
+)
+
+func TestRehearsalScheduleIsExact(t *testing.T) {
+	cfg := RehearsalConfig{Config: &Config{}, Speed: 3, Replay: &Recording{[]RecordedSKU{{Arrivals: []int64{900, 0, 31}}, {Arrivals: []int64{1, 8}}}}}
+	var got [2][3]int
+	var last time.Duration
+	for a := range cfg.plan(0).schedule(1, 7) {
+		if a.Due < last || a.Orders < 1 || a.Orders > 7 {
+			t.Fatalf("%+v follows %v", a, last)
+		}
+		last = a.Due
+		got[a.SKU][a.Due/(time.Second/3)] += a.Orders
+	}
+	if got != [2][3]int{{900, 0, 31}, {1, 8, 0}} {
+		t.Errorf("orders by SKU and second: %v", got)
+	}
+}
+
+func TestRehearsalGuard(t *testing.T) {
+	// A character is a second: fast, slow, overloaded, idle, or without a response.
+	for seconds, want := range map[string]string{
+		"ffffff": "", "ssfss_oo": "", "f???f???f": "",
+		"fsss": "real traffic", "ooo": "real traffic", "sos": "real traffic", "f??????": "no admin address",
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			ctx, stop := context.WithCancelCause(t.Context())
+			g := newGuard(100*time.Millisecond, time.Now(), stop)
+			hanging := func(ctx context.Context, _ int64) (v watch.View, _ error) {
+				<-ctx.Done()
+				return v, ctx.Err()
+			}
+			working := func(context.Context, int64) (v watch.View, _ error) {
+				now := time.Now().Unix()
+				c := seconds[now-g.first]
+				v.Seconds = watch.Seconds{
+					From: now, Orders: []int64{0}, P99MS: []float64{map[byte]float64{'f': 100, 's': 250}[c]},
+					Refusals: map[string][]int64{"sold_out": {5}, "overloaded": {map[byte]int64{'o': 1}[c]}},
+				}
+				return v, map[byte]error{'?': context.DeadlineExceeded}[c]
+			}
+			time.AfterFunc(time.Duration(len(seconds))*time.Second-1, func() { stop(nil) })
+			g.run(ctx, []watchFunc{hanging, working})
+			if err := context.Cause(ctx); (err == context.Canceled) != (want == "") || !strings.Contains(err.Error(), want) {
+				t.Errorf("%s: stopped with %q, want %q", seconds, err, want)
+			}
+		})
+	}
+}
+
+func TestRehearsalVerdict(t *testing.T) {
+	for _, c := range []struct {
+		kind, text string
+		change     func(*Result)
+	}{
+		{verdictHeld, "1,000 of 1,000", func(*Result) {}},
+		{verdictUnproven, "2 orders were shed", func(r *Result) { r.Accepted, r.Reasons = 998, map[string]int64{"overloaded": 2} }},
+		{verdictFailed, "no_leader 10", func(r *Result) { r.Accepted, r.Reasons = 990, map[string]int64{"no_leader": 10} }},
+		{verdictFailed, "500 orders were never sent", func(r *Result) { r.Accepted, r.Rehearsal.Sent = 500, 500 }},
+		{verdictUnproven, "payments", func(r *Result) { r.Rehearsal.steps[0].failedUpdates.Add(1) }},
+		{verdictUnproven, "above 1s", func(r *Result) { r.RefusedLatency.P99 = 1001 }},
+		{verdictUnproven, "suffered", func(r *Result) { r.Rehearsal.guard.seconds = []realSecond{{overloaded: 1}} }},
+		{verdictFailed, "audit failed", func(r *Result) { r.Audit.Oversold = 1 }},
+	} {
+		cfg := &RehearsalConfig{Config: &Config{Rate: 1000, Duration: time.Second}, Names: []string{"cap"}, Speed: 1, GuardP99: time.Second}
+		r := &Result{Accepted: 1000, Rehearsal: &Rehearsal{Sent: 1000, cfg: cfg, guard: &guard{}, steps: []*rehearsalStep{{plan: cfg.plan(1000)}}}}
+		c.change(r)
+		if v := r.RehearsalVerdict(); v.Kind != c.kind || !strings.Contains(fmt.Sprint(v), c.text) {
+			t.Errorf("verdict %v, want %s with %q", v, c.kind, c.text)
+		}
+	}
+}
+
+func TestRehearsalRecording(t *testing.T) {
+	r := newSaleRecorder(nil, 100, 110)
+	add := func(second int64, sku, event, order, more string) {
+		data := fmt.Appendf(nil, `{"order":%q,"qty":1%s}`, order, more)
+		e := client.Event{Type: "order." + event, Timestamp: time.Unix(second, 0), SKU: sku, Stock: client.Balances{Available: 4}, Data: data}
+		if err := r.add(e); err != nil {
+			t.Fatal(err)
+		}
+	}
+	add(99, "cap", "held", "early", "")
+	add(101, "cap", "confirmed", "early", `,"payment_id":"1"`)
+	add(102, "cap", "held", "paid", "")
+	add(102, "cap", "entered", "winner", "")
+	add(102, "venue", "held", "row", `,"pool":true`)
+	add(103, "cap", "confirmed", "paid", `,"payment_id":"2"`)
+	add(103, "cap", "held", "winner", "")
+	add(103, "cap", "cancelled", "winner", "")
+	add(103, "mug", "confirmed", "direct", "")
+	traffic := &watch.Seconds{From: 104, Orders: make([]int64, 3), Refusals: map[string][]int64{"sold_out": {0, 100, 0}}}
+	if warnings := r.warnings(traffic); len(warnings) != 1 || !strings.Contains(warnings[0], "refusals before") {
+		t.Errorf("warnings: %q", warnings)
+	}
+	var got []string
+	for _, s := range r.recording(traffic).SKUs {
+		got = append(got, fmt.Sprint(s.SKU, " ", *s.Stock, s.Arrivals, s.PaidPercent, s.CancelledPercent))
+	}
+	if want := []string{"cap 5 [2 0 0 67] 50 50", "mug 5 [0 1 0 33] 100 0"}; !slices.Equal(got, want) {
+		t.Errorf("recorded %q, want %q", got, want)
+	}
+}

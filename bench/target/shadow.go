@@ -1,0 +1,154 @@
+package target
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+
+	"holdfast/client"
+)
+
+// ErrNotShadow means that a listener does not treat a key as a shadow key with the role admin.
+var ErrNotShadow = errors.New("not a shadow key with the role admin")
+
+// Shadow is a running cluster as a shadow key sees it.
+type Shadow struct {
+	*HTTP
+	// Real is a retrying client with the real key.
+	Real *client.Client
+	// Unreachable has an error for each listener that is not used, because it could not be checked.
+	Unreachable []error
+	// Admin is an admin listener that has responded.
+	Admin string
+}
+
+// OpenShadow connects with a shadow key, and only reads. opts.APIKey is the real key.
+//
+// Each node has its own keys file, and a node that lacks the mark would sell real stock. So the
+// target uses only listeners that have confirmed the mark.
+func OpenShadow(ctx context.Context, addrs []string, shadowKey string, opts Options) (*Shadow, error) {
+	t, realKey := &Shadow{}, opts.APIKey
+	opts.APIKey = shadowKey
+	admins, err := t.confirmed(ctx, strings.Split(opts.AdminAddr, ","), opts, func(c *client.Client) error {
+		_, err := c.SKU(ctx, "probe")
+		return err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("--admin-addr %w", err)
+	}
+	addrs, err = t.confirmed(ctx, addrs, opts, func(c *client.Client) error {
+		_, err := c.Availability(ctx, "probe")
+		return err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("--target %w", err)
+	}
+	t.HTTP, err = newHTTP(addrs, opts)
+	if err != nil {
+		return nil, err
+	}
+	cfg := client.Config{
+		Addr: addrs[0], Nodes: addrs, AdminAddr: admins[0], AdminNodes: admins, APIKey: shadowKey, RootCAs: opts.RootCAs,
+		MaxConns: parallelism + opts.Connections, Timeout: 3 * callTimeout,
+	}
+	t.client, err = client.New(cfg)
+	if err != nil {
+		return nil, err
+	}
+	cfg.APIKey = realKey
+	reader, err := client.New(cfg)
+	if err != nil {
+		return nil, err
+	}
+	t.retrying, t.Real, t.Admin = t.client.Retrying(client.RetryPolicy{}), reader.Retrying(client.RetryPolicy{}), admins[0]
+	t.about, err = describeCluster(ctx, t.Real)
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("read the cluster with --api-key-file, which needs a real key: %w", err), t.Close())
+	}
+	return t, nil
+}
+
+// confirmed returns the listeners whose response to read has the shadow mark, at least one.
+func (t *Shadow) confirmed(ctx context.Context, addrs []string, opts Options, read func(*client.Client) error) ([]string, error) {
+	var marked []string
+	var unreachable error
+	for _, addr := range addrs {
+		transport := &headerTransport{Transport: http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{RootCAs: opts.RootCAs}}}
+		c, err := client.New(client.Config{Addr: addr, AdminAddr: addr, APIKey: opts.APIKey, HTTP: &http.Client{Transport: transport}})
+		if err != nil {
+			return nil, err
+		}
+		err = read(c)
+		switch code := client.CodeOf(err); {
+		case transport.header == nil:
+			unreachable = fmt.Errorf("%s: %w", addr, err)
+			t.Unreachable = append(t.Unreachable, unreachable)
+		case code == "route_not_found":
+			return nil, fmt.Errorf("%s: %w: it is another kind of listener", addr, client.ErrAddr)
+		case code == "unauthenticated", code == "forbidden":
+			return nil, fmt.Errorf("%s responds with %s: %w", addr, code, ErrNotShadow)
+		case transport.header.Get("Holdfast-Shadow") != "true":
+			return nil, fmt.Errorf("%s responds without Holdfast-Shadow: %w", addr, ErrNotShadow)
+		default:
+			marked = append(marked, addr)
+		}
+	}
+	if len(marked) == 0 {
+		return nil, cmp.Or(ctx.Err(), unreachable)
+	}
+	return marked, nil
+}
+
+// LimitLookups sets about how many orders the next Audit reads.
+func (t *Shadow) LimitLookups(n int) { t.maxLookups = n }
+
+// Delete deletes shadow SKUs, and returns the SKUs that may remain.
+func (t *Shadow) Delete(ctx context.Context, skus []string) (remaining []string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, 3*callTimeout)
+	defer cancel()
+	errs := make([]error, len(skus))
+	// The errors go to errs, so that one failure does not stop the other deletions.
+	_ = parallel(context.WithoutCancel(ctx), len(skus), func(_ context.Context, i int) error {
+		errs[i] = retry(ctx, func(ctx context.Context) error {
+			ctx, cancel := context.WithTimeout(ctx, callTimeout)
+			defer cancel()
+			if _, err := t.client.DeleteSKU(ctx, skus[i], false); client.CodeOf(err) != "sku_not_found" {
+				return err
+			}
+			return nil
+		})
+		return nil
+	})
+	for i, sku := range skus {
+		delete(t.lastIDs, sku)
+		if errs[i] != nil {
+			remaining = append(remaining, sku)
+		}
+	}
+	return remaining, cmp.Or(errs...)
+}
+
+// Close closes the connections.
+func (t *Shadow) Close() error {
+	t.Real.Close()
+	return t.HTTP.Close()
+}
+
+// headerTransport keeps the header of the last response.
+type headerTransport struct {
+	http.Transport
+	header http.Header
+}
+
+// RoundTrip implements http.RoundTripper.
+func (t *headerTransport) RoundTrip(req *http.Request) (*http.Response, error) {
+	resp, err := t.Transport.RoundTrip(req)
+	if err == nil {
+		t.header = resp.Header
+	}
+	return resp, err
+}
