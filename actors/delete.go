@@ -25,12 +25,13 @@ func (s *shardActor) recallLedgers(ctx actor.Context, e *entry) (waits bool) {
 		}
 	}
 	for i := range e.items {
-		switch c := e.items[i].cmd.(type) {
-		case *stock.Delete:
+		cmd := e.items[i].cmd
+		switch c, deletes := cmd.(*stock.Delete); {
+		case deletes:
 			if owner := s.book.Owner(&stock.GetSKU{SKU: c.SKU}); owner.Detached() {
 				recall(s.hot[owner.Number])
 			}
-		case *stock.RaiseEpoch:
+		case stock.TraitsOf(cmd).DeletesShadows:
 			for number, h := range s.hot {
 				if number&stock.ShadowBit != 0 {
 					recall(h)
@@ -64,7 +65,7 @@ func (s *shardActor) resume(ctx actor.Context) {
 func (s *shardActor) mayPromote(l *stock.Ledger, next []item) bool {
 	deletes := func(it item) bool {
 		c, ok := it.cmd.(*stock.Delete)
-		return ok && c.SKU == l.Name() || l.Shadow() && it.cmd.Kind() == stock.KindRaiseEpoch
+		return ok && c.SKU == l.Name() || l.Shadow() && stock.TraitsOf(it.cmd).DeletesShadows
 	}
 	return s.book.MayDetach(l) && s.hasActorFor(l) && !slices.ContainsFunc(next, deletes)
 }
@@ -96,7 +97,7 @@ func (s *shardActor) retire(h *skuHandler) {
 // shadowsAtRisk returns the handlers of the live shadow SKUs if a command for the shard may delete
 // them.
 func (s *shardActor) shadowsAtRisk(c stock.Command) (live []*skuHandler) {
-	if c.Kind() != stock.KindRaiseEpoch {
+	if !stock.TraitsOf(c).DeletesShadows {
 		return nil
 	}
 	s.book.EachShadow(func(l *stock.Ledger) {

@@ -105,7 +105,7 @@ var kinds = [math.MaxUint8 + 1]Traits{
 	KindHashMark:     forShard[HashMark](Traits{Class: Leader, Housekeeping: true}),
 	KindFlushSpan:    forAll[FlushSpan](Traits{Class: Leader, Housekeeping: true}),
 	KindRaiseLevel:   forAll[RaiseLevel](Traits{Class: Leader, Housekeeping: true}),
-	KindRaiseEpoch:   forAll[RaiseEpoch](Traits{Class: Leader}),
+	KindRaiseEpoch:   forAll[RaiseEpoch](Traits{Class: Leader, DeletesShadows: true}),
 	KindSettings:     forAll[SetSettings](Traits{Class: Leader, duplicates: byRule}),
 
 	kindGetOrder:   forQuery[GetOrder](Traits{Class: Client}),
@@ -140,6 +140,8 @@ type Traits struct {
 	// Forecast is set for a query whose OK means that a command would be proposed. It obeys the
 	// limits of that command, and its OK promises nothing.
 	Forecast bool
+	// DeletesShadows is set if the command may delete all shadow SKUs of its shard (R40).
+	DeletesShadows bool
 
 	duplicates duplicates
 	// rowless is set if the rule writes to no table, so that an idle ledger stays small.

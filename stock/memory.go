@@ -118,7 +118,7 @@ const (
 	linkBytes = 56
 )
 
-// MemoryBytes estimates the ledger's share of the heap in constant time. It is not replicated state.
+// MemoryBytes estimates the ledger's share of the heap in constant time. It is not replicated.
 func (l *Ledger) MemoryBytes() int64 {
 	records := int64(len(l.returnKeys) + len(l.adjusts) + len(l.records.byOrder) + len(l.outcomes.list))
 	records += min(int64(l.refunds.len()), int64(len(l.refundsOf))*MaxOrderRefunds)

@@ -58,7 +58,7 @@ func ParseIssuer(s string) (_ Issuer, ok bool) {
 //	h   3v          k7m2q    1                        1            9
 //	    partition   issuer   digits of the SKU number SKU number   counter
 //
-// The letter keeps a spreadsheet from reading an ID as a number. It also stands for ShadowBit: the
+// The letter keeps a spreadsheet from reading an ID as a number. It also encodes ShadowBit: the
 // orders of a rehearsal start with r.
 const (
 	idLetter, shadowLetter = 'h', 'r'

@@ -1,5 +1,5 @@
-// This file has the shadow SKUs, on which a sale is rehearsed in production (ADR 104, R40). A shadow
-// ledger sells by the ordinary rules. It differs from a real one in three ways:
+// This file has the shadow SKUs, on which a sale is rehearsed in production (ADR 104, R40). A
+// shadow ledger sells by the ordinary rules. It differs from a real one in three ways:
 //
 //   - Its name has a prefix, and its number comes from a separate range. So neither a name nor an
 //     order ID can reach a ledger of the other kind.
@@ -138,7 +138,8 @@ func (l *Ledger) shadowDeleteAt() Time {
 // applyToShadow deletes a shadow SKU even if it is in use or broken. The outcome has the last
 // balances.
 func (c *Delete) applyToShadow(l *Ledger) Outcome {
-	if c.Number != 0 && (c.Number != l.number || l.now < l.shadowDeleteAt()) {
+	due := c.Number == l.number && l.now >= l.shadowDeleteAt()
+	if c.Number != 0 && !due {
 		return refuse(Outdated)
 	}
 	last := l.View()
@@ -165,7 +166,7 @@ func (l *Ledger) dropShadow() {
 	*l = *empty
 }
 
-// inheritOutcomes moves the outcomes of a deleted shadow ledger to its successor, which then answers
+// inheritOutcomes moves the outcomes of a deleted shadow ledger to its successor, which answers
 // a delayed copy of the Delete itself. No request has to pass the old ledger, so the successor can
 // be hot at once, and MaxDeletedPerName never refuses a deletion.
 func (l *Ledger) inheritOutcomes(deleted *Ledger) {

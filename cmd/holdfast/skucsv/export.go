@@ -17,8 +17,8 @@ type Export struct {
 	rows [][]any // nil is an empty cell
 }
 
-// exportColumns omits hot, because leaders set it themselves and an import would undo that. It omits
-// the settings of shadow SKUs, so that any export can be imported with either kind of key.
+// exportColumns omits hot, because leaders set it themselves and an import would undo that. It
+// omits the settings of shadow SKUs, so that either kind of key can import any export.
 func exportColumns() []string {
 	columns := []string{skuColumn, onHandColumn, soldSeenColumn}
 	for _, s := range stock.SKUSettings() {
