@@ -215,7 +215,7 @@ func (p *proposer) fill() (*batch, []byte) {
 	}
 	b := &batch{sequence: p.sequence, term: p.term, items: make([]item, 0, min(limit, typicalMaxItems))}
 	var left []item
-	opening := false
+	opening, queued := false, p.backlog
 	for len(p.backlog) > 0 {
 		it := p.backlog[0]
 		_, opening = it.cmd.(*stock.OpenTerm)
@@ -242,6 +242,7 @@ func (p *proposer) fill() (*batch, []byte) {
 			break
 		}
 	}
+	clear(queued[:len(queued)-len(p.backlog)]) // The array would keep their calls in memory.
 	p.r.fail(left, stock.Outcome{Code: stock.DeadlineExceeded})
 	if len(b.items) == 0 {
 		return nil, nil

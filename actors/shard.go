@@ -247,6 +247,7 @@ func (s *shardActor) applyEntry(ctx actor.Context, e *entry) {
 	for _, h := range s.filled {
 		h.flush(ctx)
 	}
+	clear(s.filled) // A stopped actor would stay reachable, with its last batch.
 	s.filled = s.filled[:0]
 	// The hot SKUs have their parts now, and apply them before any request that follows a reply.
 	for _, r := range s.replies {
@@ -344,7 +345,7 @@ func (s *shardActor) applyToShard(ctx actor.Context, at stock.Position, e *entry
 	if it.p != nil {
 		s.replies = append(s.replies, reply{it.p, out})
 	}
-	if it.cmd.Kind() == stock.KindFlushSpan {
+	if stock.TraitsOf(it.cmd).Broadcast() {
 		s.measureShadowSKUs(reach)
 	}
 	if stock.TraitsOf(it.cmd).OpensTerm {

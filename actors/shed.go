@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// maxHotShadow is the part of maxHotDetected that shadow SKUs can take. It also applies to those
-	// that a client marks as hot. Further ones stay in the shard actor.
+	// maxHotShadow is the part of maxHotDetected that shadow SKUs can take. It also applies if a
+	// client marks them as hot. Further shadow SKUs stay in the shard actor.
 	maxHotShadow = 32
 	// These sizes are reserved for a new record or SKU until its call ends. They are about those of
 	// an order and of a SKU with the longest strings.
@@ -150,7 +150,7 @@ func addsShadowRecord(req stock.Request, l *stock.Ledger) bool {
 	return stock.TraitsOf(req).Class == stock.Operator || stock.CriticalPressure.Refuses(req, l)
 }
 
-// measureShadowSKUs updates the sizes of the cold shadow SKUs that an eviction has reached.
+// measureShadowSKUs updates the sizes of the cold shadow SKUs after an eviction or an erasure.
 func (s *shardActor) measureShadowSKUs(reach stock.Reach) {
 	d := &s.r.directory
 	s.book.EachShadow(func(l *stock.Ledger) {

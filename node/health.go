@@ -233,7 +233,7 @@ func usedMemory() (used int64) {
 }
 
 func (n *Node) memory() membership.Memory {
-	shadow := max(n.shadowInUse.Load(), n.gateway.ShadowUse().Bytes) // first, as it falls after Used
+	shadow := max(n.shadowInUse.Load(), n.gateway.ShadowUse().Bytes) // falls after Used
 	return membership.Memory{Used: n.cfg.World.MemoryUsed(), Limit: n.cfg.MemoryLimit, Shadow: shadow, ShadowLimit: n.cfg.shadowLimit()}
 }
 

@@ -5,7 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/internal/waittest"
 	"holdfast/stock"
 )
 
@@ -30,7 +29,7 @@ func BenchmarkShadowDeletion(b *testing.B) {
 		}
 		// The SKU's actor keeps its last batch until it stops, a second after the deletion.
 		deleted, after := time.Now(), heap()
-		for after > 1.1*before && time.Since(deleted) < waittest.Patience {
+		for after > 1.1*before && time.Since(deleted) < 10*time.Second {
 			after = heap()
 		}
 		b.ReportMetric(time.Since(deleted).Seconds(), "s-to-free")

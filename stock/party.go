@@ -45,7 +45,7 @@ func (p Party) Ceiling(held, total, limit int64) int64 {
 const BoundShadowPending, BoundShadowMemory = "shadow_pending", "shadow_memory"
 
 // ShedFirst reports whether a request is refused long before real requests are. That applies to
-// shadow requests, except those that free memory: a deletion, and the last steps of a cart (R34).
+// all shadow requests except a deletion and the last steps of a cart (R34), which free memory.
 func ShedFirst(r Request) bool {
 	return IsShadowRequest(r) && r.Kind() != KindDelete && TraitsOf(r).Class != Completion
 }
