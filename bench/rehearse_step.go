@@ -162,7 +162,7 @@ func (s *rehearsalStep) sendUpdates(ctx context.Context) {
 		}
 		s.log.Updated(u, reply.Status)
 		switch {
-		case reply.Status == sale.Accepted, isSoldOut(reply): // Mode on_payment can refuse a payment.
+		case reply.Status == sale.Accepted, isSoldOut(reply): // in mode on_payment
 		case reply.Reason == "order_expired", reply.Reason == "invalid_state":
 			s.lateUpdates.Add(1)
 		default:

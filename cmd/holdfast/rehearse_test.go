@@ -224,7 +224,7 @@ func (s *rehearsalSite) checkOnlyReal(ids []string) {
 	})
 }
 
-func TestRehearseRateAndRamp(t *testing.T) {
+func TestRehearseRate(t *testing.T) {
 	s := newRehearsalSite(t)
 	s.start("sku create direct --stock 10 --mode on_order").exits(0)
 	s.start("sku create late --stock 10 --mode on_payment").exits(0)
@@ -234,10 +234,13 @@ func TestRehearseRateAndRamp(t *testing.T) {
 		t.Errorf("sent %d orders", r.Rehearsal.Sent)
 	}
 	s.rehearse("--sku sneaker --ramp --rate 50 --step 100ms --p99 1us").exits(99, "the first step").stopped("p99")
+}
 
+func TestRehearseRampUntilShed(t *testing.T) {
+	s := newRehearsalSite(t)
 	s.start("cluster limits --enabled --reject-rps 40").exits(0)
-	r = s.rehearse("--sku sneaker --stock 1000 --ramp --rate 20 --step 200ms --p99 2m").exits(0, "held up to").stopped("errors")
-	if r.Rehearsal.MaxRate < 20 || r.Rate != 1.25*r.Rehearsal.MaxRate || r.Audited != r.Accepted {
+	r := s.rehearse("--sku sneaker --stock 1000 --ramp --rate 80 --step 200ms --p99 2m").exits(0, "held up to").stopped("errors")
+	if r.Rehearsal.MaxRate < 80 || r.Rate != 1.25*r.Rehearsal.MaxRate || r.Audited != r.Accepted {
 		t.Errorf("max_rate %v, last rate %v, audited %d of %d", r.Rehearsal.MaxRate, r.Rate, r.Audited, r.Accepted)
 	}
 	s.rehearse("--sku sneaker --rate 5000 --batch 100 --duration 200ms --threshold errors<1").exits(99, "orders were shed.").stopped("finished")
