@@ -178,6 +178,7 @@ func (m *mailbox) close() (priority []any, requests []*pending) {
 	m.closed = true
 	priority, requests = m.priority, m.requests
 	m.priority, m.requests = nil, nil
+	m.spare = messageBatch{} // References to the mailbox can outlive its actor.
 	return priority, requests
 }
 
