@@ -238,7 +238,7 @@ func TestRehearseRate(t *testing.T) {
 
 func TestRehearseRampUntilShed(t *testing.T) {
 	s := newRehearsalSite(t)
-	s.start("cluster limits --enabled --reject-rps 40").exits(0)
+	s.start("cluster limits --enabled --reject-rps 40 --burst 60").exits(0)
 	r := s.rehearse("--sku sneaker --stock 1000 --ramp --rate 80 --step 200ms --p99 2m").exits(0, "held up to").stopped("errors")
 	if r.Rehearsal.MaxRate < 80 || r.Rate != 1.25*r.Rehearsal.MaxRate || r.Audited != r.Accepted {
 		t.Errorf("max_rate %v, last rate %v, audited %d of %d", r.Rehearsal.MaxRate, r.Rate, r.Audited, r.Accepted)
