@@ -87,6 +87,22 @@ func (req *request) shedShadow(r *route) *problem {
 	return nil
 }
 
+// shadowDeleteTurns is the number of shadow deletions that a node executes at once.
+const shadowDeleteTurns = 8
+
+// doDelete lets shadow deletions wait for each other. They are never shed, so a flood of them could
+// otherwise fill the bounds that real orders need.
+func (req *request) doDelete(c *stock.Delete) (out stock.Outcome, p *problem) {
+	if !req.scope.shadow {
+		return req.do(c), nil
+	}
+	ctx, cancel := req.context()
+	defer cancel()
+	turns := req.server.readTurns.sized(turnKey{req.caller.Party(), req.route.name}, shadowDeleteTurns)
+	p = runInTurn(ctx, turns, boundShadowPending, func() { out = req.scope.core.Do(ctx, c) })
+	return out, p
+}
+
 // orderID parses the ID of an order of this scope.
 func (sc *scope) orderID(text string) (stock.OrderID, bool) {
 	id, ok := stock.ParseOrderID(text)

@@ -387,3 +387,33 @@ func TestShadowBodiesGetAQuarterOfTheMemory(t *testing.T) {
 	s.wantMembers(s.want(s.using(shadowKey).public(postBatch, body), 503, "overloaded"), `{"bound":"shadow_pending"}`)
 	s.want(s.using(realKey).public(postBatch, body), 200, "")
 }
+
+func TestShadowOnlyKeyNeverActsAsARealKey(t *testing.T) {
+	s := newTwins(t)
+	s.using(shadowKey).sku("shoe", `{"stock":1}`)
+	s.want(s.using("shadow."+shadowKey).admin("GET /v1/skus/shoe", ""), 200, "")
+	s.want(s.using("shadow."+realKey).admin("GET /v1/skus/shoe", ""), 401, "unauthenticated")
+}
+
+func TestShadowDeletionsTakeTurns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newTwins(t).using(shadowKey)
+		const deletions = 3 * shadowDeleteTurns
+		entered, release := make(chan bool, deletions), make(chan struct{})
+		s.core.Before = func(context.Context, stock.Request) stock.Outcome {
+			entered <- true
+			<-release
+			return stock.Outcome{}
+		}
+		for range deletions {
+			go s.admin("DELETE /v1/skus/shoe", "")
+		}
+		synctest.Wait()
+		atOnce := len(entered)
+		close(release)
+		synctest.Wait()
+		if atOnce != shadowDeleteTurns || len(entered) != deletions {
+			t.Errorf("%d deletions ran at once, and %d in all", atOnce, len(entered))
+		}
+	})
+}

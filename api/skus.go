@@ -111,7 +111,10 @@ func (req *request) deleteSKU(sku string) *problem {
 	if p := req.checkNotAPool(sku); p != nil {
 		return p
 	}
-	out := req.do(&stock.Delete{Meta: req.commandMeta(), SKU: sku, Purge: purge})
+	out, p := req.doDelete(&stock.Delete{Meta: req.commandMeta(), SKU: sku, Purge: purge})
+	if p != nil {
+		return p
+	}
 	if p := outcomeProblem(&out, out.SKU != nil); p != nil {
 		return p
 	}

@@ -192,13 +192,22 @@ func identityKeys(entries []entry) (keys [][]byte) {
 	return keys
 }
 
+// ShadowOnly in front of a key makes it valid only as a shadow key. A node whose entry lacks the
+// mark then rejects the request instead of selling real stock.
+const ShadowOnly = "shadow."
+
 // Identify returns the caller for the Authorization headers of a request, if the key is valid.
 func (k *Keys) Identify(authorization []string) (Caller, bool) {
 	key, ok := Bearer(authorization)
 	if !ok {
 		return Caller{}, false
 	}
-	return identify(*k.entries.Load(), key)
+	key, shadowOnly := strings.CutPrefix(key, ShadowOnly)
+	caller, ok := identify(*k.entries.Load(), key)
+	if shadowOnly && !caller.Shadow {
+		return Caller{}, false
+	}
+	return caller, ok
 }
 
 // identify compares all entries in constant time, so its duration reveals nothing about the keys.

@@ -34,7 +34,8 @@ func TestClientHasTheServersRules(t *testing.T) {
 		texts = append(texts, string([]byte{byte(b)}), string([]byte{'k', byte(b)}))
 	}
 	for _, text := range texts {
-		if got, want := client.PartitionOf(text), int(stock.PartitionOf(text)); got != want {
+		// A client has only the public name of a shadow SKU.
+		if got, want := client.PartitionOf(stock.PublicName(text)), int(stock.PartitionOf(text)); got != want {
 			t.Errorf("PartitionOf(%q) = %d, want %d", text, got, want)
 		}
 		if got, want := client.ValidKey(text), stock.CheckKey(text) == ""; got != want {
