@@ -213,7 +213,7 @@ func (h *rehearser) withClones(ctx context.Context, use func() error) error {
 // createClones returns the clones that may exist, also after an error.
 func (h *rehearser) createClones(ctx context.Context) (created []string, _ error) {
 	for _, spec := range h.clones {
-		_, err := h.target.Client().CreateSKU(ctx, spec)
+		err := h.target.Clone(ctx, spec)
 		if err == nil || client.IsUnknown(err) {
 			created = append(created, spec.SKU)
 		}

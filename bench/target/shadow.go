@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"strings"
 
+	"holdfast/api/access"
 	"holdfast/client"
 )
 
@@ -24,12 +25,14 @@ type Shadow struct {
 	Unreachable []error
 	// Admin is an admin listener that has responded.
 	Admin string
+
+	opts Options // with the shadow key
 }
 
 // OpenShadow connects with a shadow key, and only reads. opts.APIKey is the real key.
 //
 // Each node has its own keys file, and a node that lacks the mark would sell real stock. So the
-// target uses only listeners that have confirmed the mark.
+// target uses only listeners that have confirmed the mark, and then demands it in every request.
 func OpenShadow(ctx context.Context, addrs []string, shadowKey string, opts Options) (*Shadow, error) {
 	t, realKey := &Shadow{}, opts.APIKey
 	opts.APIKey = shadowKey
@@ -47,12 +50,14 @@ func OpenShadow(ctx context.Context, addrs []string, shadowKey string, opts Opti
 	if err != nil {
 		return nil, fmt.Errorf("--target %w", err)
 	}
+	opts.APIKey = access.ShadowOnly + strings.TrimPrefix(shadowKey, access.ShadowOnly)
+	t.opts = opts
 	t.HTTP, err = newHTTP(addrs, opts)
 	if err != nil {
 		return nil, err
 	}
 	cfg := client.Config{
-		Addr: addrs[0], Nodes: addrs, AdminAddr: admins[0], AdminNodes: admins, APIKey: shadowKey, RootCAs: opts.RootCAs,
+		Addr: addrs[0], Nodes: addrs, AdminAddr: admins[0], AdminNodes: admins, APIKey: opts.APIKey, RootCAs: opts.RootCAs,
 		MaxConns: parallelism + opts.Connections, Timeout: 3 * callTimeout,
 	}
 	t.client, err = client.New(cfg)
@@ -77,8 +82,7 @@ func (t *Shadow) confirmed(ctx context.Context, addrs []string, opts Options, re
 	var marked []string
 	var unreachable error
 	for _, addr := range addrs {
-		transport := &headerTransport{Transport: http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{RootCAs: opts.RootCAs}}}
-		c, err := client.New(client.Config{Addr: addr, AdminAddr: addr, APIKey: opts.APIKey, HTTP: &http.Client{Transport: transport}})
+		c, transport, err := observedClient(addr, opts)
 		if err != nil {
 			return nil, err
 		}
@@ -101,6 +105,23 @@ func (t *Shadow) confirmed(ctx context.Context, addrs []string, opts Options, re
 		return nil, cmp.Or(ctx.Err(), unreachable)
 	}
 	return marked, nil
+}
+
+// Clone creates a shadow SKU. Unlike the client, it fails if an equal SKU exists, because that
+// belongs to a rehearsal that started at the same moment. A retry cannot detect that.
+func (t *Shadow) Clone(ctx context.Context, spec client.SKUSpec) error {
+	c, transport, err := observedClient(t.Admin, t.opts)
+	if err != nil {
+		return err
+	}
+	_, err = c.CreateSKU(ctx, spec)
+	if transport.status == http.StatusOK {
+		return errors.New("another rehearsal has just created it; wait until that ends")
+	}
+	if err != nil {
+		_, err = t.retrying.CreateSKU(ctx, spec)
+	}
+	return err
 }
 
 // LimitLookups sets about how many orders the next Audit reads.
@@ -138,9 +159,17 @@ func (t *Shadow) Close() error {
 	return t.HTTP.Close()
 }
 
-// headerTransport keeps the header of the last response.
+// observedClient returns a client for one listener, which keeps no connection open.
+func observedClient(addr string, opts Options) (*client.Client, *headerTransport, error) {
+	transport := &headerTransport{Transport: http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{RootCAs: opts.RootCAs}}}
+	c, err := client.New(client.Config{Addr: addr, AdminAddr: addr, APIKey: opts.APIKey, HTTP: &http.Client{Transport: transport}})
+	return c, transport, err
+}
+
+// headerTransport keeps the status and the header of the last response.
 type headerTransport struct {
 	http.Transport
+	status int
 	header http.Header
 }
 
@@ -148,7 +177,7 @@ type headerTransport struct {
 func (t *headerTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	resp, err := t.Transport.RoundTrip(req)
 	if err == nil {
-		t.header = resp.Header
+		t.status, t.header = resp.StatusCode, resp.Header
 	}
 	return resp, err
 }
