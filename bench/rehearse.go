@@ -50,6 +50,9 @@ type ClonesError struct {
 	Expires   time.Time // the latest end of their shadow_ttl_ms
 }
 
+// KeyRejected reports whether the cluster has stopped accepting the key as a shadow key.
+func (e *ClonesError) KeyRejected() bool { return client.CodeOf(e.error) == "unauthenticated" }
+
 // rehearser holds the state of Rehearse.
 type rehearser struct {
 	*Rehearsal
@@ -73,7 +76,7 @@ func Rehearse(ctx context.Context, cfg RehearsalConfig) (*Result, error) {
 	t, err := target.OpenShadow(ctx, strings.Split(cfg.Target, ","), cfg.ShadowKey, opts)
 	if errors.Is(err, target.ErrNotShadow) {
 		return nil, invalidf("--shadow-key-file: %v; create one with 'holdfast keys new --name rehearsal --role admin --shadow', "+
-			"and add it to the --api-keys file of every node", err)
+			"and add it to the --api-keys file of every node, unless you have swapped the two key files", err)
 	} else if err != nil {
 		return nil, err
 	}

@@ -92,7 +92,7 @@ func (t *Shadow) confirmed(ctx context.Context, addrs []string, opts Options, re
 			unreachable = fmt.Errorf("%s: %w", addr, err)
 			t.Unreachable = append(t.Unreachable, unreachable)
 		case code == "route_not_found":
-			return nil, fmt.Errorf("%s: %w: it is another kind of listener", addr, client.ErrAddr)
+			return nil, fmt.Errorf("%s: %w: --target needs public listeners, and --admin-addr admin listeners", addr, client.ErrAddr)
 		case code == "unauthenticated", code == "forbidden":
 			return nil, fmt.Errorf("%s responds with %s: %w", addr, code, ErrNotShadow)
 		case transport.header.Get("Holdfast-Shadow") != "true":
@@ -134,14 +134,7 @@ func (t *Shadow) Delete(ctx context.Context, skus []string) (remaining []string,
 	errs := make([]error, len(skus))
 	// The errors go to errs, so that one failure does not stop the other deletions.
 	_ = parallel(context.WithoutCancel(ctx), len(skus), func(_ context.Context, i int) error {
-		errs[i] = retry(ctx, func(ctx context.Context) error {
-			ctx, cancel := context.WithTimeout(ctx, callTimeout)
-			defer cancel()
-			if _, err := t.client.DeleteSKU(ctx, skus[i], false); client.CodeOf(err) != "sku_not_found" {
-				return err
-			}
-			return nil
-		})
+		errs[i] = t.deleteOne(ctx, skus[i])
 		return nil
 	})
 	for i, sku := range skus {
@@ -151,6 +144,25 @@ func (t *Shadow) Delete(ctx context.Context, skus []string) (remaining []string,
 		}
 	}
 	return remaining, cmp.Or(errs...)
+}
+
+// deleteOne retries until the SKU is gone, or the key is rejected.
+func (t *Shadow) deleteOne(ctx context.Context, sku string) error {
+	var rejected error
+	err := retry(ctx, func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, callTimeout)
+		defer cancel()
+		_, err := t.client.DeleteSKU(ctx, sku, false)
+		switch client.CodeOf(err) {
+		case "unauthenticated":
+			rejected = err
+			return nil
+		case "sku_not_found":
+			return nil
+		}
+		return err
+	})
+	return cmp.Or(rejected, err)
 }
 
 // Close closes the connections.

@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -294,6 +295,19 @@ func TestRehearseCloneDeletedEarly(t *testing.T) {
 	s.start("sku delete sneaker --api-key-file shadow.key").exits(0)
 	s.must(run.Process.Signal(os.Interrupt))
 	run.exits(1, "a clone was deleted early").stopped("interrupted")
+}
+
+func TestRehearseSparesTheRealSKUIfItsKeyLosesTheMark(t *testing.T) {
+	s := newRehearsalSite(t)
+	run := s.rehearse("--sku sneaker --stock 77 --duration 1h")
+	s.awaitClone(0)
+	keys := string(readFiles(t, filepath.Join(s.dir, "keys.yaml")))
+	s.write("keys.yaml", strings.ReplaceAll(keys, "shadow: true", "shadow: false"))
+	s.must(s.node.Signal(syscall.SIGHUP))
+	waittest.Until(t, "the key sees the real SKU", func() bool { return s.clones()[0].Stock == 10 })
+	s.must(run.Process.Signal(os.Interrupt))
+	run.exits(1, "no longer a shadow key")
+	s.start("sku get sneaker").exits(0)
 }
 
 func TestRehearseMistakes(t *testing.T) {

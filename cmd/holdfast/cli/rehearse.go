@@ -149,6 +149,10 @@ func (o *rehearseOptions) withDeleteCommands(err error) error {
 	if !ok {
 		return err
 	}
+	if clones.KeyRejected() { // The key may have become a real key, which would delete the real SKU.
+		return fmt.Errorf("%w\nThe key is no longer a shadow key; check the keys files. The clone expires at %s",
+			err, clones.Expires.UTC().Format(time.RFC3339))
+	}
 	flags := "--admin-addr " + shellWord(clones.AdminAddr) + " --api-key-file " + shellWord(o.shadowKeyFile)
 	if o.caFile != "" {
 		flags += " --ca " + shellWord(o.caFile)
@@ -178,6 +182,7 @@ within 15 minutes of its start.`,
 		if args[0] == "" {
 			return usagef("FILE is empty")
 		}
+		r.adminAddr, _, _ = strings.Cut(r.adminAddr, ",") // Any node of the rehearsal's list will do.
 		return benchError(r.stream(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			return a.record(ctx, c, args[0], *skus, *since)
 		}))
