@@ -303,7 +303,7 @@ func TestRehearseSparesTheRealSKUIfItsKeyLosesTheMark(t *testing.T) {
 	s.awaitClone(0)
 	keys := string(readFiles(t, filepath.Join(s.dir, "keys.yaml")))
 	s.write("keys.yaml", strings.ReplaceAll(keys, "shadow: true", "shadow: false"))
-	s.must(s.node.Signal(syscall.SIGHUP))
+	s.must(syscall.Kill(s.node.PID(), syscall.SIGHUP))
 	waittest.Until(t, "the key sees the real SKU", func() bool { return s.clones()[0].Stock == 10 })
 	s.must(run.Process.Signal(os.Interrupt))
 	run.exits(1, "no longer a shadow key")
