@@ -234,7 +234,9 @@ func usedMemory() (used int64) {
 
 func (n *Node) memory() membership.Memory {
 	shadow := max(n.shadowInUse.Load(), n.gateway.ShadowUse().Bytes) // falls after Used
-	return membership.Memory{Used: n.cfg.World.MemoryUsed(), Limit: n.cfg.MemoryLimit, Shadow: shadow, ShadowLimit: n.cfg.shadowLimit()}
+	m := membership.Memory{Used: n.cfg.World.MemoryUsed(), Limit: n.cfg.MemoryLimit, Shadow: shadow, ShadowLimit: n.cfg.shadowLimit()}
+	m.DeleteShadow = n.trackShadowDeletion(m, n.gateway.ShadowUse().SKUs)
+	return m
 }
 
 func pressureOf(m membership.Memory) stock.MemoryPressure {

@@ -90,6 +90,7 @@ type Node struct {
 
 	peerMemoryShort atomic.Bool  // see flushIsUrgent
 	shadowInUse     atomic.Int64 // bytes; see releaseShadowMemory
+	deleteShadow    atomic.Bool  // see trackShadowDeletion
 
 	replaced struct { // see stopReplaced
 		sync.Mutex

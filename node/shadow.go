@@ -37,8 +37,22 @@ func (c *Config) shadowLimit() int64 {
 	return c.MemoryLimit / 100 * int64(c.ShadowMemoryPercent)
 }
 
+// trackShadowDeletion returns Memory.DeleteShadow. It outlasts the shortage, because the first
+// leader's deletions can end that before the other leaders have received a report of it.
+func (n *Node) trackShadowDeletion(m membership.Memory, skus int64) bool {
+	if pressureOf(m) >= stock.RaisedPressure {
+		n.deleteShadow.Store(true)
+	} else if skus == 0 {
+		n.deleteShadow.Store(false)
+	}
+	return n.deleteShadow.Load()
+}
+
 // shadowRoom returns the bytes by which the shadow ledgers of a node may still grow.
 func shadowRoom(m membership.Memory) int64 {
+	if m.DeleteShadow {
+		return 0
+	}
 	room := m.ShadowLimit - m.Shadow
 	if m.Limit > 0 {
 		room = min(room, m.Limit/100*shadowStopPercent-m.Used)
@@ -71,7 +85,7 @@ func shadowBudget(shard uint32, members []meta.Member, nodes map[string]membersh
 	for _, m := range members {
 		if node := nodes[m.Node]; m.Role == meta.Voter && node.Reachable {
 			b.Bytes = min(b.Bytes, shadowBytesAt(node, shard))
-			b.DeleteAll = b.DeleteAll || pressureOf(node.Memory) >= stock.RaisedPressure
+			b.DeleteAll = b.DeleteAll || node.Memory.DeleteShadow
 			known = true
 		}
 	}

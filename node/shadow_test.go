@@ -210,11 +210,24 @@ func TestShadowBudget(t *testing.T) {
 		cfg := Config{MemoryLimit: c.limit, ShadowMemoryPercent: c.percent}.withDefaults()
 		voter := membership.NodeReport{Reachable: true, Replicas: make([]membership.ReplicaReport, 3)}
 		voter.Memory = membership.Memory{Used: c.used, Limit: c.limit, Shadow: c.shadow, ShadowLimit: cfg.shadowLimit()}
+		voter.Memory.DeleteShadow = new(Node).trackShadowDeletion(voter.Memory, 1)
 		voter.Replicas[1].Shard, voter.Replicas[1].ShadowBytes, voter.Replicas[2].Shard = 1, 10, 2
 		members := []meta.Member{{Node: "n1", Role: meta.Voter}, {Node: "lost", Role: meta.Voter}, {Node: "full", Role: meta.Learner}}
 		got, _ := shadowBudget(1, members, map[string]membership.NodeReport{"n1": voter, "full": {Reachable: true}})
 		if pressure := pressureOnRealOrders(voter.Memory); got.Bytes != c.bytes || got.DeleteAll != c.deletes || pressure != c.pressure {
 			t.Errorf("%s: %+v, pressure %d", name, got, pressure)
+		}
+	}
+}
+
+func TestShadowDeletionOutlastsTheShortage(t *testing.T) {
+	n := new(Node)
+	for _, step := range []struct {
+		used, skus int64
+		want       bool
+	}{{790, 2, false}, {800, 2, true}, {600, 1, true}, {600, 0, false}, {600, 1, false}} {
+		if got := n.trackShadowDeletion(membership.Memory{Used: step.used, Limit: 1000}, step.skus); got != step.want {
+			t.Errorf("%+v: got %v", step, got)
 		}
 	}
 }

@@ -47,6 +47,8 @@ type Memory struct {
 	Used, Limit int64
 	// Shadow is the part of Used that shadow ledgers take. A ShadowLimit of 0 allows none.
 	Shadow, ShadowLimit int64
+	// DeleteShadow is set from a shortage until the node has no shadow SKU left.
+	DeleteShadow bool
 }
 
 // ReplicaReport is the status of one replica.
