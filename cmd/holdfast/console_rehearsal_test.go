@@ -8,6 +8,7 @@ import (
 	"holdfast/api/access"
 	"holdfast/client"
 	"holdfast/internal/longtest"
+	"holdfast/internal/waittest"
 )
 
 func TestConsoleShowsARehearsal(t *testing.T) {
@@ -22,7 +23,7 @@ func TestConsoleShowsARehearsal(t *testing.T) {
 	defer c.Close()
 	b.Open("http://" + n.Ready.Admin + "/#key=wall")
 	b.Await("#app:not(:has(#rehearsal)) .session", "view key")
-	_, err = c.Retrying(client.RetryPolicy{}).CreateSKU(t.Context(), client.SKUSpec{SKU: "shoe", Stock: 1})
+	_, err = c.Retrying(client.RetryPolicy{}).CreateSKU(waittest.Context(t), client.SKUSpec{SKU: "shoe", Stock: 1})
 	b.Must(err)
 	b.Await("#rehearsal", "Rehearsal running")
 }

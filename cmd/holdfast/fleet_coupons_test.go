@@ -32,7 +32,7 @@ func TestCouponBudget(t *testing.T) {
 	leader, _ := f.BusiestLeader([]string{"coupon"})
 	c := f.Nodes[(leader.Index+1)%len(f.Nodes)].Retrying
 	orders, underWay := make([]client.Order, couponBuyers), make(chan struct{})
-	buyers, ctx := errgroup.WithContext(waittest.Context(t))
+	buyers, ctx := errgroup.WithContext(t.Context())
 	var next atomic.Int64
 	for range 32 {
 		buyers.Go(func() (err error) {
@@ -88,11 +88,13 @@ func startPromotions(t *testing.T, f *fleettest.Fleet) {
 // expireCoupons lets 20 orders expire that have a coupon and a gift.
 func expireCoupons(t *testing.T, f *fleettest.Fleet) {
 	ctx := waittest.Context(t)
-	for taken := 0; taken < 20; {
+	for taken, ttlMS := 0, int64(1); taken < 20; {
 		cart := shoeCart("leaver")
-		cart.HoldTTLMS = 1
+		cart.HoldTTLMS = ttlMS
 		q, err := f.Nodes[0].Retrying.OrderQuote(ctx, "", cart)
-		if err != nil && client.CodeOf(err) != "order_expired" {
+		if client.CodeOf(err) == "order_expired" { // The machine is too slow for this hold time.
+			ttlMS = min(2*ttlMS, 5000)
+		} else if err != nil {
 			t.Fatal(err)
 		}
 		if unitsOf(q.Order, "coupon") == 1 && unitsOf(q.Order, "gift") == 1 {
@@ -105,6 +107,8 @@ func expireCoupons(t *testing.T, f *fleettest.Fleet) {
 
 // clickTwiceAndPay requires two concurrent calls with one key to return one order.
 func clickTwiceAndPay(ctx context.Context, c *client.Client, user string) (client.Order, error) {
+	ctx, cancel := context.WithTimeout(ctx, waittest.Patience)
+	defer cancel()
 	var clicks sync.WaitGroup
 	var results [2]client.Quoted
 	var errs [2]error

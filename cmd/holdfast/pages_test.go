@@ -290,10 +290,14 @@ func shape(out string) string {
 var repeatable = regexp.MustCompile(`(?m)^bin/holdfast (cluster (transfer|set|backup|add|remove|rebuild|switch)|order place|sku (create|adjust .* --key|unfreeze))`)
 
 // retryFunction runs a command until it succeeds, and prints only the output of the last attempt.
+// A switch can complete and then fail its checks. Its table is kept, because a repeat only checks.
 const retryFunction = `retry() {
-  local tries=0
-  until "$@" >retry.out 2>retry.err || ((++tries == 120)); do sleep 1; done
-  cat retry.out; cat retry.err >&2
+  local tries=0 result=retry.out
+  until "$@" >retry.out 2>retry.err || ((++tries == 120)); do
+    if grep -q ' switch .* completed ' retry.out; then result=switched.out; cp retry.out $result; fi
+    sleep 1
+  done
+  cat $result; cat retry.err >&2
 }
 `
 

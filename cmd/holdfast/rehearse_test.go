@@ -82,8 +82,23 @@ func (s *rehearsalSite) start(args string) *siteCommand {
 	return c
 }
 
-func (s *rehearsalSite) rehearse(args string) *siteCommand {
+// rehearse runs a rehearsal to its end, and repeats it if a stall has blinded the guard.
+func (s *rehearsalSite) rehearse(args string) (c *siteCommand) {
+	waittest.Until(s.t, "a rehearsal whose guard reaches the node", func() bool {
+		c = s.startRehearsal(args)
+		return !c.printed("responded to /v1/watch")
+	})
+	return c
+}
+
+func (s *rehearsalSite) startRehearsal(args string) *siteCommand {
 	return s.start("rehearse -o json --api-key-file view.key --shadow-key-file shadow.key --guard-p99 2m --target http://" + s.node.Ready.HTTP + " " + args)
+}
+
+// printed waits for the exit, and reports whether standard error has the text.
+func (c *siteCommand) printed(text string) bool {
+	_ = c.Wait() // The result is in ProcessState.
+	return strings.Contains(c.errs.String(), text)
 }
 
 // exits waits for the exit code, and requires the texts on standard error.
@@ -149,7 +164,11 @@ func TestRehearseRecordedSale(t *testing.T) {
 	s.start("rehearse record sale.json --sku sneaker").exits(1, "raise --since")
 	ids := s.sell()
 	waittest.UntilNil(t, "the whole sale in a recording", func() error {
-		s.start("rehearse record sale.json --sku sneaker --api-key-file read.key").exits(0)
+		record := s.start("rehearse record sale.json --sku sneaker --api-key-file read.key")
+		if record.printed("raise --since") {
+			return fmt.Errorf("the node has not reported the sale: %s", &record.errs)
+		}
+		record.exits(0)
 		file, err := bench.ReadRecording(filepath.Join(s.dir, "sale.json"))
 		s.must(err)
 		if got := file.SKUs[0]; *got.Stock != 10 || got.Orders() != 30 || got.PaidPercent != 60 || got.CancelledPercent != 20 {
@@ -266,14 +285,14 @@ func TestRehearseGuard(t *testing.T) {
 func TestRehearseInterruptedAndKilled(t *testing.T) {
 	s := newRehearsalSite(t)
 	s.write("long.json", `{"skus":[{"sku":"sneaker","stock":77,"paid_percent":100,"arrivals":[`+strings.Repeat("9,", 3599)+`9]}]}`)
-	run := s.rehearse("--replay long.json --speed 2")
+	run := s.startRehearsal("--replay long.json --speed 2")
 	if c := s.awaitClone(1); c.Stock != 77 || c.LimitPerUser != 2 || c.HoldTTLMS != 600_000 || c.ShadowTTLMS != 2_100_000 {
 		t.Errorf("the clone is %+v", c)
 	}
 	s.must(run.Process.Signal(os.Interrupt))
 	run.exits(0, "Not proven").stopped("interrupted")
 
-	run = s.rehearse("--replay long.json")
+	run = s.startRehearsal("--replay long.json")
 	expires := s.awaitClone(1).CountedAt.Add(65 * time.Minute)
 	s.must(run.Process.Kill())
 	run.exits(-1)
@@ -281,7 +300,7 @@ func TestRehearseInterruptedAndKilled(t *testing.T) {
 	s.start(regexp.MustCompile(`sku delete .*`).FindString(again.errs.String())).exits(0)
 	s.rehearse("--sku sneaker --duration 100ms").exits(0).stopped("finished")
 
-	run = s.rehearse("--sku sneaker --duration 8s --grace 1s")
+	run = s.startRehearsal("--sku sneaker --duration 8s --grace 1s")
 	s.awaitClone(0)
 	s.must(run.Process.Kill())
 	run.exits(-1)
@@ -290,7 +309,7 @@ func TestRehearseInterruptedAndKilled(t *testing.T) {
 
 func TestRehearseCloneDeletedEarly(t *testing.T) {
 	s := newRehearsalSite(t)
-	run := s.rehearse("--sku sneaker --rate 50 --duration 1h")
+	run := s.startRehearsal("--sku sneaker --rate 50 --duration 1h")
 	s.awaitClone(1)
 	s.start("sku delete sneaker --api-key-file shadow.key").exits(0)
 	s.must(run.Process.Signal(os.Interrupt))
@@ -299,7 +318,7 @@ func TestRehearseCloneDeletedEarly(t *testing.T) {
 
 func TestRehearseSparesTheRealSKUIfItsKeyLosesTheMark(t *testing.T) {
 	s := newRehearsalSite(t)
-	run := s.rehearse("--sku sneaker --stock 77 --duration 1h")
+	run := s.startRehearsal("--sku sneaker --stock 77 --duration 1h")
 	s.awaitClone(0)
 	keys := string(readFiles(t, filepath.Join(s.dir, "keys.yaml")))
 	s.write("keys.yaml", strings.ReplaceAll(keys, "shadow: true", "shadow: false"))

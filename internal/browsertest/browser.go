@@ -119,16 +119,26 @@ func (b *Browser) Failed() []string {
 	return slices.Clone(b.failed)
 }
 
-// Open loads a page, even if only the fragment differs from the current page.
+// Open loads a page, even if only the fragment differs from the current page. It repeats a load
+// that Chromium has aborted because a network interface changed, which other tests cause.
 func (b *Browser) Open(address string) {
 	b.t.Helper()
 	u, err := url.Parse(address)
 	b.Must(err)
 	b.Allow(u.Host)
-	if strings.HasPrefix(b.Eval("location.href"), "http") {
-		Run(b, chromedp.Navigate("about:blank"))
-	}
-	Run(b, chromedp.Navigate(address))
+	leave := strings.HasPrefix(b.Eval("location.href"), "http")
+	waittest.Until(b.t, "a load without a network change", func() bool {
+		if leave {
+			Run(b, chromedp.Navigate("about:blank"))
+		}
+		leave = true
+		ctx, cancel := context.WithTimeout(b.ctx, waittest.Patience)
+		defer cancel()
+		earlier := len(b.Failed())
+		_, err = chromedp.Run(ctx, chromedp.Navigate(address))
+		return !strings.Contains(fmt.Sprint(err, b.Failed()[earlier:]), "ERR_NETWORK_CHANGED")
+	})
+	b.Must(err)
 }
 
 // Preload runs a script before the scripts of every page that is opened later.
