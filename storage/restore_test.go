@@ -295,7 +295,7 @@ func TestIDRangesContainExactlyTheirPartitions(t *testing.T) {
 		t.Errorf("adjacent partitions do not share a range: %v", ranges)
 	}
 	for p := range stock.Partition(stock.Partitions) {
-		for _, id := range []stock.OrderID{{Partition: p}, {Issuer: stock.MaxIssuer, Partition: p, SKU: 1<<32 - 1, Counter: 1<<64 - 1}} {
+		for _, id := range []stock.OrderID{{Partition: p}, {Issuer: stock.MaxIssuer, Partition: p, SKU: stock.ShadowBit - 1, Counter: 1<<64 - 1}} {
 			inside := slices.ContainsFunc(ranges, func(r idRange) bool { return r.from < id.String() && id.String() < r.to })
 			if inside != slices.Contains(owned, p) {
 				t.Errorf("%v of partition %d is in a range: %t", id, p, inside)
