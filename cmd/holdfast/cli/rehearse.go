@@ -149,7 +149,7 @@ func (o *rehearseOptions) withDeleteCommands(err error) error {
 	if !ok {
 		return err
 	}
-	if clones.KeyRejected() { // The key may have become a real key, which would delete the real SKU.
+	if clones.KeyRejected() { // As a real key, it would delete the real SKU.
 		return fmt.Errorf("%w\nThe key is no longer a shadow key; check the keys files. The clone expires at %s",
 			err, clones.Expires.UTC().Format(time.RFC3339))
 	}
@@ -182,7 +182,7 @@ within 15 minutes of its start.`,
 		if args[0] == "" {
 			return usagef("FILE is empty")
 		}
-		r.adminAddr, _, _ = strings.Cut(r.adminAddr, ",") // Any node of the rehearsal's list will do.
+		r.adminAddr, _, _ = strings.Cut(r.adminAddr, ",") // One node of a list is enough.
 		return benchError(r.stream(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			return a.record(ctx, c, args[0], *skus, *since)
 		}))
