@@ -229,6 +229,7 @@ func TestSitePromotionRemembersEarlierOnes(t *testing.T) {
 	cfg.DataDir, cfg.Join = cfg.DataDir+"-empty", []string{third.Addrs().Peer}
 	f.configs["n2"] = cfg
 	f.start("n2")
+	f.settle()
 	wantReplaced(t, "the first cluster", f.config("n1"))
 }
 

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast/internal/waittest"
 	"holdfast/stock"
 )
 
@@ -24,12 +25,12 @@ func BenchmarkShadowDeletion(b *testing.B) {
 	for b.Loop() {
 		n.sellOut(b, sku, 1_000_000)
 		full, reported := heap(), n.gateway.ShadowUse().Bytes
-		if out := n.carts.Do(b.Context(), &stock.Delete{SKU: sku}); out.Code != stock.OK {
-			b.Fatal(out.Code)
+		if err := executeAll(b.Context(), n.carts.DoAll, []stock.Request{&stock.Delete{SKU: sku}}); err != nil {
+			b.Fatal(err)
 		}
 		// The SKU's actor keeps its last batch until it stops, a second after the deletion.
 		deleted, after := time.Now(), heap()
-		for after > 1.1*before && time.Since(deleted) < 10*time.Second {
+		for after > 1.1*before && time.Since(deleted) < waittest.Patience {
 			after = heap()
 		}
 		b.ReportMetric(time.Since(deleted).Seconds(), "s-to-free")

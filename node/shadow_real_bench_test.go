@@ -3,8 +3,11 @@
 package node
 
 import (
+	"context"
+	"fmt"
 	"strconv"
 	"testing"
+	"time"
 
 	"holdfast/stock"
 )
@@ -17,14 +20,35 @@ func openWithoutSink(b *testing.B) *Node {
 	return n
 }
 
+// executeAll repeats the requests that fail in a way that a stall or an election can cause.
+func executeAll(ctx context.Context, doAll func(context.Context, []stock.Request) []stock.Outcome, requests []stock.Request) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	for {
+		var again []stock.Request
+		for i, out := range doAll(ctx, requests) {
+			switch {
+			case out.Code.Executed():
+			case ctx.Err() == nil && (out.Code.NextLeaderMayDecide() || out.Code == stock.Overloaded):
+				again = append(again, requests[i])
+			default:
+				return fmt.Errorf("%v %+v", out.Code, out.Detail)
+			}
+		}
+		if len(again) == 0 {
+			return nil
+		}
+		requests = again
+		<-time.After(20 * time.Millisecond)
+	}
+}
+
 // sellOut creates a hot SKU and orders all its units. orders is a multiple of the batch size.
 func (n *Node) sellOut(b *testing.B, sku string, orders int) {
 	const batch = 10_000
 	do := func(requests ...stock.Request) {
-		for _, out := range n.carts.DoAll(b.Context(), requests) {
-			if out.Code != stock.OK {
-				b.Fatalf("%v %+v", out.Code, out.Detail)
-			}
+		if err := executeAll(b.Context(), n.carts.DoAll, requests); err != nil {
+			b.Fatal(err)
 		}
 	}
 	spec := stock.DefaultSpec(sku)

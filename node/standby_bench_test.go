@@ -42,12 +42,8 @@ func newStandbySale(b *testing.B, nodes int, change func(*Config)) (*fleet, *sta
 }
 
 func (s *standbySale) do(b *testing.B, reqs ...stock.Request) {
-	ctx, cancel := context.WithTimeout(b.Context(), 30*time.Second)
-	defer cancel()
-	for _, out := range s.leader.forwarder.DoAll(ctx, reqs) {
-		if out.Code != stock.OK {
-			b.Errorf("%v %+v", out.Code, out.Detail)
-		}
+	if err := executeAll(b.Context(), s.leader.forwarder.DoAll, reqs); err != nil {
+		b.Error(err)
 	}
 }
 

@@ -3,11 +3,14 @@ package peer
 import (
 	"bytes"
 	"testing"
+	"testing/synctest"
 
 	"holdfast/cluster/peer/peertest"
 )
 
-func TestReplacedCountsOnlyFromTheDialedNode(t *testing.T) {
+func TestReplacedCountsOnlyFromTheDialedNode(t *testing.T) { synctest.Test(t, replacedByDialedNode) }
+
+func replacedByDialedNode(t *testing.T) {
 	own, _ := identities(t, "new", "old")
 	foreign, _ := identities(t, "new")
 	for name, c := range map[string]struct {
@@ -22,20 +25,17 @@ func TestReplacedCountsOnlyFromTheDialedNode(t *testing.T) {
 		"another node":    {cluster: 7, dials: "member"},
 		"another cluster": {cluster: 8, dials: "new"},
 	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			n, got := peertest.NewNetwork(), ""
-			testPort(t, n, "new", func(cfg *Config) {
-				cfg.Identity, cfg.Replaces = c.server, func(id [16]byte) bool { return id == [16]byte{7} }
-			})
-			old := testPort(t, n, "old", func(cfg *Config) {
-				cfg.Identity, cfg.ClusterID, cfg.OnReplaced = c.client, [16]byte{c.cluster}, func(by string) { got = by }
-			})
-			_, err := old.Call(t.Context(), c.dials, "new", Request{Kind: kindEcho})
-			if !isNotExecuted(err) || got != c.want {
-				t.Errorf("replaced by %q, want %q: %v", got, c.want, err)
-			}
+		n, got := peertest.NewNetwork(), ""
+		testPort(t, n, "new", func(cfg *Config) {
+			cfg.Identity, cfg.Replaces = c.server, func(id [16]byte) bool { return id == [16]byte{7} }
 		})
+		old := testPort(t, n, "old", func(cfg *Config) {
+			cfg.Identity, cfg.ClusterID, cfg.OnReplaced = c.client, [16]byte{c.cluster}, func(by string) { got = by }
+		})
+		_, err := old.Call(t.Context(), c.dials, "new", Request{Kind: kindEcho})
+		if !isNotExecuted(err) || got != c.want {
+			t.Errorf("%s: replaced by %q, want %q: %v", name, got, c.want, err)
+		}
 	}
 }
 

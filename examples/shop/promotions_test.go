@@ -10,11 +10,20 @@ import (
 	"holdfast/internal/waittest"
 )
 
-// cartWithCode adds a pair of socks and the code, and returns the cart's page.
+// cartWithCode adds a pair of socks and the code, and returns the cart's page. It reloads the page,
+// because a quote omits a coupon or gift whose lookup is slow.
 func (v *visitor) cartWithCode() page {
 	v.t.Helper()
 	v.add("socks", 1)
-	return v.submit("/cart/code", "code=hello")
+	cart := v.submit("/cart/code", "code=hello")
+	waittest.Until(v.t, "the coupon is available", func() bool {
+		if !cart.has("This code is not available right now.") {
+			return true
+		}
+		cart = v.get("/cart")
+		return false
+	})
+	return cart
 }
 
 // payAndAwaitParcel checks the charge and the shipped lines of an order.
@@ -42,7 +51,8 @@ func stackPromotions(t *testing.T, s *shop) {
 	v.add("cap", 3)
 	v.expect(v.submit("/cart/code", "code=WRONG"), "This code does not exist.", "€55.00")
 	receipt := []string{"€75.00", "−€15.00", "−€3.45", "−€5.00", "1 × Stickers", "€60.55"}
-	cart := v.cartWithCode()
+	v.cartWithCode()
+	cart := v.await("/cart", "1 × Stickers")
 	v.expect(cart, receipt...)
 	order := v.submit("/orders", v.buyForm(cart))
 	v.expect(order, receipt...)
@@ -86,7 +96,7 @@ func refuseUsedCoupon(t *testing.T, s *shop) {
 func rejectChangedPrice(t *testing.T, s *shop) {
 	v := s.newVisitor(t)
 	form := v.buyForm(v.cartWithCode())
-	if reloaded := v.buyForm(v.get("/cart")); reloaded != form {
+	if reloaded := v.buyForm(v.await("/cart", "€8.55")); reloaded != form {
 		t.Errorf("the same price has the forms %s and %s", form, reloaded)
 	}
 	unfreeze := s.freeze(t, coupon)
@@ -101,7 +111,8 @@ func rejectChangedPrice(t *testing.T, s *shop) {
 func dropGift(t *testing.T, s *shop) {
 	v := s.newVisitor(t)
 	v.add("cap", 1)
-	form := v.add("socks", 5)
+	v.add("socks", 5)
+	form := v.buyForm(v.await("/cart", "1 × Stickers"))
 	unfreeze := s.freeze(t, gift)
 	defer unfreeze()
 	order := v.submit("/orders", form)

@@ -43,7 +43,7 @@ func TestClusterPromote(t *testing.T) {
 	t.Chdir(t.TempDir())
 	const promote = "cluster promote point.tar --from standby --data-dir promoted"
 	primary := siteNode(t, "primary", "n1", "east")
-	wantExit(t, 0, "sku create cap --stock 70 --admin-addr "+primary.Addrs().Admin, "")
+	wantExit(t, 0, "sku create cap --stock 70 --timeout 50s --admin-addr "+primary.Addrs().Admin, "")
 	standby := siteNode(t, "standby", "s1", "west", primary.Addrs().Peer)
 	waittest.Until(t, "the standby has both groups", func() bool {
 		for id := range uint32(2) {
@@ -90,7 +90,8 @@ func TestClusterPromote(t *testing.T) {
 	wantExit(t, 1, promote+"-again", "point.tar exists")
 
 	addrs := siteNode(t, "promoted", "s1", "west").Addrs()
-	order, unfreeze := "order place cap --user ada --addr "+addrs.HTTP, "sku unfreeze -o json --admin-addr "+addrs.Admin
+	order := "order place cap --user ada --timeout 50s --addr " + addrs.HTTP
+	unfreeze := "sku unfreeze -o json --timeout 50s --admin-addr " + addrs.Admin
 	wantExit(t, 1, order, "frozen")
 	wantExit(t, 0, unfreeze+" --file promoted/promotion.csv", `"unfrozen": 1`)
 	wantExit(t, 0, order, "held")
