@@ -223,3 +223,14 @@ func (id *Identity) replacedError(dir string) error {
 		"directories of all old nodes to 'holdfast cluster lost'; then start this node with an empty --data-dir and --join",
 		ErrReplaced, id.ReplacedBy, dir)
 }
+
+// Lost compares the directories of an old site's stopped nodes with the archive of a promotion;
+// see backup.Offline.Lost. It only reads them, and accepts those of a cluster that was replaced.
+func Lost(ctx context.Context, archive io.Reader, dirs []string) (loss *backup.Loss, err error) {
+	o := new(backup.Offline)
+	defer func() { err = errors.Join(err, closeDisks(o)) }()
+	if err := openDisks(o, dirs); err != nil {
+		return nil, err
+	}
+	return o.Lost(ctx, contextReader{ctx, archive})
+}

@@ -26,7 +26,7 @@ import (
 //	reply  | verdict 1 | id length 1 | CRC 4 | id |
 //
 // A refusal is only the verdict byte, in every version of the protocol. The exception is
-// verdictReplaced: it ends the client for good, so one stray byte must not be enough.
+// verdictReplaced: it stops the client permanently, so one stray byte must not be enough.
 const (
 	peerMagic   = "HFPP"
 	peerVersion = 6 // development builds used lower versions
