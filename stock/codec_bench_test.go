@@ -20,6 +20,7 @@ type libraryPlace struct {
 	User     string
 	Qty      int64
 	Ref      string
+	Amount   Amount
 	HoldTTL  int64
 	Ticket   *Ticket
 	Options  *PlaceOptions
