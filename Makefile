@@ -3,30 +3,21 @@
 GO ?= go
 
 .DEFAULT_GOAL := help
-DESTDIR ?=
-PREFIX ?= /usr/local
+COMMIT = $(shell git describe --always --abbrev=40 --exclude='*' --dirty=-modified 2>/dev/null)
 
-.PHONY: help build install test race fuzz lint docs demo bench ci extended
+.PHONY: help build release address test race fuzz lint docs demo bench ci extended
 
 help: ## show this list
 	@awk -F ':.*## ' '/^[a-z]+:.*## / {printf "  make %-8s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 build: ## one static binary: bin/holdfast
-	CGO_ENABLED=0 $(GO) build -trimpath -o bin/holdfast ./cmd/holdfast
+	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '-X holdfast/cmd/holdfast/cli.commit=$(COMMIT)' -o bin/holdfast ./cmd/holdfast
 
-install: ## the binary, the unit and its files, as root; DESTDIR=/tmp/image for a package
-	install -D -m 0755 bin/holdfast $(DESTDIR)$(PREFIX)/bin/holdfast
-	install -D -m 0644 docs/operating.md $(DESTDIR)$(PREFIX)/share/doc/holdfast/operating.md
-	install -d -m 0755 $(DESTDIR)/etc/systemd/system
-	sed 's|/usr/local/|$(PREFIX)/|' deploy/holdfast.service >$(DESTDIR)/etc/systemd/system/holdfast.service
-	chmod 0644 $(DESTDIR)/etc/systemd/system/holdfast.service
-	install -m 0644 docs/webhooks.md $(DESTDIR)$(PREFIX)/share/doc/holdfast/webhooks.md
-	sed 's|/usr/local/|$(PREFIX)/|' deploy/holdfast-relay.service >$(DESTDIR)/etc/systemd/system/holdfast-relay.service
-	chmod 0644 $(DESTDIR)/etc/systemd/system/holdfast-relay.service
-	install -D -m 0644 deploy/holdfast.sysusers $(DESTDIR)/etc/sysusers.d/holdfast.conf
-	install -d -m 0755 $(DESTDIR)/etc/holdfast
-	test -e $(DESTDIR)/etc/holdfast/holdfast.env || install -m 0640 deploy/holdfast.env $(DESTDIR)/etc/holdfast/holdfast.env
-	test -e $(DESTDIR)/etc/holdfast/relay.env || install -m 0600 deploy/relay.env $(DESTDIR)/etc/holdfast/relay.env
+release: ## archives, packages, the image, SBOMs and checksums: dist/
+	deploy/release/build.sh
+
+address: ## move the module to its public address: ADDRESS=example.com/team/holdfast
+	deploy/release/set-address.sh '$(ADDRESS)'
 
 test: ## every test but the long ones (LONG_TESTS=1 for those)
 	$(GO) test ./...
@@ -53,5 +44,5 @@ bench: ## one iteration of every benchmark, to see that they run
 ci: ## everything the merge gate does
 	.ci/run
 
-extended: ## fuzzing, all mutants, the oracle, 200 simulated clusters and Vendure
+extended: ## fuzzing, all mutants, the oracle, 200 simulated clusters, Vendure and the release
 	.ci/run extended

@@ -1,5 +1,6 @@
 # syntax=docker/dockerfile:1
-# Built from the root of the repository: docker build -f deploy/Dockerfile .
+# Builds the working tree for the Compose files: docker build -f deploy/Dockerfile .
+# "make release" builds the released image, with the same settings and without Docker.
 FROM golang:1.26-bookworm AS build
 WORKDIR /src
 COPY go.mod go.sum ./
@@ -8,11 +9,13 @@ COPY . .
 # Reported by /version and holdfast_build_info.
 ARG COMMIT=
 RUN CGO_ENABLED=0 go build -trimpath -ldflags="-s -X holdfast/cmd/holdfast/cli.commit=$COMMIT" -o /out/holdfast ./cmd/holdfast \
- && install -d -o 65532 -g 65532 -m 0750 /out/data
+ && install -d -o 65532 -g 65532 -m 0750 /out/data \
+ && install -d -m 1777 /out/empty/tmp
 
-# The image contains only the binary, CA certificates and the data directory.
+# The image contains only the binary, CA certificates, /tmp and the data directory.
 FROM scratch
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
+COPY --from=build /out/empty /
 COPY --from=build /out/holdfast /holdfast
 COPY --from=build --chown=65532:65532 /out/data /var/lib/holdfast
 USER 65532:65532

@@ -158,7 +158,7 @@ func unitFile(t *testing.T, name, dropIn string) (path, text string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	const installed = "/usr/local/bin/holdfast"
+	const installed = "/usr/bin/holdfast"
 	if !strings.Contains(string(b), "ExecStart="+installed+" ") {
 		t.Fatalf("the unit does not start %s", installed)
 	}

@@ -270,7 +270,7 @@ const (
 func importGroup(name string) int {
 	first, _, _ := strings.Cut(name, "/")
 	switch {
-	case first == module:
+	case within(name, module):
 		return importOurs
 	case strings.Contains(first, "."):
 		return importThird

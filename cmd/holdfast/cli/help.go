@@ -6,16 +6,12 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"runtime"
-	"runtime/debug"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/cobra/doc"
 	"github.com/spf13/pflag"
-
-	"holdfast/client"
 )
 
 const helpTemplate = `Example:
@@ -191,39 +187,4 @@ func (a *app) writeManPages(root *cobra.Command, dir string) error {
 		}
 	})
 	return a.print(map[string]any{"pages": pages}, t)
-}
-
-const release = "0.1.0"
-
-// commit is set by the linker in builds without a repository, such as deploy/Dockerfile.
-var commit string
-
-func (a *app) versionCommand() *cobra.Command {
-	return &cobra.Command{
-		Use: "version", Short: "Print the version", Example: "  holdfast version -o json", Args: exactly(),
-		RunE: func(*cobra.Command, []string) error {
-			v := build()
-			t := newTable("VERSION", "COMMIT", "GO", "PLATFORM")
-			t.add(v.Version, v.Commit, v.Go, runtime.GOOS+"/"+runtime.GOARCH)
-			return a.print(v, t)
-		},
-	}
-}
-
-// build returns the version information embedded in the binary.
-func build() client.Version {
-	v := client.Version{Version: release, Commit: commit, Go: runtime.Version()}
-	info, ok := debug.ReadBuildInfo()
-	if !ok {
-		return v
-	}
-	for _, s := range info.Settings {
-		switch {
-		case s.Key == "vcs.revision":
-			v.Commit = s.Value
-		case s.Key == "vcs.modified" && s.Value == "true" && v.Commit != "":
-			v.Commit += "-modified"
-		}
-	}
-	return v
 }
