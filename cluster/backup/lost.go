@@ -78,6 +78,7 @@ func (o *Offline) Lost(ctx context.Context, archive io.Reader) (*Loss, error) {
 				ErrOtherCluster, disk.Dir, id, r.manifest.ClusterID)
 		}
 	}
+	// A cart that the repair cancels is lost too, although the archive has its order.
 	repairInMemory(books)
 	loss := new(Loss)
 	for i, promoted := range books {
@@ -120,21 +121,6 @@ func readBooks(r *reader) (books []*stock.Book, err error) {
 		return nil, fmt.Errorf("%w: the shards have only %d partitions", ErrUnsound, len(owned))
 	}
 	return books, err
-}
-
-// repairInMemory repairs the carts as a restore does (R37). A cart that this cancels is lost too,
-// although the archive has its order.
-func repairInMemory(books []*stock.Book) {
-	var repairs []*stock.Repair
-	stock.PlanRepairs(books, func(r *stock.Repair) { repairs = append(repairs, r) })
-	for _, b := range books {
-		at := b.Begin(stock.Header{Clock: b.Now()}, b.Index()+1)
-		for _, r := range repairs {
-			if b.Owns(r.Target().Partition()) {
-				b.Apply(at, r)
-			}
-		}
-	}
 }
 
 func (l *Loss) addGap(shard uint32, format string, args ...any) {

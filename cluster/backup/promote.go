@@ -42,18 +42,3 @@ func (g *Guard) write(books []*stock.Book, entries *entryWriter) error {
 	}
 	return nil
 }
-
-// applyRepairs gives a book the balances that its replica will have after the repairs.
-func applyRepairs(book *stock.Book, s *ShardSummary, proposals [][]byte) error {
-	for i, proposal := range proposals {
-		p, err := stock.DecodeProposal(proposal)
-		if err != nil {
-			return fmt.Errorf("backup: replay the repairs of shard %d: %w", s.ID, err)
-		}
-		at := book.Begin(p.Header, s.Index+1+uint64(i))
-		for _, c := range p.Commands {
-			book.ApplyNoReply(at, c)
-		}
-	}
-	return nil
-}

@@ -208,19 +208,11 @@ func Restore(from io.Reader, c *Contents, to *Destination) ([]stock.PartialOrder
 	extend := func(s *ShardSummary, proposal []byte) error {
 		return raftgroup.ExtendSeed(to.Log(s.ID), s.Term, proposal)
 	}
-	repairs := make(map[uint32][][]byte)
-	cancelled, err := writeRepairs(books, c, stock.MaxProposalBytes, func(s *ShardSummary, proposal []byte) error {
-		repairs[s.ID] = append(repairs[s.ID], proposal)
-		return extend(s, proposal)
-	})
+	cancelled, err := writeRepairs(books, c, stock.MaxProposalBytes, extend)
 	if err != nil || to.Guard == nil {
 		return cancelled, err
 	}
-	for i, s := range c.Shards {
-		if err := applyRepairs(books[i], &s, repairs[s.ID]); err != nil {
-			return nil, err
-		}
-	}
+	repairInMemory(books)
 	return cancelled, to.Guard.write(books, newEntryWriter(c, withholdEntryBytes, extend))
 }
 
@@ -276,6 +268,21 @@ func writeRepairs(
 		return nil, fmt.Errorf("backup: write the repairs of carts: %w", err)
 	}
 	return cancelled, nil
+}
+
+// repairInMemory gives the books the balances that their replicas have after the entries of
+// writeRepairs (R37).
+func repairInMemory(books []*stock.Book) {
+	var repairs []*stock.Repair
+	stock.PlanRepairs(books, func(r *stock.Repair) { repairs = append(repairs, r) })
+	for _, b := range books {
+		at := b.Begin(stock.Header{Clock: b.Now()}, b.Index()+1)
+		for _, r := range repairs {
+			if b.Owns(r.Target().Partition()) {
+				b.Apply(at, r)
+			}
+		}
+	}
 }
 
 // entryWriter batches commands into proposals for the shards of their SKUs.

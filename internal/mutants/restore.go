@@ -5,7 +5,7 @@ var restore = []mutant{
 	{"margin-ignores-holds", "a hold that the lost site has sold is released and sold again",
 		"stock", "min(c.Margin, l.available+l.held,", "min(c.Margin, l.available,", "stock", "TestWithhold"},
 	{"margin-ignores-repairs", "promotion.csv omits the units that the repair of a cart has freed",
-		"cluster/backup", "&s, repairs[s.ID])", "&s, nil)", "node", "TestSitePromotionWithholdsAMargin"},
+		"cluster/backup", "repairInMemory(books)\n\treturn cancelled,", "return cancelled,", "node", "TestSitePromotionWithholdsAMargin"},
 	{"site-promotion-lists-frozen-sku", "reopening the promoted site resumes a sale that an operator has stopped",
 		"cluster/backup", "if !sku.Frozen {", "if true {", "node", "TestSitePromotionWithholdsAMargin"},
 	{"replaced-node-starts-again", "the old site sells again while the promoted site is unreachable",
