@@ -25,6 +25,8 @@ import (
 	"time"
 
 	"go.yaml.in/yaml/v3"
+
+	"holdfast/internal/share"
 )
 
 // Errors of this package.
@@ -80,11 +82,10 @@ type Caller struct {
 	Shadow bool
 }
 
-// Party returns the name under which the caller shares a node's resources. All shadow keys are one
-// party, which is no valid key name, so they never use the share of a real key.
+// Party returns the name under which the caller shares a node's resources.
 func (c Caller) Party() string {
 	if c.Shadow {
-		return "(shadow)"
+		return share.Shadow
 	}
 	return c.Name
 }

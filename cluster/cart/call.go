@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"holdfast/internal/share"
 	"holdfast/stock"
 )
 
@@ -58,7 +59,7 @@ func (c *call) shadow() bool { return stock.IsShadow(c.goal.coordinator) }
 
 func (c *call) party() stock.Party {
 	if c.shadow() {
-		return shadowCarts
+		return share.Shadow
 	}
 	return stock.Party(c.meta.Caller)
 }

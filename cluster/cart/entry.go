@@ -26,6 +26,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promauto"
 	"golang.org/x/sync/errgroup"
 
+	"holdfast/internal/share"
 	"holdfast/stock"
 )
 
@@ -181,7 +182,7 @@ func (e *Entry) settle(ctx context.Context, party stock.Party, out stock.Outcome
 		out.Code = stock.DeadlineExceeded
 	}
 	if d != nil && d.Order.Shadow() {
-		party = shadowCarts
+		party = share.Shadow
 	}
 	if d == nil || e.acquire(party) != 0 {
 		return out
@@ -222,9 +223,6 @@ func (e *Entry) resolve(d *stock.Decision) bool {
 	return all
 }
 
-// shadowCarts is the party of all shadow carts. No key has this name.
-const shadowCarts stock.Party = "(shadow)"
-
 // acquire takes a slot from the party's share. It returns 0, or the reason why it cannot.
 func (e *Entry) acquire(party stock.Party) stock.Code {
 	e.mu.Lock()
@@ -232,7 +230,7 @@ func (e *Entry) acquire(party stock.Party) stock.Code {
 	switch {
 	case e.draining:
 		return stock.Draining
-	case party == shadowCarts && e.slots >= int64(stock.ShadowLimit(e.cfg.MaxCarts)):
+	case party == share.Shadow && e.slots >= int64(stock.ShadowLimit(e.cfg.MaxCarts)):
 		return stock.Overloaded
 	case e.slots >= party.Ceiling(e.slotsBy[party], e.slots, int64(e.cfg.MaxCarts)):
 		return stock.Overloaded

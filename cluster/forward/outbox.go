@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"holdfast/cluster/peer"
+	"holdfast/internal/share"
 	"holdfast/stock"
 )
 
@@ -77,13 +78,11 @@ func laneOf(r stock.Request, to route, shard uint32, kind peer.Kind) laneKey {
 	}
 }
 
-// shedFirst is the party of all stock.ShedFirst requests, so that they share neither a frame nor a
-// part of a bound with a real key of the same name. No key has this name.
-const shedFirst stock.Party = "(shadow)"
-
+// partyOf separates the stock.ShedFirst requests, so that they share neither a frame nor a part of
+// a bound with a real key of the same name.
 func partyOf(r stock.Request) stock.Party {
 	if stock.ShedFirst(r) {
-		return shedFirst
+		return share.Shadow
 	}
 	return stock.PartyOf(r)
 }
@@ -142,8 +141,8 @@ func (o *outbox) post(key laneKey, b *batch) (bound string) {
 		maxBytes = maxRequests * MaxRequestBytes
 	}
 	switch {
-	case key.party == shedFirst && used.requests+int64(b.count) > int64(stock.ShadowLimit(o.f.cfg.MaxForwarded)),
-		key.party == shedFirst && used.bytes+int64(len(b.body)) > stock.ShadowLimit(o.f.cfg.MaxForwardedBytes):
+	case key.party == share.Shadow && used.requests+int64(b.count) > int64(stock.ShadowLimit(o.f.cfg.MaxForwarded)),
+		key.party == share.Shadow && used.bytes+int64(len(b.body)) > stock.ShadowLimit(o.f.cfg.MaxForwardedBytes):
 		return stock.BoundShadowPending
 	case used.requests+int64(b.count) > key.party.Ceiling(own.requests, used.requests, maxRequests):
 		return boundForwarded

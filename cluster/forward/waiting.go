@@ -6,6 +6,7 @@ package forward
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
+	"holdfast/internal/share"
 	"holdfast/stock"
 )
 
@@ -77,7 +78,7 @@ func (f *Forwarder) addWaiting(w wait, r stock.Request, n int) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	ceiling := party.Ceiling(count.byParty[party].requests, count.total, int64(limit))
-	if party == shedFirst {
+	if party == share.Shadow {
 		ceiling = int64(stock.ShadowLimit(count.limit))
 	}
 	count.total += int64(n)

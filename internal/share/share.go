@@ -7,6 +7,10 @@ package share
 
 import "sync"
 
+// Shadow is the one party of all shadow traffic. It is no valid key name, so shadow requests never
+// use the share of a real key with the same name.
+const Shadow = "(shadow)"
+
 // heldPerFree is high because most nodes have one busy caller, which should get most of a limit.
 const heldPerFree = 4
 
