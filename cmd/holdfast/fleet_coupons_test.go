@@ -6,10 +6,7 @@ import (
 	"net/http"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"testing"
-
-	"golang.org/x/sync/errgroup"
 
 	"holdfast/client"
 	"holdfast/cmd/holdfast/fleettest"
@@ -31,29 +28,11 @@ func TestCouponBudget(t *testing.T) {
 
 	leader, _ := f.BusiestLeader([]string{"coupon"})
 	c := f.Nodes[(leader.Index+1)%len(f.Nodes)].Retrying
-	orders, underWay := make([]client.Order, couponBuyers), make(chan struct{})
-	buyers, ctx := errgroup.WithContext(t.Context())
-	var next atomic.Int64
-	for range 32 {
-		buyers.Go(func() (err error) {
-			for i := next.Add(1) - 1; i < couponBuyers && err == nil; i = next.Add(1) - 1 {
-				if i == giftBudget {
-					close(underWay)
-				}
-				orders[i], err = clickTwiceAndPay(ctx, c, fmt.Sprint("buyer-", i))
-			}
-			return err
-		})
-	}
-	select {
-	case <-underWay:
-	case <-ctx.Done():
-	}
-	leader.Kill()
-	if err := buyers.Wait(); err != nil {
-		t.Fatal(err)
-	}
-	leader.Restart()
+	orders := make([]client.Order, couponBuyers)
+	interruptedCalls{calls: couponBuyers, callers: 32, killAt: giftBudget}.run(t.Context(), t, leader, func(ctx context.Context, i int) (err error) {
+		orders[i], err = clickTwiceAndPay(ctx, c, fmt.Sprint("buyer-", i))
+		return err
+	})
 
 	for sku, want := range map[string]int64{"coupon": couponBudget, "gift": giftBudget, "shoe": couponBuyers} {
 		var got int64

@@ -11,8 +11,11 @@ import (
 	"os/exec"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"holdfast/client"
 	"holdfast/cmd/holdfast/fleettest"
@@ -228,4 +231,36 @@ func readOrdersInSubprocess(ctx context.Context, database string) (rows []storag
 		return nil, fmt.Errorf("%s %s: %w", ordersProgram, database, err)
 	}
 	return rows, json.Unmarshal(out, &rows)
+}
+
+// interruptedCalls are numbered, concurrent calls that must all succeed although a node is killed.
+type interruptedCalls struct{ calls, callers, killAt int }
+
+// run kills the victim when call number killAt starts, and restarts it after the last call.
+func (c interruptedCalls) run(ctx context.Context, t *testing.T, victim *fleettest.Node, call func(context.Context, int) error) {
+	t.Helper()
+	callers, ctx := errgroup.WithContext(ctx)
+	due := make(chan struct{})
+	var started atomic.Int64
+	next := func() int { return int(started.Add(1)) - 1 }
+	for range c.callers {
+		callers.Go(func() (err error) {
+			for i := next(); i < c.calls && err == nil; i = next() {
+				if i == c.killAt {
+					close(due)
+				}
+				err = call(ctx, i)
+			}
+			return err
+		})
+	}
+	select {
+	case <-due:
+	case <-ctx.Done():
+	}
+	victim.Kill()
+	if err := callers.Wait(); err != nil {
+		t.Fatal(err)
+	}
+	victim.Restart()
 }

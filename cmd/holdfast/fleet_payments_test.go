@@ -1,13 +1,12 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
-
-	"golang.org/x/sync/errgroup"
 
 	"holdfast/client"
 	"holdfast/cmd/holdfast/fleettest"
@@ -26,28 +25,11 @@ func TestLateAndDoubledPaymentsSurviveAKill(t *testing.T) {
 	orders := expiredOrders(t, f, units)
 	leader, _ := f.BusiestLeader([]string{"shoe"})
 	c := f.Nodes[(leader.Index+1)%len(f.Nodes)].Retrying
-	results, halfway := make([]client.Payment, 2*len(orders)), make(chan struct{})
-	var payers errgroup.Group
-	for payer := range 4 {
-		payers.Go(func() (err error) {
-			for i := payer; i < len(results) && err == nil; i += 4 {
-				if i == units {
-					close(halfway)
-				}
-				results[i], err = c.ReportPayment(ctx, orders[i/2], fmt.Sprint("pay-", i))
-			}
-			return err
-		})
-	}
-	select {
-	case <-halfway:
-	case <-ctx.Done():
-	}
-	leader.Kill()
-	if err := payers.Wait(); err != nil {
-		t.Fatal(err)
-	}
-	leader.Restart()
+	results := make([]client.Payment, 2*len(orders))
+	interruptedCalls{calls: len(results), callers: 4, killAt: units}.run(ctx, t, leader, func(ctx context.Context, i int) (err error) {
+		results[i], err = c.ReportPayment(ctx, orders[i/2], fmt.Sprint("pay-", i))
+		return err
+	})
 	var due []storage.RefundRow
 	for _, p := range results {
 		again, err := leader.Retrying.ReportPayment(ctx, p.Order.ID, p.PaymentID)

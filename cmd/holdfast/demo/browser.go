@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"holdfast/bench/load"
 	"holdfast/client"
 	"holdfast/stock/sale"
 )
@@ -54,7 +55,7 @@ func (s *shop) runSale(ctx context.Context) error {
 	}
 	s.demo.console.printf("the sale is open")
 	c.arrive(ctx)
-	for sleep(ctx, min(revisitInterval, c.cfg.HoldTTL/4)) {
+	for load.Sleep(ctx, min(revisitInterval, c.cfg.HoldTTL/4)) {
 		last, err := c.client.SKU(ctx, sku)
 		if err != nil {
 			return fmt.Errorf("read the SKU: %w", err)
@@ -104,7 +105,7 @@ func (c *crowd) arrive(ctx context.Context) {
 	var visits sync.WaitGroup
 	defer visits.Wait()
 	slots := make(chan struct{}, c.cfg.Callers)
-	for n, start := 0, time.Now(); n < c.cfg.Buyers && sleep(ctx, pollInterval); {
+	for n, start := 0, time.Now(); n < c.cfg.Buyers && load.Sleep(ctx, pollInterval); {
 		for due := arrivals(c.cfg, time.Since(start)); n < due && ctx.Err() == nil; n++ {
 			b := newSlowBuyer(c.cfg, n)
 			slots <- struct{}{}

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"holdfast/bench/load"
 	"holdfast/bench/visitors"
 	"holdfast/client"
 	"holdfast/stock/sale"
@@ -94,7 +95,7 @@ func (c *crowd) run(ctx context.Context) error {
 		c.wait(newBuyer(c.cfg, n))
 	}
 	c.admit(ctx, c.cfg.Buyers)
-	for sleep(ctx, pollInterval) {
+	for load.Sleep(ctx, pollInterval) {
 		s, err := c.client.SKU(ctx, sku)
 		if err != nil {
 			return fmt.Errorf("read the SKU: %w", err)
@@ -237,7 +238,7 @@ func (c *crowd) checkOut(ctx context.Context, b buyer, o sale.Order, id string) 
 		extra := sale.Order{Key: o.Key + "-extra", SKU: sku, User: o.User, Qty: 1}
 		c.record(extra, c.place(ctx, extra, b.ticket))
 	}
-	sleep(ctx, b.think)
+	load.Sleep(ctx, b.think)
 	for i, step := range b.steps {
 		u, do := sale.Update{Order: o, ID: id, Step: step}, c.cancel
 		if step == sale.Pay {

@@ -25,6 +25,7 @@ import (
 	"sync"
 	"time"
 
+	"holdfast/bench/load"
 	"holdfast/bench/visitors"
 	"holdfast/client"
 )
@@ -314,9 +315,9 @@ func (d *Demo) restart(ctx context.Context, killed *process, killedAt time.Time)
 			return err
 		}
 		d.console.printf("%s took over after %.1fs", d.Successor, time.Since(killedAt).Seconds())
-		sleep(ctx, 500*time.Millisecond) // Let the killed node fall behind.
+		load.Sleep(ctx, 500*time.Millisecond) // Let the killed node fall behind.
 		if d.shop != nil {
-			sleep(ctx, min(d.cfg.HoldTTL/5, 3*time.Second)) // Let the console show the outage.
+			load.Sleep(ctx, min(d.cfg.HoldTTL/5, 3*time.Second)) // Let the console show the outage.
 		}
 	}
 	if err := d.cluster.start(ctx, killed); err != nil {
@@ -372,7 +373,7 @@ func (c *console) follow(status func() string) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var loop sync.WaitGroup
 	loop.Go(func() {
-		for sleep(ctx, interval) {
+		for load.Sleep(ctx, interval) {
 			c.write(status(), true)
 		}
 	})
@@ -383,20 +384,10 @@ func (c *console) follow(status func() string) (stop func()) {
 	}
 }
 
-// sleep returns false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}
-
 // await polls check until it returns nil.
 func await(ctx context.Context, what string, check func() error) error {
 	for err := check(); err != nil; err = check() {
-		if !sleep(ctx, 2*pollInterval) {
+		if !load.Sleep(ctx, 2*pollInterval) {
 			return fmt.Errorf("wait for %s: %w", what, err)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"holdfast/bench/load"
 	"holdfast/client"
 	"holdfast/stock/sale"
 )
@@ -98,7 +99,7 @@ func (r *raffle) enterAll(ctx context.Context) {
 	slots, start := make(chan struct{}, r.cfg.Callers), time.Now()
 	for n := 0; n < r.cfg.Buyers && ctx.Err() == nil; n++ {
 		if early := time.Until(start.Add(time.Duration(n) * pause)); early > pollInterval {
-			sleep(ctx, early)
+			load.Sleep(ctx, early)
 		}
 		slots <- struct{}{}
 		visits.Go(func() {
@@ -143,7 +144,8 @@ func (r *raffle) draw(ctx context.Context) error {
 		d.console.printf("the entry period has ended; published the digest %.16s, the hash of all entries", sealed.Digest)
 	}
 	if d.shop != nil {
-		sleep(ctx, min(r.cfg.HoldTTL/5, 3*time.Second)) // Let the console show the sealed draw.
+		// Let the console show the sealed draw.
+		load.Sleep(ctx, min(r.cfg.HoldTTL/5, 3*time.Second))
 	}
 
 	d.killing.Lock()
