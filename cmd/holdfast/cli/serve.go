@@ -17,6 +17,7 @@ import (
 
 	"holdfast/api"
 	"holdfast/cmd/holdfast/logwriter"
+	"holdfast/cmd/holdfast/sdnotify"
 	"holdfast/node"
 	"holdfast/node/child"
 )
@@ -63,10 +64,10 @@ func (a *app) serve(ctx context.Context, o *nodeOptions) (err error) {
 	ctx, release := a.stopOnSignal(ctx, hangupStops)
 	defer release()
 
-	systemd := newNotifier(a.Env, o.Logger)
-	defer func() { systemd.exiting(err) }()
-	systemd.starting()
-	o.Opening = systemd.setStep
+	systemd := sdnotify.New(func(name string) string { return getenv(a.Env, name) }, o.Logger)
+	defer func() { systemd.Exiting(err) }()
+	systemd.Starting()
+	o.Opening = systemd.SetStep
 	n, err := node.Open(ctx, o.Config)
 	if err != nil && ctx.Err() != nil {
 		return nil // A signal cancelled the start.
@@ -80,17 +81,17 @@ func (a *app) serve(ctx context.Context, o *nodeOptions) (err error) {
 		Ready: true, HTTP: at.HTTP, Admin: at.Admin, Peer: at.Peer, WaitingRoom: at.WaitingRoom,
 	})
 	status := fmt.Sprintf("serving on %s, admin on %s", at.HTTP, at.Admin)
-	systemd.ready(status, n.Pulse)
+	systemd.Ready(status, n.Pulse)
 	for {
 		select {
 		case <-reloads:
 			// After a failed reload the node logs the error and keeps the previous files.
-			if systemd.reload(n.Reload, status) == nil {
+			if systemd.Reload(n.Reload, status) == nil {
 				o.Logger.Info("reload complete")
 			}
 		case <-ctx.Done():
 			o.Logger.Info("draining", "signal", context.Cause(ctx).Error(), "timeout", o.drainTimeout)
-			systemd.draining(o.drainTimeout)
+			systemd.Draining(o.drainTimeout)
 			return drain(n, o)
 		case err := <-n.Fatal():
 			if node.ExitCode(err) == ExitCorrupt {

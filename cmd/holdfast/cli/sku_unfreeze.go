@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -84,7 +85,7 @@ func unfreezeAll(ctx context.Context, c *client.Client, skus []string) (done int
 	for _, sku := range skus {
 		calls.Go(func() error {
 			if running.Err() != nil {
-				return errInterrupted
+				return errors.New("interrupted")
 			}
 			_, err := c.Unfreeze(running, sku)
 			mu.Lock()

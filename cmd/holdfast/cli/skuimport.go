@@ -1,5 +1,5 @@
 // This file has the commands sku import and sku export. Package skucsv has the formats, and
-// upload.go sends the rows.
+// Package skuupload sends the rows.
 
 package cli
 
@@ -18,6 +18,7 @@ import (
 
 	"holdfast/client"
 	"holdfast/cmd/holdfast/skucsv"
+	"holdfast/cmd/holdfast/skuupload"
 )
 
 const importHelp = `Create and update SKUs from a CSV file, or from standard input if FILE is -. The file is a product
@@ -123,19 +124,15 @@ func (a *app) runImport(ctx context.Context, r *remote, file *skucsv.File, o *im
 	ctx, release := a.stopOnSignal(ctx, false)
 	defer release()
 	bar := progressBar{out: a.Err, columns: columns(a.Err)}
-	u := newUpload(file, bar.show)
+	u := skuupload.New(file, bar.show)
 	stopped := r.stream(ctx, func(ctx context.Context, c *client.Client) error {
-		send := batchSender(c, o.dryRun)
-		if o.dryRun {
-			send = assumingPools(send)
-		}
-		return u.run(ctx, send)
+		return u.Run(ctx, c, o.dryRun)
 	})
 	bar.erase()
-	if stopped != nil && !u.started {
+	if stopped != nil && !u.Started() {
 		return stopped
 	}
-	report := u.report()
+	report := u.Report()
 	if err := a.printImport(report); err != nil {
 		return err
 	}
@@ -159,11 +156,11 @@ func (a *app) runImport(ctx context.Context, r *remote, file *skucsv.File, o *im
 }
 
 // printImport prints the totals last, because a long report scrolls out of a terminal.
-func (a *app) printImport(r importReport) error {
+func (a *app) printImport(r skuupload.Report) error {
 	rows := newTable("ROW", "SKU", "REASON", "DETAIL")
 	unsent := 0
 	for _, remark := range r.Report {
-		if remark.Reason == notSent {
+		if remark.Reason == skuupload.NotSent {
 			unsent++
 			continue
 		}
@@ -173,7 +170,7 @@ func (a *app) printImport(r importReport) error {
 		}
 	}
 	if unsent > 0 {
-		rows.add("", "", notSent, fmt.Sprintf("%d more rows, which -o json lists", unsent))
+		rows.add("", "", skuupload.NotSent, fmt.Sprintf("%d more rows, which -o json lists", unsent))
 	}
 	totals := newTable("FORMAT", "CREATED", "UPDATED", "UNCHANGED", "SKIPPED")
 	totals.add(r.Format, r.Created, r.Updated, r.Unchanged, r.Skipped)

@@ -1,10 +1,9 @@
-package cli
+package skuupload
 
 import (
 	"context"
 	"fmt"
 	"io"
-	"strings"
 	"testing"
 	"testing/synctest"
 
@@ -48,7 +47,7 @@ func (c uploadCase) run(t *testing.T) string {
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()
 	requests, attempts := 0, 0
-	u := newUpload(file, func(int, int, bool) {})
+	u := New(file, func(int, int, bool) {})
 	err := u.run(ctx, func(_ context.Context, items []skucsv.Item, _ bool) ([]client.SKUResult, error) {
 		requests++
 		if requests == c.interruptAt {
@@ -67,7 +66,7 @@ func (c uploadCase) run(t *testing.T) string {
 		}
 		return results, nil
 	})
-	report := u.report()
+	report := u.Report()
 	reasons := make(map[string]int)
 	for _, remark := range report.Report {
 		reasons[remark.Reason]++
@@ -106,23 +105,5 @@ func TestUploadAccountsForEveryRow(t *testing.T) {
 				}
 			})
 		})
-	}
-}
-
-func TestProgressBarFitsItsTerminal(t *testing.T) {
-	t.Parallel()
-	const erase = "\r\x1b[K"
-	for columns, want := range map[int]string{
-		0:  "",
-		10: erase + "[#####..." + erase,
-		80: erase + "[#####...............] 1 of 4 SKUs, retrying" + erase,
-	} {
-		var out strings.Builder
-		bar := progressBar{&out, columns}
-		bar.show(1, 4, true)
-		bar.erase()
-		if out.String() != want {
-			t.Errorf("%d columns: %q", columns, &out)
-		}
 	}
 }

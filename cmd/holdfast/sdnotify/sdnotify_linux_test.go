@@ -1,4 +1,4 @@
-package cli
+package sdnotify
 
 import (
 	"bytes"
@@ -40,8 +40,17 @@ func (h *fakeSystemd) count(line string) (n int) {
 	return n
 }
 
-func notifierFor(h *fakeSystemd) *notifier {
-	return &notifier{send: h.send, logger: slog.New(slog.DiscardHandler), cpuTime: func() time.Duration { return 0 }, stopLoop: func() {}}
+func lookupIn(env []string) func(string) string {
+	values := make(map[string]string)
+	for _, entry := range env {
+		name, value, _ := strings.Cut(entry, "=")
+		values[name] = value
+	}
+	return func(name string) string { return values[name] }
+}
+
+func notifierFor(h *fakeSystemd) *Notifier {
+	return &Notifier{send: h.send, logger: slog.New(slog.DiscardHandler), cpuTime: func() time.Duration { return 0 }, stopLoop: func() {}}
 }
 
 func TestWatchdogPingsOnlyWhileHealthy(t *testing.T) {
@@ -58,7 +67,7 @@ func TestWatchdogPingsOnlyWhileHealthy(t *testing.T) {
 			<-ctx.Done()
 			return ctx.Err()
 		}
-		u.ready("serving", pulse)
+		u.Ready("serving", pulse)
 		<-time.After(59 * time.Second)
 		if n := h.count("WATCHDOG=1"); n != 6 {
 			t.Errorf("%d beats in a minute: %q", n, h.lines)
@@ -73,7 +82,7 @@ func TestWatchdogPingsOnlyWhileHealthy(t *testing.T) {
 		if n := h.count("WATCHDOG=1"); n < 11 {
 			t.Errorf("%d beats after it came back", n-6)
 		}
-		u.exiting(nil)
+		u.Exiting(nil)
 		if h.lines[0] != "READY=1 STATUS=serving" || h.count("STOPPING=1 STATUS=") != 0 {
 			t.Errorf("%q", h.lines)
 		}
@@ -97,8 +106,8 @@ func TestStartTimeoutIsExtendedOnlyWhileBusy(t *testing.T) {
 			defer mu.Unlock()
 			rate = d
 		}
-		u.setStep("recovering the log")
-		u.starting()
+		u.SetStep("recovering the log")
+		u.Starting()
 		synctest.Wait()
 		setRate(100 * time.Millisecond)
 		<-time.After(10*time.Second + time.Millisecond)
@@ -107,12 +116,12 @@ func TestStartTimeoutIsExtendedOnlyWhileBusy(t *testing.T) {
 			t.Errorf("%q", h.lines)
 		}
 		setRate(time.Millisecond)
-		u.setStep("waiting for shard 1")
+		u.SetStep("waiting for shard 1")
 		<-time.After(time.Hour)
 		if h.count(extend) != 10 || h.count("STATUS=waiting for shard 1") != 1 {
 			t.Errorf("%q", h.lines)
 		}
-		u.exiting(errors.New("the log\nis damaged"))
+		u.Exiting(errors.New("the log\nis damaged"))
 		if last := h.lines[len(h.lines)-1]; last != "STOPPING=1 STATUS=the log is damaged" {
 			t.Errorf("%q", last)
 		}
@@ -123,7 +132,7 @@ func TestReloadIsAnnouncedBeforeAndAfter(t *testing.T) {
 	for name, err := range map[string]error{"success": nil, "failed": errors.New("no keys")} {
 		t.Run(name, func(t *testing.T) {
 			h := new(fakeSystemd)
-			if got := notifierFor(h).reload(func() error { _ = h.send("reads"); return err }, "serving"); !errors.Is(got, err) {
+			if got := notifierFor(h).Reload(func() error { _ = h.send("reads"); return err }, "serving"); !errors.Is(got, err) {
 				t.Error(got)
 			}
 			if len(h.lines) != 3 || !strings.HasPrefix(h.lines[0], "RELOADING=1 MONOTONIC_USEC=") || h.lines[1] != "reads" {
@@ -146,12 +155,12 @@ func TestNotifyFailureIsLoggedOnce(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var log bytes.Buffer
-			u := newNotifier(env, slog.New(slog.NewTextHandler(&log, nil)))
-			u.starting()
-			u.ready("serving", func(context.Context) error { return nil })
-			_ = u.reload(func() error { return nil }, "serving")
-			u.draining(time.Second)
-			u.exiting(errors.New("over"))
+			u := New(lookupIn(env), slog.New(slog.NewTextHandler(&log, nil)))
+			u.Starting()
+			u.Ready("serving", func(context.Context) error { return nil })
+			_ = u.Reload(func() error { return nil }, "serving")
+			u.Draining(time.Second)
+			u.Exiting(errors.New("over"))
 			want := 1
 			if env == nil {
 				want = 0
@@ -191,7 +200,7 @@ func TestWatchdogIntervalIsParsed(t *testing.T) {
 		"WATCHDOG_USEC=30s":                                         0,
 		"WATCHDOG_USEC=9223372036854775807":                         0,
 	} {
-		if got := newNotifier(strings.Fields(env), slog.New(slog.DiscardHandler)).watchdog; got != want {
+		if got := New(lookupIn(strings.Fields(env)), slog.New(slog.DiscardHandler)).watchdog; got != want {
 			t.Errorf("%s: %v", env, got)
 		}
 	}

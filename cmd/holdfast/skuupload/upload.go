@@ -1,6 +1,7 @@
-// This file sends the rows of sku import, retries them, and keeps the result of each.
-
-package cli
+// Package skuupload sends the rows that package skucsv has parsed, retries them, and keeps the
+// result of each. A row whose outcome is unknown stays so until a later attempt decides it. Start
+// reading at Upload.Run.
+package skuupload
 
 import (
 	"cmp"
@@ -24,12 +25,12 @@ const (
 	// between those rounds add up to over 20 s, which outlasts an election or a node's restart.
 	maxIdleRounds        = 10
 	firstPause, maxPause = 50 * time.Millisecond, 5 * time.Second
-	// notSent is the reason for the rows that remain when an import stops early.
-	notSent = "not_sent"
+	// NotSent is the reason for the rows that remain when an import stops early.
+	NotSent = "not_sent"
 )
 
-// importReport is the output of sku import.
-type importReport struct {
+// Report is the output of sku import.
+type Report struct {
 	Format    string          `json:"format"`
 	Created   int             `json:"created"`
 	Updated   int             `json:"updated"`
@@ -98,10 +99,10 @@ func assumingPools(send sendBatch) sendBatch {
 	}
 }
 
-// upload sends a file's items in rounds. Each round sends the items that are still undecided, so an
+// Upload sends a file's items in rounds. Each round sends the items that are still undecided, so an
 // unavailable shard does not keep the other shards' rows from being imported. Resending is safe,
 // because an existing SKU ignores stock, and a repeated count changes nothing.
-type upload struct {
+type Upload struct {
 	file     *skucsv.File
 	progress func(done, total int, retrying bool)
 
@@ -112,17 +113,29 @@ type upload struct {
 	failures map[int]skucsv.Remark
 }
 
-func newUpload(file *skucsv.File, progress func(done, total int, retrying bool)) *upload {
-	u := &upload{file: file, progress: progress, results: make(map[string]int), failures: make(map[int]skucsv.Remark)}
+// New returns an upload that has sent nothing. It calls progress before each request and pause.
+func New(file *skucsv.File, progress func(done, total int, retrying bool)) *Upload {
+	u := &Upload{file: file, progress: progress, results: make(map[string]int), failures: make(map[int]skucsv.Remark)}
 	for _, item := range file.Items {
-		u.failures[item.Row] = skucsv.Remark{Row: item.Row, SKU: item.SKU, Reason: notSent}
+		u.failures[item.Row] = skucsv.Remark{Row: item.Row, SKU: item.SKU, Reason: NotSent}
 	}
 	return u
 }
 
-// run returns nil once every item is imported or refused. The items with pools go last, because the
-// file may also have their pools.
-func (u *upload) run(ctx context.Context, send sendBatch) error {
+// Run returns nil once every item is imported or refused.
+func (u *Upload) Run(ctx context.Context, c *client.Client, dryRun bool) error {
+	send := batchSender(c, dryRun)
+	if dryRun {
+		send = assumingPools(send)
+	}
+	return u.run(ctx, send)
+}
+
+// Started reports whether any request may have been executed.
+func (u *Upload) Started() bool { return u.started }
+
+// run sends the items with pools last, because the file may also have their pools.
+func (u *Upload) run(ctx context.Context, send sendBatch) error {
 	var plain, pooled []skucsv.Item
 	for _, item := range u.file.Items {
 		if len(item.Pools) == 0 {
@@ -137,7 +150,7 @@ func (u *upload) run(ctx context.Context, send sendBatch) error {
 	return u.sendAll(ctx, send, pooled)
 }
 
-func (u *upload) sendAll(ctx context.Context, send sendBatch, pending []skucsv.Item) error {
+func (u *Upload) sendAll(ctx context.Context, send sendBatch, pending []skucsv.Item) error {
 	for idle := 0; len(pending) > 0; {
 		before := u.decided
 		var err error
@@ -169,7 +182,7 @@ func (u *upload) sendAll(ctx context.Context, send sendBatch, pending []skucsv.I
 var errInterrupted = errors.New("interrupted")
 
 // worthRetrying treats a failed connection as a wrong address, unless the address has worked.
-func (u *upload) worthRetrying(err error) bool {
+func (u *Upload) worthRetrying(err error) bool {
 	if p, answered := errors.AsType[*client.Problem](err); answered {
 		return p.Status >= http.StatusInternalServerError
 	}
@@ -178,7 +191,7 @@ func (u *upload) worthRetrying(err error) bool {
 
 // round sends each item once. It returns the undecided items, and the last error of one of them.
 // If a whole request fails, the round ends there.
-func (u *upload) round(ctx context.Context, send sendBatch, items []skucsv.Item) (undecided []skucsv.Item, last error) {
+func (u *Upload) round(ctx context.Context, send sendBatch, items []skucsv.Item) (undecided []skucsv.Item, last error) {
 	for len(items) > 0 {
 		u.progress(u.decided, len(u.file.Items), false)
 		batch := items[:min(len(items), client.MaxBatchSKUs)]
@@ -204,7 +217,7 @@ func (u *upload) round(ctx context.Context, send sendBatch, items []skucsv.Item)
 }
 
 // record stores an item's result, and reports whether it is final.
-func (u *upload) record(item skucsv.Item, r client.SKUResult) (final bool) {
+func (u *Upload) record(item skucsv.Item, r client.SKUResult) (final bool) {
 	p := r.Problem
 	switch {
 	case p == nil:
@@ -225,15 +238,15 @@ func (u *upload) record(item skucsv.Item, r client.SKUResult) (final bool) {
 	return true
 }
 
-func (u *upload) fail(item skucsv.Item, reason, detail string) {
+func (u *Upload) fail(item skucsv.Item, reason, detail string) {
 	u.failures[item.Row] = skucsv.Remark{Row: item.Row, SKU: item.SKU, Reason: reason, Detail: detail}
 }
 
-func (u *upload) doubt(item skucsv.Item) {
+func (u *Upload) doubt(item skucsv.Item) {
 	u.fail(item, stock.OutcomeUnknown.String(), "the row may have been imported")
 }
 
-func (u *upload) inDoubt(item skucsv.Item) bool {
+func (u *Upload) inDoubt(item skucsv.Item) bool {
 	return u.failures[item.Row].Reason == stock.OutcomeUnknown.String()
 }
 
@@ -253,14 +266,14 @@ func rowDetail(p *client.Problem) string {
 	return detail
 }
 
-// report has at most one remark per row. A failure replaces the remark about a negative quantity.
-func (u *upload) report() importReport {
+// Report has at most one remark per row. A failure replaces the remark about a negative quantity.
+func (u *Upload) Report() Report {
 	remarks := make(map[int]skucsv.Remark)
 	for _, remark := range u.file.Remarks {
 		remarks[remark.Row] = remark
 	}
 	maps.Copy(remarks, u.failures)
-	r := importReport{
+	r := Report{
 		Format:  u.file.Format,
 		Created: u.results[client.Created], Updated: u.results[client.Updated], Unchanged: u.results[client.Unchanged],
 		Report: slices.AppendSeq([]skucsv.Remark{}, maps.Values(remarks)),

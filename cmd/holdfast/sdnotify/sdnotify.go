@@ -1,4 +1,6 @@
-package cli
+// Package sdnotify reports a node's state to systemd; see sd_notify(3). The command serve calls
+// Starting, Ready, Draining and Exiting in that order. Without systemd, they send nothing.
+package sdnotify
 
 import (
 	"context"
@@ -25,9 +27,8 @@ const (
 	notifyTimeout = time.Second
 )
 
-// notifier reports the node's state to systemd; see sd_notify(3). Failures are logged once and
-// otherwise ignored.
-type notifier struct {
+// Notifier sends the reports. Failures are logged once and otherwise ignored.
+type Notifier struct {
 	send     func(lines ...string) error // nil without NOTIFY_SOCKET
 	logger   *slog.Logger
 	watchdog time.Duration // 0 if disabled
@@ -38,12 +39,13 @@ type notifier struct {
 	stopLoop func() // stops the goroutine of repeat and waits for it
 }
 
-func newNotifier(env []string, logger *slog.Logger) *notifier {
-	n := &notifier{logger: logger, cpuTime: processCPUTime, stopLoop: func() {}}
-	if socket := getenv(env, "NOTIFY_SOCKET"); socket != "" {
+// New reads the variables that systemd sets for a service.
+func New(getenv func(name string) string, logger *slog.Logger) *Notifier {
+	n := &Notifier{logger: logger, cpuTime: processCPUTime, stopLoop: func() {}}
+	if socket := getenv("NOTIFY_SOCKET"); socket != "" {
 		n.send = func(lines ...string) error { return sendDatagram(socket, strings.Join(lines, "\n")) }
 	}
-	usec, pid := getenv(env, "WATCHDOG_USEC"), getenv(env, "WATCHDOG_PID")
+	usec, pid := getenv("WATCHDOG_USEC"), getenv("WATCHDOG_PID")
 	if usec != "" && (pid == "" || pid == strconv.Itoa(os.Getpid())) {
 		if d, err := time.ParseDuration(usec + "us"); err == nil && d > 0 {
 			n.watchdog = d
@@ -68,11 +70,11 @@ func sendDatagram(socket, message string) error {
 	return err
 }
 
-func (n *notifier) warn(err error) {
+func (n *Notifier) warn(err error) {
 	n.warnOnce.Do(func() { n.logger.Warn("cannot notify the service manager", "error", err) })
 }
 
-func (n *notifier) notify(lines ...string) {
+func (n *Notifier) notify(lines ...string) {
 	if n.send == nil {
 		return
 	}
@@ -86,7 +88,7 @@ func statusLine(text string) string { return "STATUS=" + strings.Join(strings.Fi
 func extendLine(d time.Duration) string { return fmt.Sprint("EXTEND_TIMEOUT_USEC=", d.Microseconds()) }
 
 // repeat calls f in a goroutine, immediately and then at every interval, until stopLoop.
-func (n *notifier) repeat(interval time.Duration, f func(context.Context)) {
+func (n *Notifier) repeat(interval time.Duration, f func(context.Context)) {
 	if n.send == nil {
 		return
 	}
@@ -107,10 +109,11 @@ func (n *notifier) repeat(interval time.Duration, f func(context.Context)) {
 	}
 }
 
-func (n *notifier) setStep(step string) { n.step.Store(&step) }
+// SetStep records the current startup step. Any goroutine may call it.
+func (n *Notifier) SetStep(step string) { n.step.Store(&step) }
 
-// starting reports startup steps and extends the start timeout while the node makes progress.
-func (n *notifier) starting() {
+// Starting reports startup steps and extends the start timeout while the node makes progress.
+func (n *Notifier) Starting() {
 	used := n.cpuTime()
 	n.repeat(startTick, func(context.Context) {
 		if step := n.step.Swap(nil); step != nil {
@@ -124,8 +127,8 @@ func (n *notifier) starting() {
 	})
 }
 
-// ready reports readiness and then pings the watchdog whenever healthy succeeds in time.
-func (n *notifier) ready(status string, healthy func(context.Context) error) {
+// Ready reports readiness and then pings the watchdog whenever healthy succeeds in time.
+func (n *Notifier) Ready(status string, healthy func(context.Context) error) {
 	n.stopLoop()
 	n.notify("READY=1", statusLine(status))
 	if n.watchdog == 0 {
@@ -143,7 +146,8 @@ func (n *notifier) ready(status string, healthy func(context.Context) error) {
 	})
 }
 
-func (n *notifier) reload(run func() error, status string) error {
+// Reload announces a reload, calls run, and returns its error.
+func (n *Notifier) Reload(run func() error, status string) error {
 	now := fmt.Sprint("MONOTONIC_USEC=", monotonicClock().Microseconds())
 	n.notify("RELOADING=1", now, statusLine("reloading keys and certificates"))
 	err := run()
@@ -154,11 +158,13 @@ func (n *notifier) reload(run func() error, status string) error {
 	return err
 }
 
-func (n *notifier) draining(timeout time.Duration) {
+// Draining announces a shutdown, and extends the stop timeout to cover the drain.
+func (n *Notifier) Draining(timeout time.Duration) {
 	n.notify("STOPPING=1", statusLine("draining"), extendLine(timeout+drainMargin))
 }
 
-func (n *notifier) exiting(err error) {
+// Exiting stops the periodic reports, and reports err unless it is nil.
+func (n *Notifier) Exiting(err error) {
 	n.stopLoop()
 	if err != nil {
 		n.notify("STOPPING=1", statusLine(err.Error()))
