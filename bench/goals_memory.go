@@ -130,23 +130,23 @@ func restartPart(baseline string) Part {
 	return p
 }
 
-// recording is a node that was killed after a sale. Each build records a sale, because it may not
+// killedNode is a node that was killed after a sale. Each build records a sale, because it may not
 // read the other's format.
-type recording struct {
+type killedNode struct {
 	cluster *target.Processes
 	offer   *offer
 	dir     string // the files at the time of the kill
 }
 
-// restart starts a node on a copy of its recording, because a snapshot that the node takes would
+// restart starts a node on a copy of its files, because a snapshot that the node takes would
 // shorten the next restart.
 func (l *lab) restart(ctx context.Context, program string) error {
-	if l.recordings[l.Side] == nil {
+	if l.killed[l.Side] == nil {
 		if err := l.record(ctx, program); err != nil {
 			return fmt.Errorf("record the orders: %w", err)
 		}
 	}
-	r := l.recordings[l.Side]
+	r := l.killed[l.Side]
 	node := r.cluster.Nodes[0]
 	if err := copyDurably(node.Dir, r.dir); err != nil {
 		return err
@@ -176,8 +176,8 @@ func (l *lab) record(ctx context.Context, program string) error {
 		return err
 	}
 	node, o := cluster.Nodes[0], l.plan(crowd{clients: 1, batch: fillBatch, skus: restartSKUs})
-	r := &recording{cluster: cluster, offer: o, dir: node.Dir + ".killed"}
-	l.recordings[l.Side], l.version = r, cluster.About().Version
+	r := &killedNode{cluster: cluster, offer: o, dir: node.Dir + ".killed"}
+	l.killed[l.Side], l.version = r, cluster.About().Version
 	o.http, o.target = cluster.HTTP, cluster.HTTP
 	if err := o.createSKUs(ctx); err != nil {
 		return err

@@ -25,11 +25,11 @@ const (
 // lab is the setting of one trial. It collects the values, and owns what the trial has opened.
 type lab struct {
 	Trial
-	cfg        *StudyConfig
-	duration   time.Duration
-	recordings map[string]*recording // by side; they outlive the trial
-	version    string
-	opened     []io.Closer
+	cfg      *StudyConfig
+	duration time.Duration
+	killed   map[string]*killedNode // by side; they outlive the trial
+	version  string
+	opened   []io.Closer
 }
 
 // crowd is a load on a cluster.

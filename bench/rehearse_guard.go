@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"holdfast/bench/load"
+	"holdfast/bench/recording"
 	"holdfast/monitor/watch"
 )
 
@@ -105,7 +106,7 @@ func (g *guard) endOf(i int) time.Time { return g.start.Add(time.Duration(i+1) *
 
 // await waits until the guard has seen the traffic up to t, because /v1/watch reports it late.
 func (g *guard) await(ctx context.Context, t time.Time) {
-	for time.Since(t) < watchDelay {
+	for time.Since(t) < recording.WatchDelay {
 		g.mu.Lock()
 		seen := g.endOf(len(g.seconds) - 1)
 		g.mu.Unlock()

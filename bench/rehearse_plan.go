@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"holdfast/bench/load"
+	"holdfast/bench/recording"
 	"holdfast/stock"
 )
 
@@ -28,8 +29,8 @@ type RehearsalConfig struct {
 	Names     []string // of the SKUs; empty means those of Replay
 	Stock     *int64   // of each clone; optional
 
-	Replay *Recording // optional
-	Speed  float64    // 1 without Replay
+	Replay *recording.Sale // optional
+	Speed  float64         // 1 without Replay
 
 	Ramp      bool
 	Step, P99 time.Duration
@@ -42,12 +43,12 @@ func (c *RehearsalConfig) check() error {
 	if err := c.checkLoad(); err != nil {
 		return err
 	}
-	if err := checkSKUNames(c.Names); err != nil {
+	if err := recording.CheckNames(c.Names); err != nil {
 		return invalidf("--sku: %v", err)
 	}
 	skus := c.skus()
 	for _, name := range c.Names {
-		if !slices.ContainsFunc(skus, func(s RecordedSKU) bool { return s.SKU == name }) {
+		if !slices.ContainsFunc(skus, func(s recording.SKU) bool { return s.SKU == name }) {
 			return invalidf("--sku %s is not in the file of --replay", name)
 		}
 	}
@@ -80,8 +81,8 @@ func (c *RehearsalConfig) checkLoad() error {
 		return invalidf("--replay cannot be combined with --rate, --duration or --ramp; use --speed for more load")
 	case !(c.Speed >= 0.1 && c.Speed <= 100):
 		return invalidf("--speed must be between 0.1 and 100")
-	case !(c.Rate >= 0 && c.Rate <= maxArrivals):
-		return invalidf("--rate must be positive, and at most %s", commas(maxArrivals))
+	case !(c.Rate >= 0 && c.Rate <= recording.MaxArrivals):
+		return invalidf("--rate must be positive, and at most %s", commas(recording.MaxArrivals))
 	case c.Ramp && c.Duration != 0:
 		return invalidf("--ramp cannot be combined with --duration; --step sets the time at each rate")
 	case c.Ramp && (c.Rate == 0 || c.P99 <= 0 || c.Step <= 0):
@@ -97,14 +98,14 @@ func (c *RehearsalConfig) checkLoad() error {
 // generates is false if the shop's own load test sends the orders.
 func (c *RehearsalConfig) generates() bool { return c.Replay != nil || c.Rate > 0 }
 
-func (c *RehearsalConfig) skus() (skus []RecordedSKU) {
+func (c *RehearsalConfig) skus() (skus []recording.SKU) {
 	if c.Replay != nil {
-		return slices.DeleteFunc(slices.Clone(c.Replay.SKUs), func(s RecordedSKU) bool {
+		return slices.DeleteFunc(slices.Clone(c.Replay.SKUs), func(s recording.SKU) bool {
 			return len(c.Names) > 0 && !slices.Contains(c.Names, s.SKU)
 		})
 	}
 	for _, name := range c.Names {
-		skus = append(skus, RecordedSKU{SKU: name, PaidPercent: 60, CancelledPercent: 15})
+		skus = append(skus, recording.SKU{SKU: name, PaidPercent: 60, CancelledPercent: 15})
 	}
 	return skus
 }
@@ -135,7 +136,7 @@ func (c *RehearsalConfig) loadText() string {
 
 // loadPlan has the exact number of orders for each SKU in each slot of time.
 type loadPlan struct {
-	skus           []RecordedSKU
+	skus           []recording.SKU
 	slot, duration time.Duration // duration can cut the last slot short
 	totals         []int64       // by slot
 }
@@ -164,7 +165,12 @@ func (p *loadPlan) bounds(slot int) (from, until time.Duration) {
 	return from, min(from+p.slot, p.duration)
 }
 
-func (p *loadPlan) orders() int64 { return sumOf(p.totals) }
+func (p *loadPlan) orders() (sum int64) {
+	for _, s := range p.skus {
+		sum += s.Orders()
+	}
+	return sum
+}
 
 func (p *loadPlan) peak() float64 { return float64(slices.Max(p.totals)) / p.slot.Seconds() }
 

@@ -3,18 +3,17 @@ package bench
 import (
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"holdfast/client"
+	"holdfast/bench/recording"
 	"holdfast/monitor/watch"
 )
 
 func TestRehearsalScheduleIsExact(t *testing.T) {
-	cfg := RehearsalConfig{Config: &Config{}, Speed: 3, Replay: &Recording{[]RecordedSKU{{Arrivals: []int64{900, 0, 31}}, {Arrivals: []int64{1, 8}}}}}
+	cfg := RehearsalConfig{Config: &Config{}, Speed: 3, Replay: &recording.Sale{SKUs: []recording.SKU{{Arrivals: []int64{900, 0, 31}}, {Arrivals: []int64{1, 8}}}}}
 	var got [2][3]int
 	var last time.Duration
 	for a := range cfg.plan(0).schedule(1, 7) {
@@ -80,36 +79,5 @@ func TestRehearsalVerdict(t *testing.T) {
 		if v := r.RehearsalVerdict(); v.Kind != c.kind || !strings.Contains(fmt.Sprint(v), c.text) {
 			t.Errorf("verdict %v, want %s with %q", v, c.kind, c.text)
 		}
-	}
-}
-
-func TestRehearsalRecording(t *testing.T) {
-	r := newSaleRecorder(nil, 100, 110)
-	add := func(second int64, sku, event, order, more string) {
-		data := fmt.Appendf(nil, `{"order":%q,"qty":1%s}`, order, more)
-		e := client.Event{Type: "order." + event, Timestamp: time.Unix(second, 0), SKU: sku, Stock: client.Balances{Available: 4}, Data: data}
-		if err := r.add(e); err != nil {
-			t.Fatal(err)
-		}
-	}
-	add(99, "cap", "held", "early", "")
-	add(101, "cap", "confirmed", "early", `,"payment_id":"1"`)
-	add(102, "cap", "held", "paid", "")
-	add(102, "cap", "entered", "winner", "")
-	add(102, "venue", "held", "row", `,"pool":true`)
-	add(103, "cap", "confirmed", "paid", `,"payment_id":"2"`)
-	add(103, "cap", "held", "winner", "")
-	add(103, "cap", "cancelled", "winner", "")
-	add(103, "mug", "confirmed", "direct", "")
-	traffic := &watch.Seconds{From: 104, Orders: make([]int64, 3), Refusals: map[string][]int64{"sold_out": {0, 100, 0}}}
-	if warnings := r.warnings(traffic); len(warnings) != 1 || !strings.Contains(warnings[0], "refusals before") {
-		t.Errorf("warnings: %q", warnings)
-	}
-	var got []string
-	for _, s := range r.recording(traffic).SKUs {
-		got = append(got, fmt.Sprint(s.SKU, " ", *s.Stock, s.Arrivals, s.PaidPercent, s.CancelledPercent))
-	}
-	if want := []string{"cap 5 [2 0 0 67] 50 50", "mug 5 [0 1 0 33] 100 0"}; !slices.Equal(got, want) {
-		t.Errorf("recorded %q, want %q", got, want)
 	}
 }

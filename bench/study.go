@@ -159,9 +159,9 @@ func (cfg *StudyConfig) choose(parts []Part) ([]Part, error) {
 }
 
 func (s *Study) runPart(ctx context.Context, cfg *StudyConfig, p *Part) (err error) {
-	recordings := make(map[string]*recording)
+	killed := make(map[string]*killedNode)
 	defer func() {
-		for _, r := range recordings {
+		for _, r := range killed {
 			err = errors.Join(err, r.cluster.Close())
 		}
 	}()
@@ -169,7 +169,7 @@ func (s *Study) runPart(ctx context.Context, cfg *StudyConfig, p *Part) (err err
 		runtime.GC() // The previous trial's heap must not set this trial's pace of collections.
 		l := &lab{
 			Trial: Trial{Side: side.name, Round: round + 1, Values: make(map[string]float64)},
-			cfg:   cfg, duration: time.Duration(p.DurationS * float64(time.Second)), recordings: recordings,
+			cfg:   cfg, duration: time.Duration(p.DurationS * float64(time.Second)), killed: killed,
 		}
 		start := time.Now()
 		err := side.run(ctx, l)

@@ -19,6 +19,7 @@ import (
 
 	"holdfast/bench"
 	"holdfast/bench/load"
+	"holdfast/bench/recording"
 	"holdfast/client"
 	"holdfast/internal/waittest"
 	"holdfast/node/child"
@@ -162,6 +163,7 @@ func (s *rehearsalSite) sell() (ids []string) {
 func TestRehearseRecordedSale(t *testing.T) {
 	s := newRehearsalSite(t)
 	s.start("rehearse record sale.json --sku sneaker").exits(1, "raise --since")
+	s.start("rehearse record sale.json --since 25h").exits(2, "--since must be")
 	ids := s.sell()
 	waittest.UntilNil(t, "the whole sale in a recording", func() error {
 		record := s.start("rehearse record sale.json --sku sneaker --api-key-file read.key")
@@ -169,7 +171,7 @@ func TestRehearseRecordedSale(t *testing.T) {
 			return fmt.Errorf("the node has not reported the sale: %s", &record.errs)
 		}
 		record.exits(0)
-		file, err := bench.ReadRecording(filepath.Join(s.dir, "sale.json"))
+		file, err := recording.Read(filepath.Join(s.dir, "sale.json"))
 		s.must(err)
 		if got := file.SKUs[0]; *got.Stock != 10 || got.Orders() != 30 || got.PaidPercent != 60 || got.CancelledPercent != 20 {
 			return fmt.Errorf("stock %d in %+v", *got.Stock, got)

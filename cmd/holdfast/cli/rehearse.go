@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast/bench"
+	"holdfast/bench/recording"
 	"holdfast/client"
 	"holdfast/cmd/holdfast/config"
 )
@@ -102,7 +103,7 @@ func (a *app) prepareRehearsal(o *rehearseOptions) (err error) {
 		o.AdminAddr = defaultAdminAddr
 	}
 	if o.replayPath != "" {
-		r.Replay, err = bench.ReadRecording(o.replayPath)
+		r.Replay, err = recording.Read(o.replayPath)
 		if err != nil {
 			return usagef("--replay: %w", err)
 		}
@@ -183,9 +184,9 @@ within 15 minutes of its start.`,
 			return usagef("FILE is empty")
 		}
 		r.adminAddr, _, _ = strings.Cut(r.adminAddr, ",") // One node of a list is enough.
-		return benchError(r.stream(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return r.stream(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			return a.record(ctx, c, args[0], *skus, *since)
-		}))
+		})
 	}
 	return cmd
 }
@@ -194,19 +195,22 @@ func (a *app) record(ctx context.Context, c *client.Client, path string, skus []
 	if err := writeReport(path, nil); err != nil {
 		return fmt.Errorf("cannot write %s: %w", path, err)
 	}
-	recording, warnings, err := bench.Record(ctx, c, skus, since)
+	sale, warnings, err := recording.Record(ctx, c, skus, since)
+	if _, invalid := errors.AsType[recording.SelectionError](err); invalid {
+		return exitWith(ExitUsage, err)
+	}
 	if err != nil {
 		return err
 	}
 	for _, text := range warnings {
 		a.note("warning: %s", text)
 	}
-	if err := writeReport(path, func(w io.Writer) error { return json.NewEncoder(w).Encode(recording) }); err != nil {
+	if err := writeReport(path, func(w io.Writer) error { return json.NewEncoder(w).Encode(sale) }); err != nil {
 		return err
 	}
 	t := newTable("SKU", "STOCK", "ORDERS", "SECONDS", "PAID", "CANCELLED")
-	for _, s := range recording.SKUs {
+	for _, s := range sale.SKUs {
 		t.add(s.SKU, *s.Stock, s.Orders(), len(s.Arrivals), fmt.Sprint(s.PaidPercent, "%"), fmt.Sprint(s.CancelledPercent, "%"))
 	}
-	return a.print(recording, t)
+	return a.print(sale, t)
 }

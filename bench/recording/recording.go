@@ -1,4 +1,6 @@
-package bench
+// Package recording holds the shape of a sale, which holdfast rehearse replays. [Record] derives it
+// from a cluster's change feed and refusal counts, and [Read] loads it from a file.
+package recording
 
 import (
 	"context"
@@ -20,21 +22,21 @@ import (
 )
 
 const (
-	maxClones          = 100
+	maxSKUs            = 100
 	maxRecordedSeconds = 86_400
-	// maxArrivals, per second, is beyond any generator. It keeps sums from overflowing.
-	maxArrivals = 100_000_000
-	// watchDelay is how long a second may take to appear in /v1/watch.
-	watchDelay = 4 * time.Second
+	// MaxArrivals, per second, is beyond any generator. It keeps sums from overflowing.
+	MaxArrivals = 100_000_000
+	// WatchDelay is how long a second may take to appear in /v1/watch.
+	WatchDelay = 4 * time.Second
 )
 
-// Recording is the shape of a sale. It has no users, keys or order IDs.
-type Recording struct {
-	SKUs []RecordedSKU `json:"skus"`
+// Sale is the shape of a sale. It has no users, keys or order IDs.
+type Sale struct {
+	SKUs []SKU `json:"skus"`
 }
 
-// RecordedSKU is the demand for one SKU. The percentages are of its accepted orders.
-type RecordedSKU struct {
+// SKU is the demand for one SKU. The percentages are of its accepted orders.
+type SKU struct {
 	SKU              string  `json:"sku"`
 	Stock            *int64  `json:"stock"`    // nil means that of the real SKU
 	Arrivals         []int64 `json:"arrivals"` // orders in each second
@@ -43,23 +45,21 @@ type RecordedSKU struct {
 }
 
 // Orders returns the sum of the arrivals.
-func (s RecordedSKU) Orders() int64 { return sumOf(s.Arrivals) }
-
-func sumOf(counts []int64) (sum int64) {
-	for _, n := range counts {
+func (s SKU) Orders() (sum int64) {
+	for _, n := range s.Arrivals {
 		sum += n
 	}
 	return sum
 }
 
-// ReadRecording reads and validates a file.
-func ReadRecording(path string) (*Recording, error) {
+// Read reads and validates a file.
+func Read(path string) (*Sale, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close()
-	var r Recording
+	var r Sale
 	decoder := json.NewDecoder(f)
 	decoder.DisallowUnknownFields()
 	if err := decoder.Decode(&r); err != nil {
@@ -74,7 +74,7 @@ func ReadRecording(path string) (*Recording, error) {
 	return &r, nil
 }
 
-func (r *Recording) check() error {
+func (r *Sale) check() error {
 	if len(r.SKUs) == 0 {
 		return errors.New("skus is empty")
 	}
@@ -85,19 +85,20 @@ func (r *Recording) check() error {
 		case s.Stock != nil && (*s.Stock < 0 || *s.Stock > stock.MaxStock):
 			return fmt.Errorf("stock of %q must be between 0 and %d", s.SKU, int64(stock.MaxStock))
 		case len(s.Arrivals) == 0 || len(s.Arrivals) > maxRecordedSeconds:
-			return fmt.Errorf("arrivals of %q must have 1 to %s seconds", s.SKU, commas(maxRecordedSeconds))
-		case slices.Min(s.Arrivals) < 0 || slices.Max(s.Arrivals) > maxArrivals:
-			return fmt.Errorf("arrivals of %q must be between 0 and %s", s.SKU, commas(maxArrivals))
+			return fmt.Errorf("arrivals of %q must have 1 to %d seconds", s.SKU, maxRecordedSeconds)
+		case slices.Min(s.Arrivals) < 0 || slices.Max(s.Arrivals) > MaxArrivals:
+			return fmt.Errorf("arrivals of %q must be between 0 and %d", s.SKU, MaxArrivals)
 		case s.PaidPercent < 0 || s.CancelledPercent < 0 || s.PaidPercent+s.CancelledPercent > 100:
 			return fmt.Errorf("paid_percent and cancelled_percent of %q must be at least 0, and at most 100 together", s.SKU)
 		}
 	}
-	return checkSKUNames(names)
+	return CheckNames(names)
 }
 
-func checkSKUNames(names []string) error {
-	if len(names) > maxClones {
-		return fmt.Errorf("a rehearsal has at most %d SKUs, not %d", maxClones, len(names))
+// CheckNames rejects invalid or repeated SKU names, and more than a sale may have.
+func CheckNames(names []string) error {
+	if len(names) > maxSKUs {
+		return fmt.Errorf("a rehearsal has at most %d SKUs, not %d", maxSKUs, len(names))
 	}
 	for i, name := range names {
 		if flaw := stock.CheckSKU(name); flaw != "" {
@@ -110,18 +111,21 @@ func checkSKUNames(names []string) error {
 	return nil
 }
 
+// SelectionError reports that the period or the SKUs passed to Record cannot be recorded.
+type SelectionError struct{ error }
+
 // Record reads the sale of the last period from the change feed and /v1/watch. Without names, it
 // records all SKUs that had orders. The warnings describe what the recording lacks.
-func Record(ctx context.Context, c *client.Client, skus []string, period time.Duration) (_ *Recording, warnings []string, err error) {
+func Record(ctx context.Context, c *client.Client, skus []string, period time.Duration) (_ *Sale, warnings []string, err error) {
 	if period < time.Second || period > maxRecordedSeconds*time.Second {
-		return nil, nil, invalidf("--since must be between 1s and 24h")
+		return nil, nil, SelectionError{errors.New("--since must be between 1s and 24h")}
 	}
-	if err := checkSKUNames(skus); err != nil {
-		return nil, nil, invalidf("--sku: %v", err)
+	if err := CheckNames(skus); err != nil {
+		return nil, nil, SelectionError{fmt.Errorf("--sku: %w", err)}
 	}
 	view, err := operator.Watch(ctx, c, "", 0)
 	end := view.ServerTime.Unix() + 1
-	for start := time.Now(); err == nil && view.Seconds.End() < end && time.Since(start) < watchDelay; {
+	for start := time.Now(); err == nil && view.Seconds.End() < end && time.Since(start) < WatchDelay; {
 		load.Sleep(ctx, time.Second/2)
 		view, err = operator.Watch(ctx, c, "", 0)
 	}
@@ -203,8 +207,8 @@ func (r *saleRecorder) add(e client.Event) error {
 	case "order.expired", "order.lost":
 		delete(r.unsettled, data.Order)
 	}
-	if len(r.skus) > maxClones {
-		return invalidf("more than %d SKUs had orders; select some with --sku", maxClones)
+	if len(r.skus) > maxSKUs {
+		return SelectionError{fmt.Errorf("more than %d SKUs had orders; select some with --sku", maxSKUs)}
 	}
 	return nil
 }
@@ -249,23 +253,23 @@ func (r *saleRecorder) warnings(traffic *watch.Seconds) (list []string) {
 		if d := r.skus[name]; d == nil {
 			list = append(list, name+" had no orders in this period, and is left out")
 		} else if d.takenBefore > 0 {
-			list = append(list, fmt.Sprintf("%s units of %s were taken before the first recorded order; "+
-				"if they belong to this sale, raise --since", commas(d.takenBefore), name))
+			list = append(list, fmt.Sprintf("%d units of %s were taken before the first recorded order; "+
+				"if they belong to this sale, raise --since", d.takenBefore, name))
 		}
 	}
 	return list
 }
 
-func (r *saleRecorder) recording(traffic *watch.Seconds) *Recording {
+func (r *saleRecorder) recording(traffic *watch.Seconds) *Sale {
 	names := slices.Sorted(maps.Keys(r.skus))
 	r.addRefusals(names, traffic)
 	first, end := r.busy()
-	var all Recording
+	var all Sale
 	for _, name := range names {
 		d := r.skus[name]
 		paid := math.Round(100 * float64(d.paid) / float64(d.placed))
 		cancelled := math.Round(100 * float64(d.cancelled) / float64(d.placed))
-		all.SKUs = append(all.SKUs, RecordedSKU{name, &d.stock, d.arrivals[first:end], paid, min(cancelled, 100-paid)})
+		all.SKUs = append(all.SKUs, SKU{name, &d.stock, d.arrivals[first:end], paid, min(cancelled, 100-paid)})
 	}
 	return &all
 }
