@@ -282,10 +282,18 @@ func (h *rehearser) audit(ctx context.Context, step *rehearsalStep) error {
 	return nil
 }
 
-// missed returns the reason for ErrThreshold, if there is one. h may be nil.
-func (h *Rehearsal) missed() []string {
-	if h == nil || h.cause == "" || h.Stopped != stoppedGuard && h.MaxRate > 0 {
+// rehearsalMissed returns why the cluster did not hold a rehearsal, apart from the thresholds.
+func (r *Result) rehearsalMissed() []string {
+	switch h := r.Rehearsal; {
+	case h == nil:
+		return nil
+	case h.cause != "" && (h.Stopped == stoppedGuard || h.MaxRate == 0):
+		return []string{h.cause}
+	case len(h.steps) == 0, h.Stopped != stoppedFinished, h.cfg.Ramp:
 		return nil
 	}
-	return []string{h.cause}
+	if t := r.rehearsalTotals(); t.tooManyUnserved() {
+		return []string{t.unservedText()}
+	}
+	return nil
 }

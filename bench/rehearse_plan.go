@@ -65,6 +65,8 @@ func (c *RehearsalConfig) check() error {
 		return invalidf("--guard-p99 must be positive")
 	case c.Grace < 0:
 		return invalidf("--grace must not be negative")
+	case c.generates() && c.Grace < time.Second:
+		return invalidf("--grace must be at least 1s, because the audit reads the clones after the load; a large run needs a minute")
 	case c.planned() > maxShadowTTL-c.Grace:
 		return invalidf("the run takes %v and --grace is %v, but shadow_ttl_ms allows at most 24h; shorten one of them", c.planned(), c.Grace)
 	case c.generates() && c.plan(c.Rate).orders() == 0:

@@ -38,6 +38,13 @@ type rehearsalTotals struct {
 	realSeconds, badSeconds int
 }
 
+// tooManyUnserved reports whether at least 1 % of the planned orders were not served.
+func (t rehearsalTotals) tooManyUnserved() bool { return t.unserved > 0 && 100*t.unserved >= t.planned }
+
+func (t rehearsalTotals) unservedText() string {
+	return shareOf(t.unserved, t.planned) + " orders were shed, failed or not sent"
+}
+
 func (r *Result) rehearsalTotals() (t rehearsalTotals) {
 	h := r.Rehearsal
 	for _, s := range h.steps {
@@ -120,8 +127,8 @@ func (r *Result) headline(t rehearsalTotals) (kind, text string) {
 		return verdictFailed, "The cluster did not hold: a threshold was missed"
 	case h.cfg.Ramp:
 		return verdictHeld, "The cluster held up to " + formatNumber(h.MaxRate) + " orders/s"
-	case 100*t.unserved >= t.planned:
-		return verdictFailed, "The cluster did not hold: " + shareOf(t.unserved, t.planned) + " orders were shed, failed or not sent"
+	case t.tooManyUnserved():
+		return verdictFailed, "The cluster did not hold: " + t.unservedText()
 	case t.unserved+t.failedUpdates > 0:
 		return verdictUnproven, "Not proven: " + shareOf(t.unserved+t.failedUpdates, t.planned+t.updates) + " requests were shed, failed or not sent"
 	case t.p99MS > load.Milliseconds(h.cfg.GuardP99):

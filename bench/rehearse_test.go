@@ -71,11 +71,16 @@ func TestRehearsalVerdict(t *testing.T) {
 		{verdictUnproven, "payments", func(r *Result) { r.Rehearsal.steps[0].failedUpdates.Add(1) }},
 		{verdictUnproven, "above 1s", func(r *Result) { r.RefusedLatency.P99 = 1001 }},
 		{verdictUnproven, "suffered", func(r *Result) { r.Rehearsal.guard.seconds = []realSecond{{overloaded: 1}} }},
+		{verdictUnproven, "interrupted", func(r *Result) { r.Accepted, r.Rehearsal.Stopped = 500, stoppedInterrupted }},
 		{verdictFailed, "audit failed", func(r *Result) { r.Audit.Oversold = 1 }},
 	} {
 		cfg := &RehearsalConfig{Config: &Config{Rate: 1000, Duration: time.Second}, Names: []string{"cap"}, Speed: 1, GuardP99: time.Second}
 		r := &Result{Accepted: 1000, Rehearsal: &Rehearsal{Sent: 1000, cfg: cfg, guard: &guard{}, steps: []*rehearsalStep{{plan: cfg.plan(1000)}}}}
+		r.Rehearsal.Stopped = stoppedFinished
 		c.change(r)
+		if err := r.Err(); (err != nil) != (c.kind == verdictFailed) {
+			t.Errorf("the verdict %s with %q has the error %v", c.kind, c.text, err)
+		}
 		if v := r.RehearsalVerdict(); v.Kind != c.kind || !strings.Contains(fmt.Sprint(v), c.text) {
 			t.Errorf("verdict %v, want %s with %q", v, c.kind, c.text)
 		}

@@ -156,7 +156,7 @@ func (r *Result) checkLimits() error {
 	if !r.Audit.Passed() {
 		return fmt.Errorf("%w: %v", ErrAudit, r.Audit)
 	}
-	missed := r.Rehearsal.missed()
+	missed := r.rehearsalMissed()
 	for _, t := range r.Thresholds {
 		if !t.Passed {
 			unit := t.Text[strings.LastIndexAny(t.Text, "0123456789")+1:]

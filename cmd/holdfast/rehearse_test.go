@@ -20,6 +20,7 @@ import (
 	"holdfast/bench"
 	"holdfast/bench/load"
 	"holdfast/bench/recording"
+	"holdfast/bench/target"
 	"holdfast/client"
 	"holdfast/internal/waittest"
 	"holdfast/node/child"
@@ -266,6 +267,7 @@ func TestRehearseRampUntilShed(t *testing.T) {
 		t.Errorf("max_rate %v, last rate %v, audited %d of %d", r.Rehearsal.MaxRate, r.Rate, r.Audited, r.Accepted)
 	}
 	s.rehearse("--sku sneaker --rate 5000 --batch 100 --duration 200ms --threshold errors<1").exits(99, "orders were shed.").stopped("finished")
+	s.rehearse("--sku sneaker --rate 5000 --batch 100 --duration 200ms").exits(99, "did not hold").stopped("finished")
 }
 
 func TestRehearseGuard(t *testing.T) {
@@ -309,6 +311,24 @@ func TestRehearseInterruptedAndKilled(t *testing.T) {
 	waittest.Until(t, "the deletion by the cluster", func() bool { return len(s.clones()) == 0 })
 }
 
+// Two rehearsals that start together both find the name free, and then create equal clones.
+func TestRehearsalsDoNotShareAClone(t *testing.T) {
+	s, ctx := newRehearsalSite(t), waittest.Context(t)
+	key := func(file string) string { return strings.TrimSpace(string(readFiles(t, filepath.Join(s.dir, file)))) }
+	opts := target.Options{AdminAddr: "http://" + s.node.Ready.Admin, APIKey: key("view.key"), Connections: 1}
+	second, err := target.OpenShadow(ctx, []string{"http://" + s.node.Ready.HTTP}, key("shadow.key"), opts)
+	s.must(err)
+	defer second.Close()
+	spec := client.SKUSpec{SKU: "sneaker", Stock: 10}
+	_, err = s.shadow.CreateSKU(ctx, spec)
+	s.must(err)
+	// After an unknown outcome, the second rehearsal would delete the clone of the first.
+	err = second.Clone(ctx, spec)
+	if err == nil || client.IsUnknown(err) || !strings.Contains(err.Error(), "another rehearsal") {
+		t.Errorf("the second creation returned %v", err)
+	}
+}
+
 func TestRehearseCloneDeletedEarly(t *testing.T) {
 	s := newRehearsalSite(t)
 	run := s.startRehearsal("--sku sneaker --rate 50 --duration 1h")
@@ -349,6 +369,7 @@ func TestRehearseMistakes(t *testing.T) {
 		"--sku sneaker --duration 24h":                   "shadow_ttl_ms",
 		"--sku sneaker --ramp --rate 5":                  "--p99",
 		"--sku sneaker --rate 5":                         "choose a load",
+		"--replay sale.json --grace 0s":                  "--grace must be at least 1s",
 		"--duration 1s":                                  "--sku is missing",
 	} {
 		s.rehearse(args).exits(2, want)

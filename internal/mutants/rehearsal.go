@@ -6,4 +6,6 @@ var rehearsals = []mutant{
 		"bench", " || s.overloaded > 0", "", "bench", "RehearsalGuard"},
 	{"verdict-ignores-shed-orders", "a cluster that shed load is reported to hold",
 		"bench", "case t.unserved+t.failedUpdates > 0:", "case t.failedUpdates > 0:", "bench", "RehearsalVerdict"},
+	{"failed-rehearsal-exits-with-0", "a pipeline continues although the cluster did not hold",
+		"bench", "return []string{t.unservedText()}", "return nil", "bench", "RehearsalVerdict"},
 }

@@ -31,8 +31,9 @@ A guard stops the load if real traffic is slow or overloaded for three seconds i
 admin listener responds for five seconds. If the command is killed, the cluster deletes the clones
 after the planned time plus --grace.
 
-The exit code is 98 if the audit fails. It is 99 if a threshold is missed, the guard stops the load,
-or the first step of a ramp fails.`
+The exit code is 98 if the audit fails. It is 99 if the cluster did not hold: a threshold was
+missed, the guard stopped the load, or 1 % of the orders were not served. A ramp is meant to reach
+the limit, so only its first step must pass.`
 
 // rehearseOptions holds the flags of holdfast rehearse.
 type rehearseOptions struct {
@@ -73,7 +74,7 @@ func (a *app) rehearseCommand() *cobra.Command {
 	f.DurationVar(&r.Step, "step", 10*time.Second, "time at each rate of a ramp")
 	f.DurationVar(&r.P99, "p99", 0, "highest p99 with which a step of a ramp passes")
 	f.DurationVar(&r.GuardP99, "guard-p99", 100*time.Millisecond, "highest p99 of real traffic that the guard allows")
-	f.DurationVar(&r.Grace, "grace", 5*time.Minute, "time after the planned end at which the cluster deletes the clones")
+	f.DurationVar(&r.Grace, "grace", 5*time.Minute, "time after the planned end at which the cluster deletes the clones; must cover the audit")
 	f.IntVar(&o.Batch, "batch", o.Batch, "orders per call")
 	f.IntVar(&o.MaxOutstanding, "max-outstanding", o.MaxOutstanding, "limit of calls in flight")
 	f.Uint64Var(&o.Seed, "seed", o.Seed, "random seed for arrivals and payments")

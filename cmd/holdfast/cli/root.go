@@ -47,7 +47,7 @@ Exit codes:
     3   node or cluster unreachable
     4   corrupt data, disk failure, or a failed check
     98  guarantee violated: a unit was oversold, or an order lost or duplicated
-    99  benchmark threshold missed, or rehearsal stopped by its guard`
+    99  benchmark threshold missed, or the cluster did not hold a rehearsal`
 
 // Process holds the arguments, environment and standard streams of one invocation.
 type Process struct {
