@@ -46,7 +46,7 @@ exit code is 1 if another node is reachable, and 4 if a shard is missing or dama
 	f.StringVar(&o.dataDir, "data-dir", "", "empty or missing data directory for the first node (required)")
 	margin := f.Int64("margin", 0, "withhold up to this many units of each SKU instead of freezing it")
 	f.BoolVar(&o.dryRun, "dry-run", false, "show what may be lost, and write nothing")
-	f.BoolVar(&o.ignoreReachable, "ignore-reachable", false, "promote even if a peer address of the other site accepts connections")
+	f.BoolVar(&o.ignoreReachable, "ignore-reachable", false, "promote even if the peer address of another node accepts connections")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		o.file = args[0]
 		if f.Changed("margin") {

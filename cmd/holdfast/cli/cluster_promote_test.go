@@ -39,12 +39,8 @@ func wantExit(t *testing.T, code int, line, text string) []byte {
 	return out.Bytes()
 }
 
-func TestClusterPromote(t *testing.T) {
-	t.Chdir(t.TempDir())
-	const promote = "cluster promote point.tar --from standby --data-dir promoted"
-	primary := siteNode(t, "primary", "n1", "east")
-	wantExit(t, 0, "sku create cap --stock 70 --timeout 50s --admin-addr "+primary.Addrs().Admin, "")
-	standby := siteNode(t, "standby", "s1", "west", primary.Addrs().Peer)
+func awaitStandby(t *testing.T, standby, primary *node.Node) {
+	t.Helper()
 	waittest.Until(t, "the standby has both groups", func() bool {
 		for id := range uint32(2) {
 			group := standby.Inside().Cluster.Group(id)
@@ -54,6 +50,15 @@ func TestClusterPromote(t *testing.T) {
 		}
 		return true
 	})
+}
+
+func TestClusterPromote(t *testing.T) {
+	t.Chdir(t.TempDir())
+	const promote = "cluster promote point.tar --from standby --data-dir promoted"
+	primary := siteNode(t, "primary", "n1", "east")
+	wantExit(t, 0, "sku create cap --stock 70 --timeout 50s --admin-addr "+primary.Addrs().Admin, "")
+	standby := siteNode(t, "standby", "s1", "west", primary.Addrs().Peer)
+	awaitStandby(t, standby, primary)
 	wantExit(t, 1, promote, "stop that process first")
 	_ = standby.Close()
 	wantExit(t, 1, promote, "node n1 of site east accepts connections")
@@ -99,4 +104,24 @@ func TestClusterPromote(t *testing.T) {
 	wantExit(t, 1, unfreeze+" --file more.csv", "1 of 2 SKUs do not exist")
 	wantExit(t, 2, unfreeze+" --file promoted/node.json", "unknown header")
 	wantExit(t, 2, unfreeze+" cap --file more.csv", "choose one")
+}
+
+// Two promoted standby nodes would be two clusters that sell the same stock.
+func TestClusterPromoteRefusesASecondStandby(t *testing.T) {
+	t.Chdir(t.TempDir())
+	primary := siteNode(t, "primary", "n1", "east")
+	wantExit(t, 0, "sku create cap --stock 70 --timeout 50s --admin-addr "+primary.Addrs().Admin, "")
+	first := siteNode(t, "first", "s1", "west", primary.Addrs().Peer)
+	awaitStandby(t, first, primary)
+	second := siteNode(t, "second", "s2", "west", primary.Addrs().Peer)
+	awaitStandby(t, second, primary)
+	_ = second.Close()
+	_ = primary.Close()
+
+	// A promoted node keeps its peer address, so the command cannot tell it from this running one.
+	const promote = "cluster promote point.tar --from second --data-dir promoted"
+	wantExit(t, 1, promote, "node s1 of site west accepts connections")
+	if files, err := os.ReadDir("."); err != nil || len(files) != 3 {
+		t.Fatalf("the refusal has left %v: %v", files, err)
+	}
 }
