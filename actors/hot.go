@@ -106,7 +106,7 @@ func (s *shardActor) promote(ctx actor.Context, handler *skuHandler) {
 	handler.dirEntry.pid.Store(pid)
 	s.r.directory.hot.Store(handler.dirEntry, handler.ledger.Name())
 	s.countHot(h, 1)
-	handler.metrics().promotions.Inc()
+	handler.metrics().toHot.Inc()
 }
 
 // demote requests the ledger back from a hot SKU's actor.
@@ -126,7 +126,7 @@ func (s *shardActor) attachLedger(ctx actor.Context, m *returnedLedger) {
 	}
 	delete(s.hot, number)
 	s.countHot(h, -1)
-	handler.metrics().demotions.Inc()
+	handler.metrics().toCold.Inc()
 	handler.output = &s.output
 	handler.expiry = nil
 	for _, msg := range h.buffered {

@@ -21,11 +21,11 @@ type metrics struct {
 	// discarded counts shadow traffic, and is not registered.
 	discarded *metrics
 
-	parked, hot, broken, unconfirmed                          prometheus.Gauge
-	detected, promotions, demotions, full, voided, applyWaits prometheus.Counter
-	fast, clocks, faults, lost, hashMarks, disagreements      prometheus.Counter
-	activated, untracked, readIndexes                         prometheus.Counter
-	commit, entryCommands, entryBytes, checkSeconds, lag      prometheus.Histogram
+	parked, hot, broken, unconfirmed                     prometheus.Gauge
+	detected, toHot, toCold, full, voided, applyWaits    prometheus.Counter
+	fast, clocks, faults, lost, hashMarks, disagreements prometheus.Counter
+	activated, untracked, readIndexes                    prometheus.Counter
+	commit, entryCommands, entryBytes, checkSeconds, lag prometheus.Histogram
 }
 
 const metricPrefix = "holdfast_actors_"
@@ -85,8 +85,8 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		broken:        gauge("broken_skus", "SKUs frozen because of a violated invariant."),
 		unconfirmed:   gauge("unconfirmed_requests", "Replies waiting for a leadership check (max-pending)."),
 		detected:      counter("hot_detected_total", "SKUs that this node marked as hot (hot-rps)."),
-		promotions:    counter("promotions_total", "SKUs moved to their own actor."),
-		demotions:     counter("demotions_total", "SKUs moved back to the shard actor."),
+		toHot:         counter("moves_to_hot_total", "SKUs moved to their own actor."),
+		toCold:        counter("moves_to_cold_total", "SKUs moved back to the shard actor."),
 		full:          counter("full_proposals_total", "Proposals that reached the size limit."),
 		voided:        counter("stale_term_entries_total", "Entries dropped because they were admitted in another term."),
 		applyWaits:    counter("apply_waits_total", "Times Raft waited for a full apply backlog (apply-backlog)."),

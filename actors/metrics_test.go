@@ -62,9 +62,9 @@ func TestOrdersAreCounted(t *testing.T) {
 				t.Errorf("%v releases, %v s behind together", times, seconds)
 			}
 			m := n.gateway.metrics
-			up, _ := reading(t, m.promotions)
-			if down, _ := reading(t, m.demotions); up+down < 2 {
-				t.Errorf("%v promotions, %v demotions", up, down)
+			up, _ := reading(t, m.toHot)
+			if down, _ := reading(t, m.toCold); up+down < 2 {
+				t.Errorf("%v moves to hot, %v to cold", up, down)
 			}
 		})
 	})
