@@ -64,6 +64,9 @@ func TestConsoleScreenshots(t *testing.T) {
 		scale         float64
 	}{{"dark", "dark", 1600, 900, 1.5}, {"light", "light", 1600, 900, 1.5}, {"phone", "dark", 390, 1180, 2}} {
 		b.Emulate(s.width, s.height, s.scale, s.scheme)
+		if b.Eval("(name => name.scrollWidth - name.clientWidth)(document.querySelector('#choose span'))") != "0" {
+			t.Errorf("%s: the header cuts off the SKU's name", s.name)
+		}
 		file := filepath.Join("..", "..", "docs", "images", "console-"+s.name+".png")
 		b.Must(os.WriteFile(file, browsertest.Run(b.Browser, chromedp.CaptureScreenshot()), 0o644))
 	}
