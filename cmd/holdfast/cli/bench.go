@@ -94,8 +94,8 @@ The exit code is 98 if the audit fails, and 99 if a threshold is missed.`,
 	f.Var(&b.thresholds, "threshold", "limit on the result, such as p99<5ms or accepted_per_s>100000; repeatable")
 	f.StringVar(&b.reportPath, "report", "", reportUsage)
 	f.StringVar(&b.baselinePath, "baseline", "", "file with an earlier result (-o json) to compare with")
-	f.StringVar(&b.keyFile, "api-key-file", "", "file with the API key (default: the value of "+keyVariable+")")
-	f.StringVar(&b.caFile, "ca", "", "PEM file with trusted CA certificates (default: the system's)")
+	f.StringVar(&b.keyFile, "api-key-file", "", keyFileUsage)
+	f.StringVar(&b.caFile, "ca", "", caUsage)
 	cmd.AddCommand(a.benchCompareCommand(), a.benchGoalsCommand(), a.benchCapacityCommand())
 	return cmd
 }

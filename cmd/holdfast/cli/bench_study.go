@@ -75,7 +75,7 @@ func (a *app) addStudy(cmd *cobra.Command, cfg *bench.StudyConfig, study studyFu
 	f.IntVar(&cfg.Rounds, "rounds", cfg.Rounds, "number of runs of each configuration")
 	f.DurationVar(&cfg.Duration, "duration", 0, "measured time of each load (default: depends on the part)")
 	f.DurationVar(&cfg.Warmup, "warmup", cfg.Warmup, "time under load before each measurement")
-	f.StringVar(&cfg.Program, "program", "", "holdfast binary of the nodes (default: this program)")
+	f.StringVar(&cfg.Program, "program", "", "holdfast binary that runs the nodes (default: this one)")
 	f.StringVar(&serveFlags, "serve-flags", "", "further flags for the nodes, separated by spaces")
 	f.StringVar(&cfg.Dir, "dir", "", "directory for temporary files (default: the system's)")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {

@@ -317,7 +317,7 @@ certificates allow server and client use and have the URI SAN holdfast://node/ID
 			return a.issueCerts(request)
 		},
 	}
-	cmd.Flags().StringSliceVar(&request.Nodes, "node", nil, "node id; repeatable (required)")
+	cmd.Flags().StringSliceVar(&request.Nodes, "node", nil, "name of a node; repeatable (required)")
 	cmd.Flags().IntVar(&request.Days, "days", 365, "validity in days")
 	return cmd
 }
@@ -349,7 +349,7 @@ func (a *app) issueCerts(request peer.CertRequest) error {
 			words = append(words, shellWord(flag))
 		}
 		until := n.NotAfter.UTC()
-		nodes = append(nodes, jsonObject{"node": n.Node, "cert": n.Cert, "key": n.Key, "not_after": until, "flags": flags})
+		nodes = append(nodes, jsonObject{"node": n.Node, "cert": n.Cert, "key": n.Key, "not_after": apiTime(until), "flags": flags})
 		t.add(n.Node, until.Format(time.DateOnly), strings.Join(words, " "))
 	}
 	authority := "Existing"

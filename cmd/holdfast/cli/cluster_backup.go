@@ -161,7 +161,7 @@ func (a *app) backUpOffline(ctx context.Context, path string, dirs []string, par
 		t.add(s.Shard, s.Dir, s.Index, s.Term, last, s.Complete)
 		shards = append(shards, jsonObject{
 			"id": s.Shard, "from": s.Dir, "index": s.Index, "term": s.Term,
-			"last_entry_at": last, "complete": s.Complete, "problems": problems,
+			"last_entry": (*apiTime)(last), "complete": s.Complete, "problems": problems,
 		})
 	}
 	result["shards"] = shards
@@ -198,7 +198,7 @@ func describeBackup(path string, c *backup.Contents) (jsonObject, table) {
 	}
 	return jsonObject{
 		"file": path, "cluster_id": c.ClusterID, "ancestors": c.Ancestors, "epoch": c.Epoch, "node": c.Node,
-		"version": c.Version, "taken_at": c.TakenAt, "state_bytes": c.Bytes, "shards": shards,
+		"version": c.Version, "taken_at": apiTime(c.TakenAt), "state_bytes": c.Bytes, "shards": shards,
 	}, t
 }
 
@@ -216,7 +216,7 @@ The new cluster has a new id. It rejects the old nodes, and it uses the old data
 		RunE: func(cmd *cobra.Command, args []string) error { return a.restore(cmd.Context(), args[0], cfg) },
 	}
 	cmd.Flags().StringVar(&cfg.DataDir, "data-dir", "", "empty or missing data directory for the first node (required)")
-	cmd.Flags().StringVar(&cfg.NodeID, "node-id", "", "id of the first node (required)")
+	cmd.Flags().StringVar(&cfg.NodeID, "node-id", "", "name of the first node (required)")
 	return cmd
 }
 

@@ -20,7 +20,7 @@ func (a *app) clusterLimitsCommand(r *remote) *cobra.Command {
 Rates are per node, and 0 means no limit. An empty URL removes the URL.`,
 	}
 	f := cmd.Flags()
-	enabled := f.Bool("enabled", false, "switch for rates and reports")
+	enabled := f.Bool("enabled", false, "apply the rates, and send the reports")
 	limited := f.Int64("limited-rps", 0, "orders per second above which only priority orders are accepted")
 	reject := f.Int64("reject-rps", 0, "orders per second above which all orders are rejected")
 	burst := f.Int64("burst", 0, "number of orders that may arrive at once")

@@ -21,9 +21,13 @@ const helpTemplate = `Example:
 
 {{end}}{{.UsageString}}`
 
+// onlyGroups annotates a command that does nothing without a subcommand.
+func onlyGroups() map[string]string { return map[string]string{"group": "true"} }
+
 const usageTemplate = `Usage:
-  {{if .HasAvailableSubCommands}}{{.CommandPath}} COMMAND{{else}}{{.UseLine}}{{end}}
-{{if .HasAvailableSubCommands}}
+{{if not .Annotations.group}}  {{.UseLine}}
+{{end}}{{if .HasAvailableSubCommands}}  {{.CommandPath}} COMMAND
+{{end}}{{if .HasAvailableSubCommands}}
 Commands:
 {{range .Commands}}{{if .IsAvailableCommand}}  {{rpad .Name .NamePadding}} {{.Short}}
 {{end}}{{end}}{{end}}{{if .HasAvailableLocalFlags}}

@@ -214,3 +214,31 @@ func TestCommandsAndFlagsMatchGoldenFile(t *testing.T) {
 		t.Errorf("the command line changed:\n%s", d)
 	}
 }
+
+func TestHelpOfAllCommandsIsWordedAlike(t *testing.T) {
+	// The help has "repeatable" and "comma-separated" instead.
+	unusual := regexp.MustCompile(`^$|^(A|An|The) |[^.]\.$|can be repeated|separated by commas`)
+	summary, name := regexp.MustCompile(`^[A-Z].*[^.]$`), regexp.MustCompile(`^[a-z0-9]+(-[a-z0-9]+)*$`)
+	shared := map[string]string{"addr": "", "ca": "", "dir": "", "program": "", "report": "", "no-wait": "", "payment-id": ""}
+	walk(tree(), func(cmd *cobra.Command) {
+		path := cmd.CommandPath()
+		if !summary.MatchString(cmd.Short) {
+			t.Errorf("%s: the summary is %q", path, cmd.Short)
+		}
+		runsAlone := reflect.ValueOf(cmd.RunE).Pointer() != reflect.ValueOf(group).Pointer()
+		usage, _, _ := strings.Cut(cmd.UsageString(), "\n\n")
+		if strings.Contains(usage, "[flags]") != runsAlone || strings.Contains(usage, "COMMAND") != cmd.HasSubCommands() {
+			t.Errorf("%s: %s", path, usage)
+		}
+		cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
+			if !name.MatchString(f.Name) || unusual.MatchString(f.Usage) {
+				t.Errorf("%s --%s: %q", path, f.Name, f.Usage)
+			}
+			if other, ok := shared[f.Name]; ok && other == "" {
+				shared[f.Name] = f.Usage
+			} else if ok && other != f.Usage {
+				t.Errorf("%s --%s: %q, but elsewhere %q", path, f.Name, f.Usage, other)
+			}
+		})
+	})
+}

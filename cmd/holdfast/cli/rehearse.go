@@ -59,11 +59,11 @@ func (a *app) rehearseCommand() *cobra.Command {
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&o.Target, "target", defaultAddr, "public listeners, separated by commas")
-	f.StringVar(&o.AdminAddr, "admin-addr", "", "admin listeners, separated by commas (default: "+defaultAdminAddr+" for "+defaultAddr+")")
-	f.StringVar(&o.keyFile, "api-key-file", "", "file with a real key; the role view is enough (default: the value of "+keyVariable+")")
+	f.StringVar(&o.Target, "target", defaultAddr, "comma-separated public listeners")
+	f.StringVar(&o.AdminAddr, "admin-addr", "", "comma-separated admin listeners (default: "+defaultAdminAddr+" for "+defaultAddr+")")
+	f.StringVar(&o.keyFile, "api-key-file", "", "file with a real key; the role view is enough (default: the key in "+keyVariable+")")
 	f.StringVar(&o.shadowKeyFile, "shadow-key-file", "", "file with a shadow key that has the role admin (required)")
-	f.StringVar(&o.caFile, "ca", "", "PEM file with trusted CA certificates (default: the system's)")
+	f.StringVar(&o.caFile, "ca", "", caUsage)
 	f.StringSliceVar(&r.Names, "sku", nil, "real SKU to clone; repeatable (default: the SKUs of --replay)")
 	f.Int64Var(&o.stock, "stock", 0, "stock of each clone (default: from --replay, or else from the real SKU)")
 	f.StringVar(&o.replayPath, "replay", "", "file with the sale to replay")

@@ -61,7 +61,7 @@ The relay exits with 1 if the receiver responds with 410, or if the cluster reje
 		"time without a page after which an empty page moves the receiver's cursor; 0 disables it")
 	f.StringVar(&o.metricsAddr, "metrics-addr", "", "host:port on which to serve /metrics, without authentication (default: none)")
 	o.admin(cmd)
-	cmd.Flag("admin-addr").Usage = "addresses of the nodes' admin listeners, separated by commas"
+	cmd.Flag("admin-addr").Usage = "comma-separated admin listeners"
 	cmd.Flag("timeout").Usage = "timeout of a request to a node"
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		for _, name := range []string{"url", "secret-file", "state-file"} {

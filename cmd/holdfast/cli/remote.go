@@ -24,6 +24,9 @@ const (
 	defaultAdminAddr = "http://127.0.0.1:8081"
 	// keyVariable holds the API key. It has no flag, because command lines are not secret.
 	keyVariable = config.Prefix + "API_KEY"
+
+	keyFileUsage = "file with the API key (default: the key in " + keyVariable + ")"
+	caUsage      = "PEM CA certificates for verifying the server (default: system CAs)"
 )
 
 // remote holds the flags of commands that call a node.
@@ -158,8 +161,8 @@ type credentials struct {
 
 func (c *credentials) flags(cmd *cobra.Command) {
 	f := cmd.PersistentFlags()
-	f.StringVar(&c.keyFile, "api-key-file", "", "file containing the API key (default: the key in "+keyVariable+")")
-	f.StringVar(&c.caFile, "ca", "", "PEM CA certificates for verifying the server (default: system CAs)")
+	f.StringVar(&c.keyFile, "api-key-file", "", keyFileUsage)
+	f.StringVar(&c.caFile, "ca", "", caUsage)
 }
 
 // apply loads the credentials into cfg. Errors never contain the key.

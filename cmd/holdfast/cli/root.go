@@ -115,7 +115,7 @@ func (a *app) prepare(cmd *cobra.Command, _ []string) error {
 
 // groupCommand returns a command that only holds subcommands.
 func groupCommand(use, short, example string, subs ...*cobra.Command) *cobra.Command {
-	cmd := &cobra.Command{Use: use, Short: short, Example: example, Args: cobra.ArbitraryArgs, RunE: group}
+	cmd := &cobra.Command{Use: use, Short: short, Example: example, Args: cobra.ArbitraryArgs, RunE: group, Annotations: onlyGroups()}
 	cmd.AddCommand(subs...)
 	return cmd
 }

@@ -69,7 +69,7 @@ func addTextFlag(f *pflag.FlagSet, s *stock.SKUSetting, initial string) settingF
 
 func addWavesFlag(f *pflag.FlagSet, s *stock.SKUSetting) settingFlag {
 	texts := f.StringArray(s.Flag(), nil,
-		"a `WAVE` such as name=far,after=10s,cap=5,incentive=100, or with opens-at=TIME instead of after; can be repeated")
+		"a `WAVE` such as name=far,after=10s,cap=5,incentive=100, or with opens-at=TIME instead of after; repeatable")
 	return settingFlag{s, func() (any, error) {
 		waves, err := skucsv.ParseWaves(strings.Join(*texts, " "))
 		if err != nil {
