@@ -1,5 +1,3 @@
-//go:build unix
-
 package api
 
 import (
@@ -11,10 +9,9 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
-	"time"
 
+	"holdfast/internal/platform"
 	"holdfast/stock"
 )
 
@@ -67,7 +64,7 @@ func benchmarkConnections(b *testing.B, addr string, callers int) {
 	var wg sync.WaitGroup
 	b.ReportAllocs()
 	b.ResetTimer()
-	worked := processorTime(b)
+	worked := platform.CPUTime()
 	for range callers {
 		wg.Go(func() {
 			c, err := net.Dial("tcp", addr)
@@ -94,13 +91,5 @@ func benchmarkConnections(b *testing.B, addr string, callers int) {
 		})
 	}
 	wg.Wait()
-	b.ReportMetric(float64((processorTime(b)-worked).Nanoseconds())/1000/float64(b.N), "cpu-us/order")
-}
-
-func processorTime(b *testing.B) time.Duration {
-	var used syscall.Rusage
-	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &used); err != nil {
-		b.Fatal(err)
-	}
-	return time.Duration(used.Utime.Nano() + used.Stime.Nano())
+	b.ReportMetric(float64((platform.CPUTime()-worked).Nanoseconds())/1000/float64(b.N), "cpu-us/order")
 }

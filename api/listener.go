@@ -13,10 +13,10 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"holdfast/internal/lograte"
+	"holdfast/internal/vfs"
 )
 
 // boundedListener limits the number of open connections and HTTP/2 streams; see slot. At the limit,
@@ -60,7 +60,7 @@ func (l *boundedListener) Accept() (net.Conn, error) {
 		}
 		if err != nil {
 			// Free a file descriptor if necessary. The HTTP server retries after a pause.
-			evicted := (errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)) && l.evictor.evictAny()
+			evicted := vfs.IsOutOfFiles(err) && l.evictor.evictAny()
 			l.metrics.acceptFailures.Inc()
 			if suppressed, ok := l.acceptLog.Allow(time.Now()); ok {
 				l.logger.Warn("cannot accept connection", "error", err, "evicted", evicted, "suppressed", suppressed)

@@ -1,14 +1,12 @@
-//go:build unix
-
 package feed_test
 
 import (
 	"fmt"
-	"syscall"
 	"testing"
 	"time"
 
 	"holdfast/feed"
+	"holdfast/internal/platform"
 	"holdfast/stock"
 )
 
@@ -29,7 +27,7 @@ func BenchmarkOrder(b *testing.B) {
 			w, err := store.Writer(1)
 			must(b, err)
 			var book *stock.Book
-			at, bytes, began := stock.Position{Index: 1, Now: stock.TimeOf(time.Now())}, 0, processorTime(b)
+			at, bytes, began := stock.Position{Index: 1, Now: stock.TimeOf(time.Now())}, 0, platform.CPUTime()
 			for i := 0; b.Loop(); i++ {
 				if i%ordersPerBook == 0 {
 					book = benchBook(at, on)
@@ -44,7 +42,7 @@ func BenchmarkOrder(b *testing.B) {
 				}
 			}
 			must(b, w.Sync())
-			b.ReportMetric(float64(processorTime(b)-began)/float64(b.N), "cpu-ns/order")
+			b.ReportMetric(float64(platform.CPUTime()-began)/float64(b.N), "cpu-ns/order")
 			b.ReportMetric(float64(bytes)/float64(b.N), "file-B/order")
 		})
 	}
@@ -58,10 +56,4 @@ func benchBook(at stock.Position, events bool) *stock.Book {
 	book.Apply(at, &stock.Init{Partitions: []stock.Partition{stock.PartitionOf("sneaker")}, Settings: stock.DefaultSettings()})
 	book.Apply(at, &stock.Create{Spec: stock.Spec{SKU: "sneaker", Stock: 1e6, Mode: stock.ModeHold, HoldTTLMS: 60_000, MaxQty: 1}})
 	return book
-}
-
-func processorTime(b *testing.B) time.Duration {
-	var used syscall.Rusage
-	must(b, syscall.Getrusage(syscall.RUSAGE_SELF, &used))
-	return time.Duration(used.Utime.Nano() + used.Stime.Nano())
 }

@@ -74,7 +74,11 @@ func parseName(name string) *segment {
 // recoverSegment finds the size of a segment and seals it. The range of an open segment ends before
 // the first torn frame. Readers stop at the end of the range, so the torn bytes can stay.
 func (s *Store) recoverSegment(g *segment, name string) (err error) {
-	f, err := s.cfg.FS.Open(s.path(name), vfs.ReadOnly)
+	mode := vfs.ReadOnly
+	if name == g.openName() {
+		mode = vfs.ReadWrite // for the sync
+	}
+	f, err := s.cfg.FS.Open(s.path(name), mode)
 	if err != nil {
 		return err
 	}

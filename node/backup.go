@@ -15,6 +15,7 @@ import (
 	"holdfast/cluster/backup"
 	"holdfast/cluster/meta"
 	"holdfast/cluster/raftgroup"
+	"holdfast/internal/platform"
 	"holdfast/internal/vfs"
 	"holdfast/stock"
 	"holdfast/wal"
@@ -109,7 +110,7 @@ func removeRestored(dir string) (err error) {
 
 // checkFreeSpace requires room for the snapshots and two log segments.
 func (c *Config) checkFreeSpace(snapshotBytes int64) error {
-	if free, need := freeBytes(c.DataDir), uint64(snapshotBytes+2*c.WALSegmentBytes); free < need {
+	if free, need := platform.FreeBytes(c.DataDir), uint64(snapshotBytes+2*c.WALSegmentBytes); free < need {
 		return dirError(c.DataDir, "the disk has %d bytes free and the restore needs %d: "+
 			"free some space, or change --data-dir", free, need)
 	}

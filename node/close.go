@@ -13,6 +13,7 @@ import (
 	"holdfast/actors"
 	"holdfast/api/tracing"
 	"holdfast/cluster/raftgroup"
+	"holdfast/internal/platform"
 	"holdfast/internal/vfs"
 	"holdfast/storage"
 	"holdfast/wal"
@@ -34,9 +35,9 @@ var (
 // listenAdvice returns the next step for the usual causes of ErrListen.
 func listenAdvice(err error) string {
 	switch {
-	case errors.Is(err, syscall.EADDRINUSE):
+	case platform.Is(err, syscall.EADDRINUSE):
 		return "; stop the process that uses the port, or choose another port"
-	case errors.Is(err, syscall.EADDRNOTAVAIL):
+	case platform.Is(err, syscall.EADDRNOTAVAIL):
 		return "; this machine does not have that address, so use one of the machine's addresses, or 0.0.0.0 for all"
 	case errors.Is(err, syscall.EACCES):
 		return "; a port below 1024 needs the capability CAP_NET_BIND_SERVICE"

@@ -21,6 +21,7 @@ import (
 	"holdfast/cluster/peer"
 	"holdfast/cluster/raftgroup"
 	"holdfast/feed"
+	"holdfast/internal/platform"
 	"holdfast/internal/vfs"
 	"holdfast/monitor"
 	"holdfast/stock"
@@ -210,7 +211,7 @@ func (c Config) withDefaults() Config {
 	defaults.DroppedLogLines = func() uint64 { return 0 }
 	fillZeroFields(&c, defaults)
 	fillZeroFields(&c.World, World{
-		Now: time.Now, MemoryUsed: usedMemory, OpenFiles: openFileLimit(), Level: stock.Level, PresenceTimeout: time.Second,
+		Now: time.Now, MemoryUsed: usedMemory, OpenFiles: platform.OpenFileLimit(), Level: stock.Level, PresenceTimeout: time.Second,
 		Listen: func(address string) (net.Listener, error) { return net.Listen("tcp", address) },
 	})
 	if c.MemoryLimit > 0 {

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"holdfast/internal/platform"
 )
 
 // cpuLimits returns a function for cpuMeter.read. A file that cannot be read counts as no limit.
@@ -26,7 +28,7 @@ func cpuLimits() func() []usage {
 		var allowed unix.CPUSet
 		_ = unix.SchedGetaffinity(0, &allowed) // After an error, the machine does not count.
 		all := []usage{
-			{cpuTime().Seconds() / float64(runtime.GOMAXPROCS(0)), time.Since(started).Seconds()},
+			{platform.CPUTime().Seconds() / float64(runtime.GOMAXPROCS(0)), time.Since(started).Seconds()},
 			machineUsage(read("/proc/stat"), allowed.IsSet),
 		}
 		for _, name := range quotas {

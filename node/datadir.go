@@ -278,7 +278,7 @@ func ensureWritable(dir string) error {
 		return fmt.Errorf("%w: %w", ErrDataDir, err)
 	}
 	path := filepath.Join(dir, ".probe")
-	err := cmp.Or(writeDurably(path, make([]byte, 4096)), os.Remove(path))
+	err := cmp.Or(writeDurably(path, make([]byte, 4096)), vfs.OS{}.Remove(path))
 	advice := "free some space, mount it writable"
 	if err == nil {
 		return nil
@@ -417,7 +417,7 @@ func writeDurably(path string, content []byte) error {
 	_, err = f.Write(content)
 	err = cmp.Or(err, f.Sync(), f.Close())
 	if err == nil {
-		err = os.Rename(f.Name(), path)
+		err = vfs.OS{}.Rename(f.Name(), path)
 	}
 	if err != nil {
 		return errors.Join(err, os.Remove(f.Name()))

@@ -36,6 +36,7 @@ import (
 	"holdfast/cluster/raftgroup"
 	"holdfast/feed"
 	"holdfast/feed/reader"
+	"holdfast/internal/platform"
 	"holdfast/internal/vfs"
 	"holdfast/monitor"
 	"holdfast/monitor/audit"
@@ -161,7 +162,7 @@ func (n *Node) explainFullDisk(err error) error {
 		}
 	default:
 	}
-	if !errors.Is(err, syscall.ENOSPC) || errors.Is(err, ErrDataDir) {
+	if !platform.Is(err, syscall.ENOSPC) || errors.Is(err, ErrDataDir) {
 		return err
 	}
 	return fmt.Errorf("%w %s is full: free some space, choose another with --data-dir, "+
@@ -328,7 +329,7 @@ func (n *Node) startCluster() error {
 	n.members.Start(n.groups, n.id.Shards)
 	n.monitor = monitor.New(monitor.Config{
 		NodeID: c.NodeID, Gateway: n.gateway, Members: n.members, Port: n.port, Audit: n.audit, Registry: n.registry,
-		CPUTime: cpuTime, SlowRequest: cmp.Or(c.RequestLog.Slow, api.DefaultSlowRequest),
+		CPUTime: platform.CPUTime, SlowRequest: cmp.Or(c.RequestLog.Slow, api.DefaultSlowRequest),
 		Feed: n.feed, Fault: n.replicaFault, RefusalEntries: c.RefusalEntries, MaxStandbyLag: c.MaxStandbyLag,
 	})
 	n.openFeedReader()

@@ -1,5 +1,3 @@
-//go:build unix
-
 package node
 
 import (
@@ -11,10 +9,10 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
+	"holdfast/internal/platform"
 	"holdfast/stock"
 )
 
@@ -89,7 +87,7 @@ func benchmarkOrders(b *testing.B, f *fleet, units int64, callers, batch int) {
 	}
 	b.ReportAllocs()
 	b.ResetTimer()
-	worked := processorTime(b)
+	worked := platform.CPUTime()
 	r.began = time.Now()
 	var work sync.WaitGroup
 	for i := range callers {
@@ -99,20 +97,11 @@ func benchmarkOrders(b *testing.B, f *fleet, units int64, callers, batch int) {
 	b.StopTimer()
 	r.taking.Wait()
 	b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "orders/s")
-	b.ReportMetric((processorTime(b)-worked).Seconds()*1e6/float64(b.N), "cpu-us/order")
+	b.ReportMetric((platform.CPUTime()-worked).Seconds()*1e6/float64(b.N), "cpu-us/order")
 	r.report(b)
 	if resent := r.resent.Load(); resent > 0 {
 		b.ReportMetric(float64(resent), "batches-resent")
 	}
-}
-
-// processorTime returns the CPU time of the process, which is less noisy than wall time.
-func processorTime(b *testing.B) time.Duration {
-	var used syscall.Rusage
-	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &used); err != nil {
-		b.Fatal(err)
-	}
-	return time.Duration(used.Utime.Nano() + used.Stime.Nano())
 }
 
 // caller places batches until all orders are placed.

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast/internal/platform"
 	"holdfast/stock"
 )
 
@@ -68,10 +69,10 @@ func (n *Node) sellOut(b *testing.B, sku string, orders int) {
 func BenchmarkShadowCostForRealOrders(b *testing.B) {
 	const orders = 500_000
 	n := openWithoutSink(b)
-	before := cpuTime()
+	before := platform.CPUTime()
 	for i := 0; b.Loop(); i++ {
 		n.sellOut(b, "shoe"+strconv.Itoa(i), orders)
 	}
-	b.ReportMetric(float64(cpuTime()-before)/float64(b.N*orders), "cpu-ns/order")
+	b.ReportMetric(float64(platform.CPUTime()-before)/float64(b.N*orders), "cpu-ns/order")
 	b.ReportMetric(float64(b.Elapsed())/float64(b.N*orders), "ns/order")
 }

@@ -8,7 +8,6 @@ import (
 	"net"
 	"os"
 	"runtime/metrics"
-	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -63,15 +62,6 @@ func withSocket(l net.Listener, call func(fd int) error) error {
 	return nil
 }
 
-// freeBytes returns the disk space available to this user, or the maximum if it is unknown.
-func freeBytes(dir string) uint64 {
-	var s unix.Statfs_t
-	if err := unix.Statfs(dir, &s); err != nil || s.Bsize <= 0 || s.Bavail > math.MaxUint64/uint64(s.Bsize) {
-		return math.MaxUint64
-	}
-	return s.Bavail * uint64(s.Bsize)
-}
-
 // dataLimit returns the memory that "ulimit -d" leaves to the Go runtime, or 0 without that limit.
 // The kernel counts address space, which never shrinks, so a fifth stays in reserve.
 func dataLimit() int64 {
@@ -89,23 +79,4 @@ func dataLimit() int64 {
 	metrics.Read(total)
 	outsideGo := dataPages*int64(os.Getpagesize()) - int64(total[0].Value.Uint64())
 	return max(1, (int64(limit.Cur)-outsideGo-threadReserve)/5*4)
-}
-
-// openFileLimit returns the limit on open files, or 0 if there is none. The Go runtime has already
-// raised it to the hard limit.
-func openFileLimit() int64 {
-	var limit unix.Rlimit
-	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &limit); err != nil || limit.Cur >= math.MaxInt32 {
-		return 0
-	}
-	return int64(limit.Cur)
-}
-
-// cpuTime returns the processor time that the process has used, or 0 if it is unknown.
-func cpuTime() time.Duration {
-	var usage unix.Rusage
-	if err := unix.Getrusage(unix.RUSAGE_SELF, &usage); err != nil {
-		return 0
-	}
-	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
 }

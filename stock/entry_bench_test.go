@@ -5,9 +5,9 @@ import (
 	"math"
 	"runtime"
 	"slices"
-	"syscall"
 	"testing"
-	"time"
+
+	"holdfast/internal/platform"
 )
 
 // BenchmarkEntry compares 200,000 entries with as many held orders, in pairs. An entry's
@@ -23,7 +23,7 @@ func BenchmarkEntry(b *testing.B) {
 			commands[i] = buy(numbered("user", i), numbered("key", i), 1)
 		}
 		s := newBallot(b, spec)
-		start := processorTime(b)
+		start := platform.CPUTime()
 		for _, c := range commands {
 			if out := s.apply(entering, c); out.Code != OK {
 				b.Fatal(out.Code)
@@ -32,7 +32,7 @@ func BenchmarkEntry(b *testing.B) {
 		for at, ok := s.NextStep(); ok && at <= drawing; at, ok = s.NextStep() {
 			s.apply(drawing, &Expire{SKU: "tea"})
 		}
-		elapsed := processorTime(b) - start
+		elapsed := platform.CPUTime() - start
 		s.book.Changes(Span{Since: s.book.index, Durable: s.book.index})
 		taken := heap() - before
 		runtime.KeepAlive(s)
@@ -49,14 +49,6 @@ func BenchmarkEntry(b *testing.B) {
 	b.ReportMetric(median(extra), "extra-B/entry")
 	b.ReportMetric(median(times), "ns/entry")
 	b.ReportMetric(median(ratios), "time-ratio")
-}
-
-func processorTime(b *testing.B) time.Duration {
-	var used syscall.Rusage
-	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &used); err != nil {
-		b.Fatal(err)
-	}
-	return time.Duration(used.Utime.Nano() + used.Stime.Nano())
 }
 
 func median(values []float64) float64 { return slices.Sorted(slices.Values(values))[len(values)/2] }

@@ -90,8 +90,10 @@ func (f *sqliteFile) connect(ctx context.Context, mode string, lockTimeout time.
 			return nil, c.wrap("create", err)
 		}
 	}
-	query := fmt.Sprintf("%s&_pragma=busy_timeout(%d)", mode, lockTimeout.Milliseconds())
-	dsn := url.URL{Scheme: "file", Path: filepath.ToSlash(f.path), RawQuery: query}
+	// On macOS, only fullfsync flushes the disk's cache. Other systems ignore the setting.
+	query := fmt.Sprintf("%s&_pragma=busy_timeout(%d)&_pragma=fullfsync(1)", mode, lockTimeout.Milliseconds())
+	// Without a leading slash, a drive letter would be the URI's host.
+	dsn := url.URL{Scheme: "file", Path: "/" + strings.TrimPrefix(filepath.ToSlash(f.path), "/"), RawQuery: query}
 	c.pool, err = sql.Open("sqlite", dsn.String())
 	if err != nil {
 		return nil, c.wrap("open", err)

@@ -10,6 +10,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"os/exec"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -59,7 +60,7 @@ func TestWriterProcess(t *testing.T) {
 	if _, err := fmt.Sscan(os.Getenv(writerEnv), &seed, &generation, &dir); err != nil {
 		return
 	}
-	pipe := os.NewFile(3, "pipe")
+	pipe := os.Stdin // see round
 	cfg := mixedConfig(dir)
 	metrics := observe(t, &cfg)
 	cfg.OnFatal = func(err error) {
@@ -150,7 +151,8 @@ func (k *killer) round() {
 	stderr := new(strings.Builder)
 	cmd := exec.Command(os.Args[0], "-test.run", "^TestWriterProcess$")
 	cmd.Env = append(os.Environ(), fmt.Sprintf("%s=%d %d %s", writerEnv, k.r.Uint64(), k.generation, k.dir))
-	cmd.ExtraFiles, cmd.Stderr = []*os.File{out}, stderr
+	// The writer reports on descriptor 0, because Windows passes on only the standard three.
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = out, stderr, stderr
 	must(k.t, cmd.Start())
 	must(k.t, out.Close())
 	kill := func() { _ = cmd.Process.Kill() } // Wait detects an earlier exit
@@ -163,7 +165,11 @@ func (k *killer) round() {
 	}
 	k.listen(in, lines, kill)
 	err = cmd.Wait()
-	if exit := new(exec.ExitError); !errors.As(err, &exit) || exit.ExitCode() != -1 {
+	killed := cmd.ProcessState.ExitCode() == -1
+	if runtime.GOOS == "windows" { // A failed test has the same code, but prints why.
+		killed = cmd.ProcessState.ExitCode() == 1 && stderr.Len() == 0
+	}
+	if !killed {
 		k.t.Fatalf("generation %d: the writer ended by itself: %v: %s", k.generation, err, stderr)
 	}
 	k.examine()

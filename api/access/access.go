@@ -26,6 +26,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"holdfast/internal/platform"
 	"holdfast/internal/share"
 )
 
@@ -431,5 +432,5 @@ func readCredentialFile(path string) (data []byte, exposed bool, err error) {
 		return nil, false, fmt.Errorf("read %s: more than %d bytes", path, maxFileBytes)
 	}
 	data, err = os.ReadFile(path)
-	return data, stat.Mode().Perm()&0o027 != 0, err
+	return data, platform.Exposed(stat.Mode()), err
 }

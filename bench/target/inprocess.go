@@ -16,6 +16,7 @@ import (
 	"holdfast/api"
 	"holdfast/bench/load"
 	"holdfast/client"
+	"holdfast/internal/platform"
 	"holdfast/internal/vfs"
 	"holdfast/node"
 	"holdfast/stock"
@@ -107,7 +108,7 @@ func (t *InProcess) start(ctx context.Context, i int) error {
 	cfg := &t.configs[i]
 	n, err := node.Open(ctx, *cfg)
 	// While the node was down, an outgoing connection may have taken one of its ports.
-	for errors.Is(err, syscall.EADDRINUSE) && load.Sleep(ctx, time.Second) {
+	for platform.Is(err, syscall.EADDRINUSE) && load.Sleep(ctx, time.Second) {
 		n, err = node.Open(ctx, *cfg)
 	}
 	if err != nil {

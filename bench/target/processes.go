@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -348,6 +349,9 @@ func (p *Process) PID() int {
 // CPUTime returns the user and system time since the node's last start, in steps of 10 ms. It needs
 // Linux.
 func (p *Process) CPUTime() (time.Duration, error) {
+	if runtime.GOOS != "linux" {
+		return 0, errors.New("measuring the processor time of a node needs Linux")
+	}
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", p.PID()))
 	if err != nil {
 		return 0, fmt.Errorf("processor time of %s: %w", p.Name, err)

@@ -116,6 +116,9 @@ func (s *server) command(ctx context.Context, args ...string) *exec.Cmd {
 	cmd.Dir, cmd.Env = s.dir.path, []string{"PATH=" + os.Getenv("PATH"), "LC_ALL=C", "TZ=UTC"}
 	cmd.SysProcAttr = s.processAttributes()
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
+	if runtime.GOOS == "windows" { // It has no SIGINT to send.
+		cmd.Cancel = func() error { return cmd.Process.Kill() }
+	}
 	cmd.WaitDelay = 30 * time.Second
 	return cmd
 }

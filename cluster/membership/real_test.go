@@ -10,9 +10,7 @@ import (
 	"io"
 	"log/slog"
 	"maps"
-	"os"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -25,6 +23,7 @@ import (
 	"holdfast/cluster/peer/peertest"
 	"holdfast/cluster/raftgroup"
 	"holdfast/internal/longtest"
+	"holdfast/internal/platform"
 	"holdfast/internal/waittest"
 )
 
@@ -354,20 +353,11 @@ func TestIdleCost(t *testing.T) {
 		return entries
 	}
 	<-time.After(10 * time.Second)
-	before, cpu := written(), spent(t)
+	before, cpu := written(), platform.CPUTime()
 	<-time.After(*idle)
-	used := spent(t) - cpu
+	used := platform.CPUTime() - cpu
 	t.Logf("%.1f %% of a core a node over %v", 100*used.Seconds()/idle.Seconds()/5, *idle)
 	if after := written(); after != before {
 		t.Errorf("%d entries were written", after-before)
 	}
-}
-
-// spent returns the CPU time of this process.
-func spent(t *testing.T) time.Duration {
-	var u syscall.Rusage
-	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil && !errors.Is(err, os.ErrInvalid) {
-		t.Fatal(err)
-	}
-	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }

@@ -16,6 +16,8 @@ import (
 	"slices"
 	"syscall"
 	"time"
+
+	"holdfast/internal/platform"
 )
 
 // The client starts a connection with a hello, and the server replies. Sizes are in bytes, numbers
@@ -295,7 +297,7 @@ func (c *Config) dial(ctx context.Context, target string, key streamKey, timeout
 	defer context.AfterFunc(ctx, func() { _ = raw.Close() })()
 	_ = raw.SetDeadline(deadline)
 	conn, node, err := c.sendHello(raw, want, key)
-	if isAny(err, io.EOF, io.ErrUnexpectedEOF, io.ErrClosedPipe, syscall.ECONNRESET) {
+	if isAny(err, io.EOF, io.ErrUnexpectedEOF, io.ErrClosedPipe) || platform.Is(err, syscall.ECONNRESET) {
 		err = fmt.Errorf("closed without a reply; the port is not a peer port, it is full, "+
 			"or only one of the two has --peer-cert or --join-token-file: %w", err)
 	}

@@ -18,6 +18,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
+
+	"holdfast/internal/platform"
 )
 
 var (
@@ -84,7 +86,7 @@ func (id *Identity) Path() string { return id.path }
 func (id *Identity) NotAfter() time.Time { return id.current.Load().pair.Leaf.NotAfter }
 
 // Exposed reports whether the key or token file was group-writable or accessible to all users.
-func (id *Identity) Exposed() bool { return id.current.Load().secretMode&0o027 != 0 }
+func (id *Identity) Exposed() bool { return platform.Exposed(id.current.Load().secretMode) }
 
 func loadCerts(node, certFile, keyFile, caFile string) (*credentials, error) {
 	pair, err := tls.LoadX509KeyPair(certFile, keyFile)

@@ -33,7 +33,7 @@ var folders = []string{
 }
 
 // libraries are the packages of internal that production code may import. The others serve tests.
-var libraries = []string{"internal/lograte", "internal/share", "internal/vfs"}
+var libraries = []string{"internal/lograte", "internal/platform", "internal/share", "internal/vfs"}
 
 // standalone packages import nothing of this module, not even a library. Shops compile the client,
 // and the libraries have clocks and files, which the state machine must not use (R1).
@@ -134,7 +134,7 @@ var contained = []containment{
 	{"github.com/go-logr/logr", []string{"api"}, nil},
 	{"github.com/hanwen/go-fuse/v2", nil, []string{"wal"}},
 	{"github.com/getkin/kin-openapi", nil, []string{"api"}},
-	{"golang.org/x/sys", []string{"wal", "storage", "node", "cmd"}, aboveCore},
+	{"golang.org/x/sys", []string{"internal/platform", "internal/vfs", "wal", "storage", "node", "cmd"}, aboveCore},
 	{"golang.org/x/net/http2", nil, []string{"api"}},
 	{"golang.org/x/sync", aboveCore, nil},
 	{"golang.org/x/time", []string{"api"}, nil},

@@ -14,6 +14,8 @@ var changeFeed = []mutant{
 		"feed", "if at.Index <= w.accepted {", "if false {", "feed", "TestCrash"},
 	{"recovered-feed-unsynced", "a kill followed by a power cut loses events",
 		"feed", "if err := s.sync(f); err != nil {", "if err := error(nil); err != nil {", "feed", "TestCrash"},
+	{"recovered-feed-read-only", "a node on Windows cannot recover its feed after a kill",
+		"feed", "mode = vfs.ReadWrite", "mode = vfs.ReadOnly", "feed", "TestCrash"},
 	{"removed-line-gets-the-revision", "a reader counts a removed line as part of a cancelled order",
 		"stock", "if c.Part.Qty == 0 || !r.pending() {", "if !r.pending() {", "stock", "RowsOfRemoved"},
 	{"added-line-predates-its-sku", "the database attributes a line to a deleted SKU",

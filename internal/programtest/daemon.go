@@ -130,8 +130,13 @@ func (d *Daemon) Kill(testing.TB) {
 	children, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%[1]d/children", d.process.Pid))
 	_ = d.process.Kill()
 	for child := range strings.FieldsSeq(string(children)) {
-		if pid, err := strconv.Atoi(child); err == nil {
-			_ = syscall.Kill(pid, syscall.SIGKILL) // it may have exited
+		pid, err := strconv.Atoi(child)
+		if err != nil {
+			continue
+		}
+		if process, err := os.FindProcess(pid); err == nil {
+			_ = process.Kill() // it may have exited
+			_ = process.Release()
 		}
 	}
 	d.End(syscall.SIGKILL)

@@ -6,13 +6,14 @@
 package vfs
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
 	"syscall"
+
+	"holdfast/internal/platform"
 )
 
 var (
@@ -25,7 +26,7 @@ var (
 // IsOutOfFiles reports whether the process or the system had no free file descriptor. Such an error
 // has damaged nothing, and ends when any file or connection is closed.
 func IsOutOfFiles(err error) bool {
-	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
+	return platform.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
 }
 
 // OpenMode is the mode of FS.Open.
@@ -38,7 +39,8 @@ const (
 	Create // read and write; truncates an existing file
 )
 
-// FS is a file system: OS, or vfstest.FS in tests.
+// FS is a file system: OS, or vfstest.FS in tests. An open file stays usable after it is renamed
+// or removed.
 type FS interface {
 	// MkdirAll durably creates dir and its parents.
 	MkdirAll(dir string) error
@@ -63,6 +65,7 @@ type File interface {
 	// Allocate reserves size zeroed bytes for an empty file, or returns errors.ErrUnsupported.
 	Allocate(size int64) error
 	// Sync makes content and size durable. After an error the state of the file is unknown.
+	// The file must be open for writing, because Windows requires that.
 	Sync() error
 	Close() error
 }
@@ -104,18 +107,17 @@ func (OS) List(dir string) ([]string, error) {
 }
 
 // Rename implements FS.
-func (OS) Rename(from, to string) error { return os.Rename(from, to) }
+func (OS) Rename(from, to string) error { return rename(from, to) }
 
 // Remove implements FS.
-func (OS) Remove(name string) error { return os.Remove(name) }
+func (OS) Remove(name string) error { return remove(name) }
 
 // SyncDir implements FS.
-func (OS) SyncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return cmp.Or(d.Sync(), d.Close())
+func (OS) SyncDir(dir string) error { return syncDir(dir) }
+
+// OpenFile is os.OpenFile for a file that may be renamed or removed while it is open.
+func (OS) OpenFile(name string, flags int, mode os.FileMode) (*os.File, error) {
+	return openFile(name, flags, mode)
 }
 
 // Open implements FS. It accepts only regular files, because opening a pipe would block.
@@ -130,7 +132,7 @@ func (OS) Open(name string, mode OpenMode) (File, error) {
 	case Create:
 		flags = os.O_RDWR | os.O_CREATE | os.O_TRUNC
 	}
-	f, err := os.OpenFile(name, flags, 0o640)
+	f, err := openFile(name, flags, 0o640)
 	if err != nil {
 		return nil, err
 	}
@@ -146,7 +148,7 @@ func (OS) LockShared(name string) (io.Closer, error) { return openLocked(name, o
 
 // openLocked takes a shared lock for os.O_RDONLY, and an exclusive lock otherwise.
 func openLocked(name string, flags int) (io.Closer, error) {
-	f, err := os.OpenFile(name, flags, 0o640)
+	f, err := openFile(name, flags, 0o640)
 	if err != nil {
 		return nil, err
 	}

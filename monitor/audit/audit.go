@@ -21,6 +21,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"holdfast/internal/lograte"
+	"holdfast/internal/vfs"
 )
 
 // Errors of this package.
@@ -181,7 +182,7 @@ func (l *Log) openLocked() error {
 	if err := CheckPath(l.cfg.Path); err != nil {
 		return err
 	}
-	f, err := os.OpenFile(l.cfg.Path, os.O_RDWR|os.O_CREATE|os.O_APPEND, 0o600)
+	f, err := vfs.OS{}.OpenFile(l.cfg.Path, os.O_RDWR|os.O_CREATE|os.O_APPEND, 0o600)
 	if err != nil {
 		return err
 	}
@@ -308,7 +309,8 @@ func (l *Log) rotateLocked() error {
 		return err
 	}
 	for n := l.cfg.Files - 1; n > 0; n-- {
-		if err := os.Rename(l.rotatedPath(n-1), l.rotatedPath(n)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		err := vfs.OS{}.Rename(l.rotatedPath(n-1), l.rotatedPath(n))
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/cespare/xxhash/v2"
+
+	"holdfast/internal/vfs"
 )
 
 // ErrCursor means that a cursor is not the NextCursor of a Page.
@@ -77,7 +79,7 @@ func openLogFile(path string) (*logFile, error) {
 	if err := CheckPath(path); err != nil {
 		return nil, err
 	}
-	f, err := os.Open(path)
+	f, err := vfs.OS{}.OpenFile(path, os.O_RDONLY, 0)
 	if err != nil {
 		return nil, err
 	}

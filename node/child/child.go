@@ -1,5 +1,5 @@
 // Package child runs "holdfast serve" as a subprocess, for the demo, the benchmarks and tests that
-// kill it with SIGKILL. On Linux the subprocess never outlives its parent.
+// kill it with SIGKILL. The subprocess never outlives its parent.
 package child
 
 import (
@@ -17,7 +17,6 @@ import (
 	"os/exec"
 	"runtime"
 	"sync"
-	"syscall"
 	"time"
 )
 
@@ -27,9 +26,6 @@ var (
 	// ErrStopTimeout means that Stop had to kill the process.
 	ErrStopTimeout = errors.New("child: the node did not stop in time")
 )
-
-// sysProcAttr is set on systems that can tie a process to its parent.
-var sysProcAttr *syscall.SysProcAttr
 
 // Ready is the line that a node prints once it serves, with the addresses it is bound to.
 type Ready struct {
@@ -47,6 +43,7 @@ type Node struct {
 	Took  time.Duration // from start to ready line
 
 	cmd    *exec.Cmd
+	pipe   io.Writer // see pipeVariable; nil on Linux
 	stderr tail
 	done   chan struct{}
 }
@@ -90,7 +87,7 @@ func StartCommand(ctx context.Context, cmd *exec.Cmd, log io.Writer) (*Node, err
 func (n *Node) run(started chan<- error) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
-	started <- n.cmd.Start()
+	started <- n.start()
 	_ = n.cmd.Wait() // The result is in ProcessState.
 	close(n.done)
 }
@@ -113,9 +110,9 @@ func (n *Node) Kill() {
 	<-n.done
 }
 
-// Stop sends SIGTERM and returns the exit code. If ctx ends first, it kills the process.
+// Stop drains the node and returns the exit code. If ctx ends first, it kills the process.
 func (n *Node) Stop(ctx context.Context) (int, error) {
-	_ = n.cmd.Process.Signal(syscall.SIGTERM) // as in Kill
+	_ = n.requestDrain() // as in Kill
 	select {
 	case <-n.done:
 		return n.ExitCode(), nil

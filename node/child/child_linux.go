@@ -3,4 +3,4 @@ package child
 import "syscall"
 
 // With its own process group, the node does not receive the terminal's Ctrl-C.
-func init() { sysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL} }
+var sysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}

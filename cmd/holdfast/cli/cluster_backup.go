@@ -19,6 +19,7 @@ import (
 	"holdfast/client"
 	"holdfast/cluster/backup"
 	"holdfast/cluster/peer"
+	"holdfast/internal/vfs"
 	"holdfast/node"
 	"holdfast/stock"
 )
@@ -95,15 +96,14 @@ func writeBackup(path string, write func(io.Writer) error) (jsonObject, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := os.Rename(f.Name(), path); err != nil {
+	if err := f.Close(); err != nil { // Windows cannot rename it otherwise.
 		return nil, err
 	}
-	dir, err := os.Open(filepath.Dir(path))
-	if err != nil {
+	if err := (vfs.OS{}).Rename(f.Name(), path); err != nil {
 		return nil, err
 	}
-	defer dir.Close()
-	return jsonObject{"file": path, "bytes": size, "files": files, "sha256": fmt.Sprintf("%x", hash.Sum(nil))}, dir.Sync()
+	err = vfs.OS{}.SyncDir(filepath.Dir(path))
+	return jsonObject{"file": path, "bytes": size, "files": files, "sha256": fmt.Sprintf("%x", hash.Sum(nil))}, err
 }
 
 // checkArchive verifies the checksums and returns the number of files, including the checksum file.

@@ -143,7 +143,7 @@ func (a *app) promote(ctx context.Context, o *promoteOptions) error {
 	defer archive.Close()
 	r, err := site.Promote(ctx, archive, o.margin)
 	if err != nil {
-		err = errors.Join(err, os.Remove(o.file))
+		err = errors.Join(err, archive.Close(), os.Remove(o.file))
 		return archiveError(fmt.Errorf("%w. The standby's directories are unchanged, so the command can be repeated", err))
 	}
 	cancelled, more := describeCancelled(r.Cancelled)

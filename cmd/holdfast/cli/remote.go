@@ -17,6 +17,7 @@ import (
 
 	"holdfast/client"
 	"holdfast/cmd/holdfast/config"
+	"holdfast/internal/platform"
 )
 
 const (
@@ -111,7 +112,7 @@ func (r *remote) withHint(err error) error {
 	case errors.Is(err, client.ErrNotHoldfast):
 		const hint = "%w; check that %s %s is the node's %s listener, or has the scheme and path prefix of your proxy"
 		return fmt.Errorf(hint, err, flag, addr, listener)
-	case errors.Is(err, syscall.ECONNRESET), errors.Is(err, io.EOF):
+	case platform.Is(err, syscall.ECONNRESET), errors.Is(err, io.EOF):
 		return fmt.Errorf("%w; if the node is running, check that %s %s is its %s listener", err, flag, addr, listener)
 	case client.CodeOf(err) == "route_not_found":
 		return fmt.Errorf("%w Is %s the %s listener? Check %s", err, addr, listener, flag)

@@ -63,6 +63,7 @@ func (a *app) serve(ctx context.Context, o *nodeOptions) (err error) {
 	a.setUpProcess(o)
 	ctx, release := a.stopOnSignal(ctx, hangupStops)
 	defer release()
+	ctx = child.FollowParent(ctx, a.Env, a.In, func() { os.Exit(ExitFailed) })
 
 	systemd := sdnotify.New(func(name string) string { return getenv(a.Env, name) }, o.Logger)
 	defer func() { systemd.Exiting(err) }()

@@ -107,6 +107,7 @@ var problems = []struct {
 	{"clock", Fail, "set-ntp", func(f *facts) { f.now, f.log.last = time.Unix(1e9, 0), 0 }},
 	{"clock", Warn, "set-ntp", func(f *facts) { f.clockStep = -time.Second }},
 	{"clock", Warn, "set-ntp", func(f *facts) { f.system.clockSynced = false }},
+	{"file system", Warn, "another disk", func(f *facts) { f.system.fileSystem = "exfat" }},
 	{"clock", Warn, "set-ntp", func(f *facts) { f.system.clockError = time.Second }},
 
 	{"--http", Fail, "sport = :8080", func(f *facts) { f.ports[0].err = syscall.EADDRINUSE }},

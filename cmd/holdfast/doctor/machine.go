@@ -3,16 +3,20 @@ package doctor
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io/fs"
 	"math"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"syscall"
 	"time"
 
+	"holdfast/internal/platform"
+	"holdfast/internal/vfs"
 	"holdfast/node"
 )
 
@@ -28,8 +32,9 @@ type system struct {
 	// Port lists such as "8080,9000-9100".
 	ephemeralPorts, reservedPorts string
 
-	clockSynced bool
-	clockError  time.Duration
+	clockUnknown bool // Only Linux reports the next two fields.
+	clockSynced  bool
+	clockError   time.Duration
 }
 
 type directory struct {
@@ -74,6 +79,15 @@ func firstDenied(cfg *node.Config, mayWrite func(path string) bool) string {
 	return ""
 }
 
+// LogInUse reports whether a node has locked the log in dir. It briefly takes a shared lock.
+func LogInUse(dir string) bool {
+	lock, err := vfs.OS{}.LockShared(filepath.Join(dir, "LOCK"))
+	if err == nil {
+		_ = lock.Close() // never written
+	}
+	return errors.Is(err, vfs.ErrLocked)
+}
+
 func (d *directory) failDenied(c check) Check {
 	return c.fail("give "+d.path+" to the node's user with chown -R, and run doctor as that user",
 		"this user cannot read and write %s", filepath.Join(d.path, d.denied))
@@ -82,9 +96,9 @@ func (d *directory) failDenied(c check) Check {
 func (f *facts) checkDirectory() Check {
 	const c check = "data directory"
 	switch d := f.dir; {
-	case errors.Is(d.writeErr, syscall.EROFS):
+	case platform.Is(d.writeErr, syscall.EROFS):
 		return c.fail("sudo mount -o remount,rw "+d.base, "%s is read-only", d.base)
-	case errors.Is(d.writeErr, syscall.ENOSPC), errors.Is(d.writeErr, syscall.EDQUOT):
+	case platform.Is(d.writeErr, syscall.ENOSPC), platform.Is(d.writeErr, syscall.EDQUOT):
 		return c.fail("free some space", "%s is full", d.base)
 	case errors.Is(d.writeErr, fs.ErrPermission):
 		return c.fail("sudo install -d -m 0750 -o $USER "+d.path, "%s is not writable", d.base)
@@ -94,7 +108,9 @@ func (f *facts) checkDirectory() Check {
 		return d.failDenied(c)
 	case d.base != d.path:
 		return c.pass("%s can be created", d.path)
-	case d.mode&0o027 != 0:
+	case !platform.HasModes:
+		return c.pass("%s is writable", d.path)
+	case platform.Exposed(d.mode):
 		return c.warn("chmod 0750 "+d.path, "%s is accessible to other users (mode %04o)", d.path, d.mode)
 	case d.foreign:
 		return c.warn("run doctor as the node's user", "%s belongs to another user", d.path)
@@ -112,6 +128,8 @@ func (f *facts) checkFileSystem() Check {
 		return c.fail("put --data-dir on a disk", "%s loses all orders on reboot", kind)
 	case "overlay", "aufs":
 		return c.warn("mount a volume at "+f.dir.path, "%s is deleted with its container", kind)
+	case "fat", "fat32", "exfat", "msdos":
+		return c.warn("put --data-dir on another disk", "%s has no journal, so a power cut can damage it", kind)
 	case "nfs", "smb", "9p", "fuse", "ceph", "afs":
 		return c.warn("put --data-dir on a local disk", "%s may not honor fsync and file locks", kind)
 	default:
@@ -190,11 +208,11 @@ func measureFsync(ctx context.Context, dir string, limit time.Duration) (m fsync
 
 // unlinkedFile creates a file and removes its name.
 func unlinkedFile(dir string) (*os.File, error) {
-	file, err := os.CreateTemp(dir, ".doctor-*")
+	file, err := vfs.OS{}.OpenFile(filepath.Join(dir, ".doctor-"+rand.Text()), os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return nil, err
 	}
-	if err := os.Remove(file.Name()); err != nil {
+	if err := (vfs.OS{}).Remove(file.Name()); err != nil {
 		return nil, errors.Join(err, file.Close())
 	}
 	return file, nil
@@ -215,7 +233,7 @@ func (f *facts) checkFsync() Check {
 		return c.fail("use a faster disk, or raise --disk-stall-exit", "%s; the node exits at %v", measured, f.cfg.DiskStallExit)
 	case p99 > 10*time.Millisecond:
 		return c.warn("use a dedicated disk with power-loss protection", "%s", measured)
-	case p50 < 20*time.Microsecond:
+	case p50 < 20*time.Microsecond && runtime.GOOS != "windows": // Its clock is too coarse.
 		return c.warn("check /sys/block/*/queue/write_cache and the VM's disk cache", "%s; too fast to be durable", measured)
 	}
 	return c.pass("%s", measured)
@@ -287,6 +305,8 @@ func (f *facts) checkClock() Check {
 		return c.fail(enableNTP, "%s is in the past", now)
 	case f.clockStep.Abs() > 100*time.Millisecond:
 		return c.warn(enableNTP, "%s, stepped by %v during this run", now, f.clockStep.Round(time.Millisecond))
+	case f.system.clockUnknown:
+		return c.pass("%s, synchronization not checked", now)
 	case !f.system.clockSynced:
 		return c.warn(enableNTP, "%s, no synchronization detected", now)
 	case f.system.clockError > f.cfg.MaxClockSkew:

@@ -4,13 +4,11 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"io/fs"
 	"math"
 	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/KimMachineGun/automemlimit/memlimit"
@@ -86,22 +84,4 @@ func fdatasync(file *os.File) error {
 			return err
 		}
 	}
-}
-
-func ownedByOther(info fs.FileInfo) bool {
-	return int(info.Sys().(*syscall.Stat_t).Uid) != os.Geteuid()
-}
-
-func mayWrite(path string) bool {
-	return !errors.Is(unix.Access(path, unix.R_OK|unix.W_OK), unix.EACCES)
-}
-
-// LogInUse reports whether a node has locked the log in dir. It briefly takes a shared lock.
-func LogInUse(dir string) bool {
-	file, err := os.Open(filepath.Join(dir, "LOCK"))
-	if err != nil {
-		return false
-	}
-	defer file.Close()
-	return errors.Is(unix.Flock(int(file.Fd()), unix.LOCK_SH|unix.LOCK_NB), unix.EWOULDBLOCK)
 }

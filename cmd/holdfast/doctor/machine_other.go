@@ -3,15 +3,22 @@
 package doctor
 
 import (
-	"io/fs"
+	"math"
 	"os"
+
+	"github.com/KimMachineGun/automemlimit/memlimit"
+
+	"holdfast/internal/platform"
 )
 
-func readSystem(string) system                   { return system{} }
+func readSystem(dir string) system {
+	memory, _ := memlimit.FromSystem()
+	s := system{memory: int64(memory), openFiles: platform.OpenFileLimit(), clockUnknown: true}
+	if free := platform.FreeBytes(dir); free <= math.MaxInt64 {
+		s.fileSystem, s.freeBytes = fileSystemOf(dir), int64(free)
+	}
+	return s
+}
+
 func anonymousFile(dir string) (*os.File, error) { return unlinkedFile(dir) }
 func fdatasync(file *os.File) error              { return file.Sync() }
-func ownedByOther(fs.FileInfo) bool              { return false }
-func mayWrite(string) bool                       { return true }
-
-// LogInUse is implemented only on Linux.
-func LogInUse(string) bool { return false }

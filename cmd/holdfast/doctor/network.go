@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"holdfast/api/access"
+	"holdfast/internal/platform"
 	"holdfast/node"
 	"holdfast/storage"
 )
@@ -59,9 +60,9 @@ func (f *facts) checkPort(p endpoint) Check {
 		return c.warn(fix, "%s is free, but an outgoing connection may take this ephemeral port", p.addr)
 	case p.err == nil:
 		return c.pass("%s is free", p.addr)
-	case errors.Is(p.err, syscall.EADDRINUSE) && f.log.inUse:
+	case platform.Is(p.err, syscall.EADDRINUSE) && f.log.inUse:
 		return c.warn(findOwner, "%s is in use, probably by the running node", p.addr)
-	case errors.Is(p.err, syscall.EADDRINUSE):
+	case platform.Is(p.err, syscall.EADDRINUSE):
 		return c.fail("use another port, or "+findOwner, "%s is in use", p.addr)
 	}
 	return c.fail("set "+p.flag+" to a local address and an unprivileged port", "%v", p.err)

@@ -288,6 +288,9 @@ func (f *file) Size() (int64, error) {
 
 func (f *file) Sync() error {
 	return f.run(Op{Kind: OpSync}, func(forgotten error) error {
+		if !f.writable { // as on Windows
+			return fmt.Errorf("sync %s: %w", f.node.name, iofs.ErrPermission)
+		}
 		if forgotten == nil {
 			for _, w := range f.node.writes {
 				f.node.synced = w.do(f.node.synced)

@@ -1,12 +1,8 @@
-//go:build unix && !solaris && !aix
-
 package vfs
 
 import (
-	"cmp"
 	"errors"
 	"os"
-	"syscall"
 	"time"
 )
 
@@ -20,25 +16,20 @@ const (
 // lockFile returns ErrLocked at once if the file is locked exclusively.
 func lockFile(f *os.File, shared bool) error {
 	if shared {
-		return flock(f, syscall.LOCK_SH)
+		return tryLock(f, lockShared)
 	}
 	for range sharedLockWait / lockRetryPause {
-		if err := flock(f, syscall.LOCK_EX); !errors.Is(err, ErrLocked) {
+		if err := tryLock(f, lockExclusive); !errors.Is(err, ErrLocked) {
 			return err
 		}
 		// A shared lock fails only if the other lock is exclusive.
-		if err := cmp.Or(flock(f, syscall.LOCK_SH), flock(f, syscall.LOCK_UN)); err != nil {
+		if err := tryLock(f, lockShared); err != nil {
+			return err
+		}
+		if err := unlock(f); err != nil {
 			return err
 		}
 		<-time.After(lockRetryPause)
 	}
 	return ErrLocked
-}
-
-func flock(f *os.File, how int) error {
-	err := syscall.Flock(int(f.Fd()), how|syscall.LOCK_NB)
-	if errors.Is(err, syscall.EWOULDBLOCK) {
-		return ErrLocked
-	}
-	return err
 }

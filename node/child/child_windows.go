@@ -1,0 +1,6 @@
+package child
+
+import "syscall"
+
+// With its own process group, the node does not receive the terminal's Ctrl-C.
+var sysProcAttr = &syscall.SysProcAttr{CreationFlags: syscall.CREATE_NEW_PROCESS_GROUP}
