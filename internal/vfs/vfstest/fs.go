@@ -11,6 +11,7 @@ import (
 	"io"
 	iofs "io/fs"
 	"maps"
+	"path"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -81,9 +82,12 @@ func (s *FS) SetHook(f func(Op) error) {
 	s.hook = f
 }
 
+// clean returns a name with slashes, so that hooks see the same names on Windows.
+func clean(name string) string { return path.Clean(filepath.ToSlash(name)) }
+
 // run calls the hook, then do with mu held. do receives ErrShort or ErrForgotten as its fault.
 func (s *FS) run(op Op, do func(name string, fault error) error) (err error) {
-	op.Name = filepath.Clean(op.Name)
+	op.Name = clean(op.Name)
 	s.mu.Lock()
 	hook := s.hook
 	s.mu.Unlock()
@@ -106,8 +110,8 @@ func (s *FS) MkdirAll(string) error { return nil }
 func (s *FS) List(dir string) ([]string, error) {
 	var names []string
 	for _, name := range s.Names() {
-		if filepath.Dir(name) == filepath.Clean(dir) {
-			names = append(names, filepath.Base(name))
+		if path.Dir(name) == clean(dir) {
+			names = append(names, path.Base(name))
 		}
 	}
 	return names, nil
@@ -130,7 +134,7 @@ func (s *FS) Open(name string, mode vfs.OpenMode) (f vfs.File, err error) {
 
 // Rename implements vfs.FS.
 func (s *FS) Rename(from, to string) error {
-	from = filepath.Clean(from)
+	from = clean(from)
 	return s.run(Op{Kind: OpRename, Name: to}, func(to string, _ error) error {
 		node := s.names[from]
 		if node == nil {
@@ -171,7 +175,7 @@ func (c change) do(names map[string]*inode) {
 func (s *FS) SyncDir(dir string) error {
 	return s.run(Op{Kind: OpSyncDir, Name: dir}, func(dir string, _ error) error {
 		s.unsynced = slices.DeleteFunc(s.unsynced, func(c change) bool {
-			inDir := c.to != "" && filepath.Dir(c.to) == dir || c.from != "" && filepath.Dir(c.from) == dir
+			inDir := c.to != "" && path.Dir(c.to) == dir || c.from != "" && path.Dir(c.from) == dir
 			if inDir {
 				c.do(s.synced)
 			}
@@ -313,7 +317,7 @@ func (f *file) Close() error {
 func (s *FS) ReadFile(name string) []byte {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	node := s.names[filepath.Clean(name)]
+	node := s.names[clean(name)]
 	if node == nil {
 		return nil
 	}
@@ -324,7 +328,7 @@ func (s *FS) ReadFile(name string) []byte {
 func (s *FS) WriteFile(name string, content []byte) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	name = filepath.Clean(name)
+	name = clean(name)
 	node := &inode{name: name, now: content, synced: slices.Clone(content)}
 	s.names[name], s.synced[name] = node, node
 }
