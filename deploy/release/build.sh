@@ -137,6 +137,7 @@ helm package deploy/helm/holdfast --version "$VERSION" --app-version "$VERSION" 
 build_clients
 rm -r $stage dist/goreleaser
 (cd dist && sha256sum holdfast* >SHA256SUMS)
+chmod 0644 dist/*
 
 ls dist
 echo "Built $VERSION from $COMMIT."
