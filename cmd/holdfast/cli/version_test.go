@@ -40,6 +40,7 @@ func TestVersionsAgree(t *testing.T) {
 		{"CHANGELOG.md", `\A(?s:.*?)\n## (\d\S*)`},
 		{"deploy/compose.yaml", image},
 		{"deploy/compose-cluster.yaml", image},
+		{"deploy/helm/holdfast/Chart.yaml", `(?m)^(?:version|appVersion): "?([^"\s]+)`},
 		{"docs/install.md", inGuide},
 		{"docs/operating.md", inGuide},
 		{"docs/releasing.md", inGuide},
