@@ -5,7 +5,7 @@ GO ?= go
 .DEFAULT_GOAL := help
 COMMIT = $(shell git describe --always --abbrev=40 --exclude='*' --dirty=-modified 2>/dev/null)
 
-.PHONY: help build release address test race fuzz lint docs demo bench ci extended
+.PHONY: help build release address test race fuzz lint docs demo bench ci extended soak
 
 help: ## show this list
 	@awk -F ':.*## ' '/^[a-z]+:.*## / {printf "  make %-8s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -46,3 +46,6 @@ ci: ## everything the merge gate does
 
 extended: ## fuzzing, all mutants, the oracle, 200 simulated clusters, Vendure and the release
 	.ci/run extended
+
+soak: ## an hour of every feature under faults; SOAK_FLAGS='-duration 5m -database mysql'
+	.ci/run soak

@@ -38,6 +38,14 @@ func NewFeed() *Feed {
 	}
 }
 
+// NewCartFeed returns a Feed for SKUs in mode hold that may be in carts. Unless rules is nil, it
+// gets every event too.
+func NewCartFeed(rules *sale.Replay) *Feed {
+	f := NewFeed()
+	f.carts, f.rules = true, rules
+	return f
+}
+
 // Apply adds the next event.
 func (f *Feed) Apply(e client.Event) error {
 	data, err := e.OrderData()
@@ -122,8 +130,7 @@ func readFeed(ctx context.Context, p *process, raffle bool, ends ...client.SKU) 
 		return nil, err
 	}
 	defer c.Close()
-	f := NewFeed()
-	f.carts = true
+	f := NewCartFeed(nil)
 	if raffle {
 		f.rules = sale.NewReplay()
 	}

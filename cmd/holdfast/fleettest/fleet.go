@@ -33,10 +33,12 @@ import (
 
 // Options describe a fleet. All fields are optional.
 type Options struct {
-	Nodes  int      // default 3
-	Shards int      // default 4
-	Args   []string // additional flags for every node
-	APIKey string   // for the clients of the nodes, if Args has --api-keys
+	Nodes   int      // default 3
+	Shards  int      // default 4
+	Args    []string // additional flags for every node
+	APIKey  string   // for the clients of the nodes, if Args has --api-keys
+	Program string   // default: holdfast in PATH
+	Dir     string   // for data and logs; by default a directory that the test removes
 	// Configure may change the DataDir, Addrs, Prefix, Advertise and Flags of a new node.
 	Configure func(n *Node)
 	// ReadOrders replaces storage.ReadOrders. A test that serves a node's file system must read in
@@ -69,7 +71,8 @@ func Start(t testing.TB, opts Options) *Fleet {
 		opts.ReadOrders = storage.ReadOrders
 	}
 	f := &Fleet{
-		Stats: newStats(), t: t, opts: opts, dir: t.TempDir(), partitions: meta.Partitions(opts.Shards), log: sale.NewLog(1),
+		Stats: newStats(), t: t, opts: opts, dir: cmp.Or(opts.Dir, t.TempDir()),
+		partitions: meta.Partitions(opts.Shards), log: sale.NewLog(1),
 	}
 	for range cmp.Or(opts.Nodes, 3) {
 		f.Add()
@@ -307,7 +310,7 @@ func (n *Node) Start(ctx context.Context) error {
 }
 
 func (n *Node) launch(ctx context.Context) error {
-	line := slices.Concat(n.Prefix, []string{"holdfast"}, n.Args())
+	line := slices.Concat(n.Prefix, []string{cmp.Or(n.fleet.opts.Program, "holdfast")}, n.Args())
 	p, err := child.Start(ctx, line[0], line[1:], n.logFile)
 	if err != nil {
 		return fmt.Errorf("%s: %w", n.ID, err)

@@ -1,0 +1,94 @@
+//go:build linux
+
+package soaktest
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"holdfast/client"
+	"holdfast/stock/sale"
+)
+
+func TestLevelRule(t *testing.T) {
+	for name, c := range map[string]struct {
+		value func(round int) int
+		level bool
+	}{
+		"fills and stays": {func(round int) int { return 10 * min(round, 15) }, true},
+		"sawtooth":        {func(round int) int { return 100 + 30*(round%4) }, true},
+		"one peak":        {func(round int) int { return 100 + 900*(round/59) }, true},
+		"leak":            {func(round int) int { return 30 + 2*round }, false},
+		"late step":       {func(round int) int { return 100 + 50*(round/45) }, false},
+	} {
+		for i, r := range resources {
+			samples := make([]usage, 60)
+			for round := range samples {
+				samples[round][i] = float64(c.value(round))
+			}
+			if err := checkLevel(samples); (err == nil) != c.level {
+				t.Errorf("%s of %s: %v", name, r.name, err)
+			}
+		}
+	}
+	if checkLevel(nil) == nil {
+		t.Error("a run without samples has passed")
+	}
+}
+
+// A cart with the only units of two SKUs was paid. Each case damages one of the two streams.
+func TestCheckEvents(t *testing.T) {
+	event := func(kind, sku, row string, held, sold int64) client.Event {
+		data := fmt.Sprintf(`{"order":%q,"user":"ann","qty":1,"payment_id":"p","cart_id":%q,"cart_rows":2,"revision":1}`, row, "hnz51z0t111")
+		balances := client.Balances{Stock: 1, Available: 1 - held - sold, Held: held, Sold: sold}
+		return client.Event{ID: kind + row, Type: kind, SKU: sku, Stock: balances, Data: []byte(data)}
+	}
+	const first, second, other = "hnz51z0t111", "hj151z0t111", "hj151z0t112"
+	good := []client.Event{
+		event("order.held", "c.a", first, 1, 0), event("order.confirmed", "c.a", first, 0, 1),
+		event("order.held", "c.b", second, 1, 0), event("order.confirmed", "c.b", second, 0, 1),
+	}
+	after := func(n int, e client.Event) []client.Event { return append(slices.Clone(good[:n]), e) }
+	c := &catalogue{name: "c", skus: []string{"c.a", "c.b"}, log: sale.NewLog(1)}
+	c.log.AddSKUs(sale.SKU{Name: "c.a", Stock: 1}, sale.SKU{Name: "c.b", Stock: 1})
+	cart := sale.Cart{Key: "k", User: "ann", Lines: []sale.Line{{SKU: "c.a", Qty: 1}, {SKU: "c.b", Qty: 1}}}
+	c.log.PlacedCart(cart, sale.Reply{Status: sale.Accepted, ID: first}, cart.Lines)
+	c.log.Updated(sale.Update{Order: cart.Order(), ID: first, Step: sale.Pay, Payment: "p"}, sale.Accepted)
+	streamOf := func(events []client.Event) *stream {
+		s := newStream("stream")
+		s.open(c.name)
+		if _, err := s.apply(client.FeedPage{Events: events}); err != nil {
+			t.Fatal(err)
+		}
+		return s
+	}
+	for name, test := range map[string]struct {
+		events []client.Event
+		want   string
+	}{
+		"intact":     {good, "<nil>"},
+		"lost":       {nil, "lost 1"},
+		"partial":    {after(3, event("order.expired", "c.b", second, 0, 0)), "partial 1"},
+		"duplicated": {after(4, good[2]), "but the orders hold"},
+		"oversold":   {after(4, event("order.held", "c.b", other, 1, 1)), "Available:-1"},
+		"repeated":   {after(4, good[3]), "differ"},
+		"deleted":    {after(4, event("sku.deleted", "c.b", second, 0, 1)), "deleted 1 times"},
+	} {
+		_, inFeed := checkEvents(c, streamOf(test.events), streamOf(good))
+		_, inWebhooks := checkEvents(c, streamOf(good), streamOf(test.events))
+		if !strings.Contains(fmt.Sprint(inFeed), test.want) || !strings.Contains(fmt.Sprint(inWebhooks), test.want) {
+			t.Errorf("%s: got %v and %v, want %q", name, inFeed, inWebhooks, test.want)
+		}
+	}
+}
+
+func TestFeatureWithoutSuccessIsMissing(t *testing.T) {
+	var c counts
+	c.add("orders", 1)
+	c.add("returns", 0)
+	if got := c.missing([]string{"orders", "returns", "refunds"}); !slices.Equal(got, []string{"returns", "refunds"}) {
+		t.Errorf("missing: %q", got)
+	}
+}

@@ -1,0 +1,181 @@
+//go:build linux
+
+package soaktest
+
+import (
+	"cmp"
+	"context"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"text/tabwriter"
+	"time"
+
+	"holdfast/internal/waittest"
+)
+
+var (
+	duration  = flag.Duration("duration", 0, "how long TestSoak runs; 0 skips it")
+	seed      = flag.Uint64("seed", 0, "seed of the buyers and the faults; 0 is random")
+	rate      = flag.Int("rate", 25, "buyers per second")
+	database  = flag.String("database", "postgres", "postgres or mysql")
+	binary    = flag.String("binary", "holdfast", "the program under test")
+	outputDir = flag.String("dir", "", "new directory for data, logs and samples (default: a temporary one)")
+	retention = flag.Duration("retention", 4*time.Minute, "retention of orders; the feed keeps events twice as long")
+)
+
+const (
+	// roundTime is how long a round starts new faults.
+	roundTime = 45 * time.Second
+	// minRate gives every feature buyers in every round.
+	minRate = 5
+)
+
+// soak is one run.
+type soak struct {
+	*cluster
+	started        time.Time
+	random         *rand.Rand // only for the test's goroutine
+	counts         counts
+	feed, webhooks *stream
+	lasting        *catalogue
+	lastKey        atomic.Int64
+	nextFaults     []string
+	injected       int
+	samples        [len(zones)][]usage // by zone and round
+	hashed         map[uint32]uint64   // by shard: the index of the last compared state hash
+	retiredRows    int                 // in the database, of deleted catalogues
+}
+
+func TestSoak(t *testing.T) {
+	if *duration == 0 {
+		t.Skip("skipped: run make soak, or pass -args -duration 1h")
+	}
+	s := startSoak(t)
+	var previous *catalogue
+	for round := 1; time.Since(s.started) < *duration || s.injected < len(faults); round++ {
+		current := s.openRound(round)
+		injected := s.sell(current, previous)
+		s.check(current)
+		s.check(s.lasting)
+		if previous != nil {
+			s.check(previous)
+			s.retire(previous)
+		}
+		s.await("the replicas are identical", s.checkHashes)
+		s.checkLogs()
+		s.measure(round)
+		t.Logf("%v round %d: %d orders; n1 has %v; %s", time.Since(s.started).Round(time.Second), round,
+			current.log.Accepted(), s.samples[0][round-1], strings.Join(injected, ", "))
+		previous = current
+	}
+	s.checkRowCount(s.retiredRows + previous.rows + s.lasting.rows)
+	if missing := s.counts.missing(slices.Concat(features, faultNames())); len(missing) > 0 {
+		t.Errorf("never succeeded: %s", strings.Join(missing, ", "))
+	}
+	if least := levelRetentions * *retention; *duration < least {
+		t.Logf("growth is not judged in a run of less than %v", least)
+		return
+	}
+	s.must(checkLevel(s.samples[0]))
+}
+
+func startSoak(t *testing.T) *soak {
+	if *rate < minRate {
+		t.Fatalf("-rate %d: must be at least %d", *rate, minRate)
+	}
+	if end, limited := t.Deadline(); limited && time.Until(end) < *duration+waittest.Patience {
+		t.Fatal("the test's timeout is too short for -duration; pass -timeout 0")
+	}
+	*seed = cmp.Or(*seed, rand.Uint64())
+	t.Logf("again: make soak SOAK_FLAGS='-duration %v -seed %d -rate %d -database %s -retention %v'",
+		*duration, *seed, *rate, *database, *retention)
+	s := &soak{
+		cluster: startCluster(t), random: rand.New(rand.NewPCG(*seed, 0)), started: time.Now(),
+		feed: newStream("feed"), webhooks: newStream("webhooks"), hashed: make(map[uint32]uint64),
+	}
+	t.Cleanup(s.report)
+	s.followEvents()
+	s.lasting = s.openCatalogue("lasting")
+	return s
+}
+
+// sell injects faults under load, and returns their names when all buyers have finished.
+func (s *soak) sell(current, previous *catalogue) (injected []string) {
+	open, closeDoors := context.WithCancel(s.t.Context())
+	defer closeDoors()
+	random := rand.New(rand.NewPCG(s.random.Uint64(), 0))
+	s.load.Go(func() { s.sendBuyers(open, current, random) })
+	s.spawn(&s.load, func() error { return s.runRaffle(current) })
+	s.spawn(&s.load, func() error { return s.sendCounts(current) })
+	if previous != nil {
+		s.spawn(&s.load, func() error { return s.deleteSKUs(previous) })
+	}
+	for end := time.Now().Add(roundTime); time.Now().Before(end); {
+		s.sleepUpTo(4 * time.Second)
+		injected = append(injected, s.injectFault())
+	}
+	closeDoors()
+	s.load.Wait()
+	return injected
+}
+
+func (s *soak) sleepUpTo(most time.Duration) {
+	s.sleep(time.Duration(s.random.Int64N(int64(most))))
+}
+
+// report prints the figures, also after a failure.
+func (s *soak) report() {
+	var text strings.Builder
+	table := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
+	for _, name := range slices.Concat(features, faultNames()) {
+		fmt.Fprintf(table, "%s\t%d\n", name, s.counts.get(name))
+	}
+	fmt.Fprintln(table, "\nzone\tmedian of\tfirst third\tmiddle third\tlast third")
+	for zone, samples := range s.samples {
+		for i, r := range resources {
+			m := medians(samples, i)
+			fmt.Fprintf(table, "%s\t%s\t%.1f\t%.1f\t%.1f\n", zones[zone], r.name, m[0], m[1], m[2])
+		}
+	}
+	s.must(table.Flush())
+	s.t.Logf("%d faults in %v:\n%s", s.injected, time.Since(s.started).Round(time.Second), &text)
+}
+
+// features must each succeed at least once in a run.
+var features = []string{
+	"orders", "single orders", "carts across shards", "changed carts", "orders with pools", "orders with coupons",
+	"orders with gifts", "orders from quotes", "orders from the waiting room", "raffle entries", "paid wins", "verified draws",
+	"payments", "cancellations", "expired rows", "returns", "refunds", "refusals", "resolved unknown outcomes",
+	"stock counts", "deleted SKUs", "orders read back", "events in feed and webhooks", "repeated webhooks",
+}
+
+// counts has the successes by feature or fault. It is safe for concurrent use.
+type counts struct {
+	mu     sync.Mutex
+	byName map[string]int
+}
+
+func (c *counts) add(name string, n int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.byName == nil {
+		c.byName = make(map[string]int)
+	}
+	c.byName[name] += n
+}
+
+func (c *counts) get(name string) int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.byName[name]
+}
+
+func (c *counts) missing(names []string) []string {
+	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return c.get(name) > 0 })
+}
