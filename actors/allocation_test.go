@@ -9,6 +9,7 @@ import (
 
 	"holdfast/internal/longtest"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // These tests run in virtual time.
@@ -16,7 +17,7 @@ import (
 func after(d time.Duration) stock.Time { return stock.TimeOf(time.Now().Add(d)) }
 
 // raffle returns a SKU that is drawn in a minute, and closes in an hour.
-func raffle(sku string, units int64, hot bool) *stock.Create {
+func raffle(sku string, units int64, hot bool) *ledger.Create {
 	c := spec(sku, units, hot)
 	c.Spec.Allocation, c.Spec.LimitPerUser, c.Seed = stock.AllocationRaffle, 1, stock.Hash{1}
 	c.Spec.DrawAt, c.Spec.ClosesAt = after(time.Minute), after(time.Hour)
@@ -39,14 +40,14 @@ func inVirtualTime(t *testing.T, test func(t *testing.T, n *node, hot bool)) {
 func (n *node) enterCrowd(sku string, entries int) {
 	const group = 2000
 	for first := 0; first < entries; first += group {
-		var orders, cancels []stock.Request
+		var orders, cancels []ledger.Request
 		for i := first; i < first+group; i++ {
 			orders = append(orders, place(sku, fmt.Sprint("u", i), fmt.Sprint("k", i)))
 		}
 		for i, out := range n.gateway.DoAll(n.t.Context(), orders) {
 			want(n.t, "an entry", out, stock.OK)
 			if i%2 == 1 {
-				cancels = append(cancels, &stock.Cancel{Order: out.Order.ID})
+				cancels = append(cancels, &ledger.Cancel{Order: out.Order.ID})
 			}
 		}
 		for _, out := range n.gateway.DoAll(n.t.Context(), cancels) {
@@ -58,11 +59,11 @@ func (n *node) enterCrowd(sku string, entries int) {
 // mostRowsPerEntry replays the log, and returns the most orders that a log entry with an Expire
 // changed.
 func (n *node) mostRowsPerEntry() (most int) {
-	book := stock.NewBook()
-	n.log.each(n.t, func(index uint64, h stock.Header, c stock.Command, _ bool) {
+	book := ledger.NewBook()
+	n.log.each(n.t, func(index uint64, h ledger.Header, c ledger.Command, _ bool) {
 		book.Apply(book.Begin(h, index), c)
-		if isA[*stock.Expire](c) {
-			most = max(most, len(book.Changes(stock.Span{Since: index - 1, Durable: index - 1, Limit: math.MaxInt}).Orders))
+		if isA[*ledger.Expire](c) {
+			most = max(most, len(book.Changes(ledger.Span{Since: index - 1, Durable: index - 1, Limit: math.MaxInt}).Orders))
 		}
 	})
 	return most
@@ -115,7 +116,7 @@ func (n *node) wantNoExpiryUntil(at stock.Time) {
 
 func (n *node) wantState(id stock.OrderID, state stock.State) {
 	n.t.Helper()
-	if o := n.must(&stock.GetOrder{Order: id}).Order; o.State != state {
+	if o := n.must(&ledger.GetOrder{Order: id}).Order; o.State != state {
 		n.t.Errorf("order %v is %v, want %v", id, o.State, state)
 	}
 }
@@ -127,17 +128,17 @@ func TestAllocationStepsWaitForACommand(t *testing.T) {
 		awaiting := raffle("awaiting", 1, hot)
 		awaiting.Spec.PublicSource = "the lottery"
 		var entries []stock.OrderID
-		for _, c := range []*stock.Create{raffle("empty", 0, hot), raffle("frozen", 1, hot), awaiting} {
+		for _, c := range []*ledger.Create{raffle("empty", 0, hot), raffle("frozen", 1, hot), awaiting} {
 			n.must(c)
 			entries = append(entries, n.must(place(c.Spec.SKU, "ada", "k")).Order.ID)
 		}
-		n.must(&stock.Freeze{SKU: "frozen", Frozen: true})
+		n.must(&ledger.Freeze{SKU: "frozen", Frozen: true})
 		advance(2 * time.Minute)
 		n.wantNoExpiryUntil(after(30 * time.Minute))
-		for i, resume := range []stock.Request{
-			&stock.Adjust{Meta: stock.Meta{Key: "a"}, SKU: "empty", Delta: 1},
-			&stock.Freeze{SKU: "frozen"},
-			&stock.SubmitDraw{SKU: "awaiting", PublicValue: "7"},
+		for i, resume := range []ledger.Request{
+			&ledger.Adjust{Meta: ledger.Meta{Key: "a"}, SKU: "empty", Delta: 1},
+			&ledger.Freeze{SKU: "frozen"},
+			&ledger.SubmitDraw{SKU: "awaiting", PublicValue: "7"},
 		} {
 			n.wantState(entries[i], stock.StateEntered)
 			n.must(resume)
@@ -155,14 +156,14 @@ func TestNewLeaderContinuesTheDraw(t *testing.T) {
 		n.wantNoExpiryUntil(after(20 * time.Minute))
 		n.elect(3, false)
 		advance(time.Second)
-		if o := n.must(&stock.GetOrder{Order: id}).Order; o.State != stock.StateHeld || o.ExpiresAt < after(9*time.Minute) {
+		if o := n.must(&ledger.GetOrder{Order: id}).Order; o.State != stock.StateHeld || o.ExpiresAt < after(9*time.Minute) {
 			t.Errorf("the outage has cost the winner time: %+v", o)
 		}
 	})
 }
 
 // job returns a SKU that closes in a minute, and is due for its deletion a minute later.
-func job(hot bool) *stock.Create {
+func job(hot bool) *ledger.Create {
 	c := spec("job", 1, hot)
 	c.Spec.ClosesAt, c.Spec.DeleteAfterMS = after(time.Minute), time.Minute.Milliseconds()
 	return c
@@ -178,21 +179,21 @@ func (n *node) flushFor(d time.Duration) {
 
 func (n *node) wantJob(when string, code stock.Code) {
 	n.t.Helper()
-	want(n.t, when, n.do(&stock.GetSKU{SKU: "job"}), code)
+	want(n.t, when, n.do(&ledger.GetSKU{SKU: "job"}), code)
 }
 
-func (n *node) deletions() int { return n.log.count(n.t, isA[*stock.Delete]) }
+func (n *node) deletions() int { return n.log.count(n.t, isA[*ledger.Delete]) }
 
 func TestTimedDeletionLeavesNothingBehind(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, n *node, hot bool) {
 		n.must(job(hot))
-		n.must(&stock.Confirm{Order: n.must(place("job", "ada", "k")).Order.ID, PaymentID: "p"})
+		n.must(&ledger.Confirm{Order: n.must(place("job", "ada", "k")).Order.ID, PaymentID: "p"})
 		n.flushFor(2*time.Minute - time.Second)
 		n.wantJob("before its time", stock.OK)
 		n.flushFor(time.Minute)
 		n.wantJob("after its time", stock.SKUNotFound)
 		ledgers := 0
-		count := &visitor{book: func(b *stock.Book) { b.Each(func(*stock.Ledger) { ledgers++ }) }}
+		count := &visitor{book: func(b *ledger.Book) { b.Each(func(*ledger.Ledger) { ledgers++ }) }}
 		if err := n.replica.visit(t.Context(), count); err != nil {
 			t.Fatal(err)
 		}
@@ -210,7 +211,7 @@ func TestTimedDeletionWaitsForAHold(t *testing.T) {
 		if n.deletions() > 7 {
 			t.Errorf("%d attempts in a minute", n.deletions())
 		}
-		n.must(&stock.Confirm{Order: id, PaymentID: "p"})
+		n.must(&ledger.Confirm{Order: id, PaymentID: "p"})
 		n.flushFor(15 * time.Second)
 		n.wantJob("after the payment", stock.SKUNotFound)
 	})
@@ -219,10 +220,10 @@ func TestTimedDeletionWaitsForAHold(t *testing.T) {
 func TestTimedDeletionFollowsAPatch(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, n *node, hot bool) {
 		n.must(job(hot))
-		n.must(&stock.Update{SKU: "job", Patch: stock.Patch{DeleteAfterMS: new(int64(0))}})
+		n.must(&ledger.Update{SKU: "job", Patch: stock.Patch{DeleteAfterMS: new(int64(0))}})
 		n.flushFor(3 * time.Minute)
 		n.wantJob("without the setting", stock.OK)
-		n.must(&stock.Update{SKU: "job", Patch: stock.Patch{DeleteAfterMS: new(int64(1000))}})
+		n.must(&ledger.Update{SKU: "job", Patch: stock.Patch{DeleteAfterMS: new(int64(1000))}})
 		n.flushFor(15 * time.Second)
 		n.wantJob("with the setting", stock.SKUNotFound)
 	})
@@ -234,9 +235,9 @@ func TestTimedDeletionSparesTheSuccessor(t *testing.T) {
 		c := job(hot)
 		first := n.must(c).SKU.Number
 		n.flushFor(3 * time.Minute)
-		successor := &stock.Create{Spec: c.Spec}
-		keep := &stock.Update{SKU: "job", Patch: stock.Patch{DeleteAfterMS: new(int64(0))}}
-		n.inOneEntry(successor, &stock.Delete{SKU: "job", Purge: true, Number: first}, keep)
+		successor := &ledger.Create{Spec: c.Spec}
+		keep := &ledger.Update{SKU: "job", Patch: stock.Patch{DeleteAfterMS: new(int64(0))}}
+		n.inOneEntry(successor, &ledger.Delete{SKU: "job", Purge: true, Number: first}, keep)
 		n.wantJob("the successor", stock.OK)
 	})
 }
@@ -252,8 +253,8 @@ func TestTimedDeletionSurvivesALostProposalAndALeaderChange(t *testing.T) {
 		}
 		lost := false
 		n.log.decide(func(data []byte) (bool, error) {
-			p, _ := stock.DecodeProposal(data)
-			if !lost && len(p.Commands) > 0 && isA[*stock.Delete](p.Commands[0]) {
+			p, _ := ledger.DecodeProposal(data)
+			if !lost && len(p.Commands) > 0 && isA[*ledger.Delete](p.Commands[0]) {
 				lost = true
 				return false, stock.ErrNotExecuted
 			}

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // BenchmarkGateway measures orders and sold-out refusals over an in-memory log with one voter.
@@ -35,7 +36,7 @@ func benchmarkGateway(b *testing.B, units int64, hot bool, batch int) {
 	var keys atomic.Int64
 	b.ReportAllocs()
 	b.RunParallel(func(pb *testing.PB) {
-		reqs := make([]stock.Request, batch)
+		reqs := make([]ledger.Request, batch)
 		for {
 			filled := 0
 			for ; filled < batch && pb.Next(); filled++ {
@@ -63,7 +64,7 @@ func BenchmarkReplicaApply(b *testing.B) {
 			for b.Loop() {
 				b.StopTimer()
 				s := newGateway(Config{Logger: slog.New(slog.DiscardHandler)})
-				r := s.NewReplica(ReplicaConfig{Shard: 1, Log: &testLog{}, Init: stock.Init{Partitions: allPartitions(), Settings: stock.DefaultSettings()}})
+				r := s.NewReplica(ReplicaConfig{Shard: 1, Log: &testLog{}, Init: ledger.Init{Partitions: allPartitions(), Settings: stock.DefaultSettings()}})
 				log := benchLog(b, orders, entries, skus)
 				b.StartTimer()
 				for i, data := range log {
@@ -86,9 +87,9 @@ func BenchmarkReplicaApply(b *testing.B) {
 
 func benchLog(b *testing.B, orders, entries, skus int) (log [][]byte) {
 	b.Helper()
-	w := stock.NewProposalWriter(1 << 20)
-	seal := func(commands ...stock.Command) {
-		w.Reset(stock.Header{Term: 1})
+	w := ledger.NewProposalWriter(1 << 20)
+	seal := func(commands ...ledger.Command) {
+		w.Reset(ledger.Header{Term: 1})
 		for _, c := range commands {
 			if err := w.Add(c); err != nil {
 				b.Fatal(err)
@@ -96,12 +97,12 @@ func benchLog(b *testing.B, orders, entries, skus int) (log [][]byte) {
 		}
 		log = append(log, w.Seal(stock.Time(1000+len(log))))
 	}
-	seal(&stock.Init{Partitions: allPartitions(), Settings: stock.DefaultSettings()})
+	seal(&ledger.Init{Partitions: allPartitions(), Settings: stock.DefaultSettings()})
 	for i := range skus {
 		seal(spec(fmt.Sprint("sku", i), 1<<40, false))
 	}
 	for e := range entries {
-		commands := make([]stock.Command, orders)
+		commands := make([]ledger.Command, orders)
 		for i := range commands {
 			n := e*orders + i
 			commands[i] = place(fmt.Sprint("sku", n%skus), fmt.Sprint("user", n), fmt.Sprint("key", n))

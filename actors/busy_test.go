@@ -7,9 +7,10 @@ import (
 	"time"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
-func orders(sku, prefix string, n int) (reqs []stock.Request) {
+func orders(sku, prefix string, n int) (reqs []ledger.Request) {
 	for i := range n {
 		reqs = append(reqs, place(sku, "u", fmt.Sprint(prefix, i)))
 	}
@@ -30,10 +31,10 @@ func TestOneSKUGetsHalfOfTheTokens(t *testing.T) {
 			answers := make(chan []stock.Outcome, 1)
 			go func() { answers <- n.gateway.DoAll(t.Context(), reqs) }()
 			synctest.Wait()
-			if out := n.do(&stock.Cancel{Order: held}); out.Code != stock.Overloaded || out.Detail.Bound != boundPendingPerSKU {
+			if out := n.do(&ledger.Cancel{Order: held}); out.Code != stock.Overloaded || out.Detail.Bound != boundPendingPerSKU {
 				t.Errorf("cancel: %v %+v", out.Code, out.Detail)
 			}
-			freeze := n.begin(t.Context(), &stock.Freeze{SKU: "shoe", Frozen: true})
+			freeze := n.begin(t.Context(), &ledger.Freeze{SKU: "shoe", Frozen: true})
 			synctest.Wait()
 			release()
 			want(t, "freeze", <-freeze, stock.OK)
@@ -69,7 +70,7 @@ func TestOneCallerLeavesTokensForOthers(t *testing.T) {
 			send := func(caller, sku string, count int) <-chan []stock.Outcome {
 				reqs, answers := orders(sku, "", count), make(chan []stock.Outcome, 1)
 				for _, r := range reqs {
-					r.(*stock.Place).Caller = caller
+					r.(*ledger.Place).Caller = caller
 				}
 				go func() { answers <- n.gateway.DoAll(t.Context(), reqs) }()
 				synctest.Wait()
@@ -100,17 +101,17 @@ func TestOneCallerLeavesTokensForOthers(t *testing.T) {
 // A key with the role view causes up to 1,000 reads with each listing.
 func TestReadsLeaveTokensForOrders(t *testing.T) {
 	r := &Replica{cfg: ReplicaConfig{MaxTokens: 64}}
-	acquire := func(req stock.Request) int { return r.acquire(1000, req, r.shareOf(stock.PartyOf(req))) }
-	order, lookup := &stock.Place{Meta: stock.Meta{Caller: "shop"}}, &stock.GetOrder{Caller: "partner"}
-	got := [...]int{acquire(&stock.GetSKU{}), acquire(lookup), acquire(lookup), acquire(order)}
+	acquire := func(req ledger.Request) int { return r.acquire(1000, req, r.shareOf(ledger.PartyOf(req))) }
+	order, lookup := &ledger.Place{Meta: ledger.Meta{Caller: "shop"}}, &ledger.GetOrder{Caller: "partner"}
+	got := [...]int{acquire(&ledger.GetSKU{}), acquire(lookup), acquire(lookup), acquire(order)}
 	if got != [...]int{56, 4, 0, 2} {
 		t.Errorf("listings, two floods of lookups, and orders got %v tokens", got)
 	}
 }
 
 func TestShareOfACallerCostsNoAllocation(t *testing.T) {
-	r, order := &Replica{}, &stock.Place{Meta: stock.Meta{Caller: "shop"}}
-	if n := testing.AllocsPerRun(100, func() { r.shareOf(stock.PartyOf(order)) }); n != 0 {
+	r, order := &Replica{}, &ledger.Place{Meta: ledger.Meta{Caller: "shop"}}
+	if n := testing.AllocsPerRun(100, func() { r.shareOf(ledger.PartyOf(order)) }); n != 0 {
 		t.Errorf("%v allocations", n)
 	}
 }
@@ -138,8 +139,8 @@ func TestSKUStaysChargedWhileItHoldsShardTokens(t *testing.T) {
 
 func TestQueueExchangesLeaveTokensForOperators(t *testing.T) {
 	r := &Replica{cfg: ReplicaConfig{MaxTokens: 10}}
-	r.acquire(1000, &stock.Place{}, nil)
-	if r.acquire(1000, &stock.SyncQueue{}, nil) == 0 || r.acquire(1, &stock.Freeze{}, nil) == 0 {
+	r.acquire(1000, &ledger.Place{}, nil)
+	if r.acquire(1000, &ledger.SyncQueue{}, nil) == 0 || r.acquire(1, &ledger.Freeze{}, nil) == 0 {
 		t.Error("an exchange or a freeze was rejected on a full shard")
 	}
 }
@@ -165,10 +166,10 @@ func TestHotSKUIsDetected(t *testing.T) {
 			t.Fatal("promoted without a log entry")
 		}
 		advance(promotionTimeoutMS * time.Millisecond)
-		if !hotAfter(11) || !n.must(&stock.GetSKU{SKU: "shoe"}).SKU.Hot {
+		if !hotAfter(11) || !n.must(&ledger.GetSKU{SKU: "shoe"}).SKU.Hot {
 			t.Fatal("not promoted above the threshold")
 		}
-		if !hotAfter(100) || !hotAfter(0) || n.log.count(t, isA[*stock.Update]) != 1 {
+		if !hotAfter(100) || !hotAfter(0) || n.log.count(t, isA[*ledger.Update]) != 1 {
 			t.Error("the promotion was repeated or undone")
 		}
 		n.sameAsReplay()
@@ -180,11 +181,11 @@ func TestCatalogueKeepsNoHandlers(t *testing.T) {
 		n := start(t, nil)
 		defer n.close()
 		for _, sku := range []string{"counted", "listed", "sold", "sold-out"} {
-			n.must(&stock.Upsert{SKU: sku, Stock: new(int64(0))})
+			n.must(&ledger.Upsert{SKU: sku, Stock: new(int64(0))})
 		}
 		advance(time.Second)
 		for _, sku := range []string{"counted", "sold"} {
-			n.must(&stock.Upsert{SKU: sku, Count: &stock.Count{OnHand: 1, At: n.replica.clock.now()}})
+			n.must(&ledger.Upsert{SKU: sku, Count: &ledger.Count{OnHand: 1, At: n.replica.clock.now()}})
 		}
 		n.must(place("sold", "ann", "a"))
 		want(t, "an order", n.do(place("sold-out", "ann", "a")), stock.SoldOut)
@@ -204,7 +205,7 @@ func TestHotDetectionIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := start(t, func(c *ReplicaConfig) { c.HotRPS = 4 })
 		defer n.close()
-		var reqs []stock.Request
+		var reqs []ledger.Request
 		for i := range maxHotDetected + 10 {
 			n.must(spec(fmt.Sprint("sku", i), 10, i < 3))
 			reqs = append(reqs, orders(fmt.Sprint("sku", i), "", 2)...)

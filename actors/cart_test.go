@@ -8,21 +8,22 @@ import (
 	"time"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // beginCart creates the SKUs "cap" and "shoe", and opens a transaction for one unit of each.
 func (n *node) beginCart(hot bool) *stock.Transaction {
 	n.t.Helper()
-	plan := stock.Plan{HoldTTLMS: 60_000, MaxHoldMS: 60_000}
+	plan := ledger.Plan{HoldTTLMS: 60_000, MaxHoldMS: 60_000}
 	for _, sku := range []string{"cap", "shoe"} {
 		created := n.must(spec(sku, 1, hot)).SKU
 		plan.Parts = append(plan.Parts, stock.Part{Address: stock.Address{SKU: sku, Number: created.Number}, Qty: 1})
 	}
-	return n.must(&stock.BeginPlace{Meta: stock.Meta{Key: "cart"}, SKU: "cap", User: "ann", Plan: plan}).Transaction
+	return n.must(&ledger.BeginPlace{Meta: ledger.Meta{Key: "cart"}, SKU: "cap", User: "ann", Plan: plan}).Transaction
 }
 
-func checkOf(sku string, qty int64) *stock.Check {
-	return &stock.Check{SKU: sku, Ask: stock.Ask{User: "bob", Qty: qty}}
+func checkOf(sku string, qty int64) *ledger.Check {
+	return &ledger.Check{SKU: sku, Ask: ledger.Ask{User: "bob", Qty: qty}}
 }
 
 func TestCompletionPassesEveryOverload(t *testing.T) {
@@ -32,21 +33,21 @@ func TestCompletionPassesEveryOverload(t *testing.T) {
 			n := start(t, func(c *ReplicaConfig) { c.MaxTokens = 8 })
 			defer n.close()
 			tx := n.beginCart(hot)
-			n.must(tx.Prepare(tx.Voters[0], "ann", nil))
+			n.must(ledger.NewPrepare(tx, tx.Voters[0], "ann", nil))
 
 			n.gateway.cfg.LogFull = func() bool { return true }
-			n.replica.SetMemoryPressure(stock.CriticalPressure)
+			n.replica.SetMemoryPressure(ledger.CriticalPressure)
 			n.gateway.Drain()
 			for _, sku := range []string{"cap", "shoe"} {
 				n.replica.directory.find(sku).tokens.Add(8)
 				defer n.replica.directory.find(sku).release(8)
 			}
-			taken := n.replica.acquire(1000, &stock.Freeze{}, nil)
+			taken := n.replica.acquire(1000, &ledger.Freeze{}, nil)
 			defer n.replica.tokens.Add(-int64(taken))
 
-			d := n.must(tx.Decide(true)).Decision
-			n.must(d.Resolve(d.To[0]))
-			n.must(d.Done())
+			d := n.must(ledger.NewDecide(tx, true)).Decision
+			n.must(ledger.NewResolve(d, d.To[0]))
+			n.must(ledger.NewDone(d))
 			if held := n.available("shoe").Held; held != 1 {
 				t.Errorf("the participant holds %d units, want 1", held)
 			}
@@ -64,10 +65,10 @@ func TestCheckObeysTheLimitsOfAnOrder(t *testing.T) {
 			n.must(spec("shoe", 1, hot))
 			entries := n.log.length()
 			n.must(checkOf("shoe", 1))
-			n.replica.SetMemoryPressure(stock.HighPressure)
+			n.replica.SetMemoryPressure(ledger.HighPressure)
 			want(t, "under memory pressure", n.do(checkOf("shoe", 1)), stock.Overloaded)
 			want(t, "a refusal under memory pressure", n.do(checkOf("shoe", 2)), stock.InsufficientStock)
-			n.replica.SetMemoryPressure(stock.NoPressure)
+			n.replica.SetMemoryPressure(ledger.NoPressure)
 			n.gateway.cfg.LogFull = func() bool { return true }
 			want(t, "with a full log", n.do(checkOf("shoe", 1)), stock.Overloaded)
 			if n.log.length() != entries {
@@ -137,7 +138,7 @@ func TestLeaderReportsUnacknowledgedDecisions(t *testing.T) {
 			if d == nil {
 				t.Fatal("the new term did not report the decision")
 			}
-			n.must(d.Done())
+			n.must(ledger.NewDone(d))
 			if reports.open() != nil {
 				t.Error("the decision is still reported after Done")
 			}

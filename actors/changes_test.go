@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // sink models storage: a row overwrites older versions only (rule R26).
@@ -63,7 +64,7 @@ func (s *sink) take(t testing.TB, r *Replica, limit int) bool {
 // again later may be missing.
 func (s *sink) check(t testing.TB, l *testLog) {
 	t.Helper()
-	orders, skus := rows(l.replay(t, stock.NewBook(), 0))
+	orders, skus := rows(l.replay(t, ledger.NewBook(), 0))
 	if len(orders) == 0 || len(orders) != len(s.orders) || len(skus) != len(s.skus) {
 		t.Errorf("%d orders and %d SKUs in the log, %d and %d in the sink", len(orders), len(skus), len(s.orders), len(s.skus))
 	}
@@ -79,7 +80,7 @@ func (s *sink) check(t testing.TB, l *testLog) {
 		}
 	}
 	final := orders
-	book, at := stock.NewBook(), uint64(0)
+	book, at := ledger.NewBook(), uint64(0)
 	for _, cursor := range slices.Sorted(maps.Keys(s.history)) {
 		l.replayTo(t, book, at, cursor)
 		at = cursor
@@ -92,9 +93,9 @@ func (s *sink) check(t testing.TB, l *testLog) {
 	}
 }
 
-func rows(b *stock.Book) (map[stock.OrderID]stock.Order, map[uint32]stock.SKU) {
+func rows(b *ledger.Book) (map[stock.OrderID]stock.Order, map[uint32]stock.SKU) {
 	orders, skus := make(map[stock.OrderID]stock.Order), make(map[uint32]stock.SKU)
-	b.Each(func(l *stock.Ledger) {
+	b.Each(func(l *ledger.Ledger) {
 		for _, o := range l.Orders() {
 			orders[o.ID] = o
 		}
@@ -174,12 +175,12 @@ func (n *node) traffic(skus []string, w, count int) {
 		id := out.Order.ID
 		switch i % 5 {
 		case 0:
-			n.do(&stock.Cancel{Order: id})
+			n.do(&ledger.Cancel{Order: id})
 		case 1:
-			n.do(&stock.Confirm{Order: id, PaymentID: "p"})
+			n.do(&ledger.Confirm{Order: id, PaymentID: "p"})
 		case 2:
-			n.do(&stock.Confirm{Order: id, PaymentID: "p"})
-			n.do(&stock.Return{Meta: stock.Meta{Key: fmt.Sprint("r", w, "-", i)}, Order: id, Restock: i%2 == 0})
+			n.do(&ledger.Confirm{Order: id, PaymentID: "p"})
+			n.do(&ledger.Return{Meta: ledger.Meta{Key: fmt.Sprint("r", w, "-", i)}, Order: id, Restock: i%2 == 0})
 		}
 	}
 }

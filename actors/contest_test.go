@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // contest is an in-memory group of three replicas. A deposed leader is notified late. Until then it
@@ -58,7 +59,7 @@ func newContest(t *testing.T, seed uint64, lying bool) *contest {
 		}
 		m.gateway = newGateway(Config{Logger: slog.New(slog.DiscardHandler)})
 		m.replica = m.gateway.NewReplica(ReplicaConfig{
-			Shard: 1, Log: m, Init: stock.Init{Partitions: allPartitions(), Settings: stock.DefaultSettings()},
+			Shard: 1, Log: m, Init: ledger.Init{Partitions: allPartitions(), Settings: stock.DefaultSettings()},
 		})
 		g.members[i] = m
 		go m.run()
@@ -239,7 +240,7 @@ type buyer struct {
 	asked, withdrawn, refused, read int
 }
 
-func (b *buyer) do(m *member, r stock.Request) stock.Outcome {
+func (b *buyer) do(m *member, r ledger.Request) stock.Outcome {
 	g := b.g
 	g.mu.Lock()
 	stale := m.believes != 0 && m.believes != g.term
@@ -271,14 +272,14 @@ func (b *buyer) act(m *member) {
 	case 2:
 		b.cancel(m)
 	case 3:
-		out := b.do(m, &stock.GetSKU{SKU: "shoe"})
+		out := b.do(m, &ledger.GetSKU{SKU: "shoe"})
 		b.expect("a SKU", out, out.Code == stock.OK && (out.SKU.Available == 0) == (b.held != nil))
 		b.read++
 	case 4:
 		if b.last == nil {
 			return
 		}
-		out := b.do(m, &stock.GetOrder{Order: b.last.ID})
+		out := b.do(m, &ledger.GetOrder{Order: b.last.ID})
 		b.expect("an order", out, out.Code == stock.OK && (out.Order.State == stock.StateHeld) == (b.held != nil))
 		b.read++
 	}
@@ -288,7 +289,7 @@ func (b *buyer) place(m *member) {
 	key := fmt.Sprint("k", b.round)
 	out := b.do(m, place("shoe", "u", key))
 	if out.Code == stock.OutcomeUnknown {
-		out = b.resolve(&stock.GetOutcome{SKU: "shoe", Key: key})
+		out = b.resolve(&ledger.GetOutcome{SKU: "shoe", Key: key})
 		if out.Code == stock.OutcomeNotSeen {
 			return
 		}
@@ -306,9 +307,9 @@ func (b *buyer) cancel(m *member) {
 	if b.held == nil {
 		return
 	}
-	out := b.do(m, &stock.Cancel{Order: b.held.ID})
+	out := b.do(m, &ledger.Cancel{Order: b.held.ID})
 	if out.Code == stock.OutcomeUnknown {
-		out = b.resolve(&stock.GetOrder{Order: b.held.ID})
+		out = b.resolve(&ledger.GetOrder{Order: b.held.ID})
 		if out.Code == stock.OK && out.Order.State == stock.StateHeld {
 			return
 		}
@@ -320,7 +321,7 @@ func (b *buyer) cancel(m *member) {
 }
 
 // resolve queries the current leader until the outcome is known.
-func (b *buyer) resolve(q stock.Request) stock.Outcome {
+func (b *buyer) resolve(q ledger.Request) stock.Outcome {
 	for range 1000 {
 		b.g.mu.Lock()
 		leader := b.g.leader

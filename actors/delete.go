@@ -11,6 +11,7 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // recallLedgers demotes the hot SKUs that an entry deletes, and reports whether there are any.
@@ -26,12 +27,12 @@ func (s *shardActor) recallLedgers(ctx actor.Context, e *entry) (waits bool) {
 	}
 	for i := range e.items {
 		cmd := e.items[i].cmd
-		switch c, deletes := cmd.(*stock.Delete); {
+		switch c, deletes := cmd.(*ledger.Delete); {
 		case deletes:
-			if owner := s.book.Owner(&stock.GetSKU{SKU: c.SKU}); owner.Detached() {
+			if owner := s.book.Owner(&ledger.GetSKU{SKU: c.SKU}); owner.Detached() {
 				recall(s.hot[owner.Number])
 			}
-		case stock.TraitsOf(cmd).DeletesShadows:
+		case ledger.TraitsOf(cmd).DeletesShadows:
 			for number, h := range s.hot {
 				if number&stock.ShadowBit != 0 {
 					recall(h)
@@ -62,10 +63,10 @@ func (s *shardActor) resume(ctx actor.Context) {
 
 // mayPromote reports whether a hot SKU can get its actor before the next commands are applied.
 // Otherwise a later command for the SKU promotes it.
-func (s *shardActor) mayPromote(l *stock.Ledger, next []item) bool {
+func (s *shardActor) mayPromote(l *ledger.Ledger, next []item) bool {
 	deletes := func(it item) bool {
-		c, ok := it.cmd.(*stock.Delete)
-		return ok && c.SKU == l.Name() || l.Shadow() && stock.TraitsOf(it.cmd).DeletesShadows
+		c, ok := it.cmd.(*ledger.Delete)
+		return ok && c.SKU == l.Name() || l.Shadow() && ledger.TraitsOf(it.cmd).DeletesShadows
 	}
 	return s.book.MayDetach(l) && s.hasActorFor(l) && !slices.ContainsFunc(next, deletes)
 }
@@ -96,13 +97,13 @@ func (s *shardActor) retire(h *skuHandler) {
 
 // shadowsAtRisk returns the handlers of the live shadow SKUs if a command for the shard may delete
 // them.
-func (s *shardActor) shadowsAtRisk(c stock.Command) (live []*skuHandler) {
-	if !stock.TraitsOf(c).DeletesShadows {
+func (s *shardActor) shadowsAtRisk(c ledger.Command) (live []*skuHandler) {
+	if !ledger.TraitsOf(c).DeletesShadows {
 		return nil
 	}
-	s.book.EachShadow(func(l *stock.Ledger) {
+	s.book.EachShadow(func(l *ledger.Ledger) {
 		if !l.Deleted() {
-			live = append(live, s.handler(stock.Owner{Ledger: l, Number: l.Number()}))
+			live = append(live, s.handler(ledger.Owner{Ledger: l, Number: l.Number()}))
 		}
 	})
 	return live

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // hotActors returns the number of SKUs that have an actor.
@@ -19,7 +20,7 @@ func (n *node) hotActors() (count int) {
 }
 
 // inOneEntry commits commands as one entry, without admission, as a follower receives them.
-func (n *node) inOneEntry(commands ...stock.Command) {
+func (n *node) inOneEntry(commands ...ledger.Command) {
 	var items []item
 	for _, c := range commands {
 		items = append(items, item{cmd: c, term: n.replica.Term()})
@@ -36,14 +37,14 @@ func TestRetryDoesNotBuyFromTheSuccessor(t *testing.T) {
 			defer n.close()
 			n.must(spec("shoe", 5, hot))
 			first := n.must(place("shoe", "ada", "k")).Order.ID
-			want(t, "a hold", n.do(&stock.Delete{SKU: "shoe"}), stock.SKUInUse)
-			n.must(&stock.Confirm{Order: first, PaymentID: "p"})
-			want(t, "a running sale", n.do(&stock.Delete{SKU: "shoe", Meta: stock.Meta{Retry: true}}), stock.SKUInUse)
+			want(t, "a hold", n.do(&ledger.Delete{SKU: "shoe"}), stock.SKUInUse)
+			n.must(&ledger.Confirm{Order: first, PaymentID: "p"})
+			want(t, "a running sale", n.do(&ledger.Delete{SKU: "shoe", Meta: ledger.Meta{Retry: true}}), stock.SKUInUse)
 			if (n.hotActors() == 1) != hot {
 				t.Errorf("%d actors after a refused deletion", n.hotActors())
 			}
-			n.must(&stock.Freeze{SKU: "shoe", Frozen: true})
-			deletion := &stock.Delete{SKU: "shoe"}
+			n.must(&ledger.Freeze{SKU: "shoe", Frozen: true})
+			deletion := &ledger.Delete{SKU: "shoe"}
 			n.must(deletion)
 			if a, ok := n.replica.Availability("shoe"); ok {
 				t.Errorf("the deleted SKU is published: %+v", a)
@@ -55,7 +56,7 @@ func TestRetryDoesNotBuyFromTheSuccessor(t *testing.T) {
 				t.Errorf("the retry got %+v", again.Order)
 			}
 			n.must(deletion) // a delayed copy
-			n.must(&stock.Return{Meta: stock.Meta{Key: "r"}, Order: first, Restock: true})
+			n.must(&ledger.Return{Meta: ledger.Meta{Key: "r"}, Order: first, Restock: true})
 			if a := n.available("shoe"); a.Available != 7 || n.hotActors() != 0 {
 				t.Errorf("the successor has %+v and %d actors", a, n.hotActors())
 			}
@@ -63,7 +64,7 @@ func TestRetryDoesNotBuyFromTheSuccessor(t *testing.T) {
 			n.settled()
 			n.flushed(n.replica.Applied())
 			advance(15 * time.Second)
-			want(t, "the old order", n.do(&stock.GetOrder{Order: first}), stock.OrderNotFound)
+			want(t, "the old order", n.do(&ledger.GetOrder{Order: first}), stock.OrderNotFound)
 			n.must(place("shoe", "bob", "new"))
 			if (n.hotActors() == 1) != hot {
 				t.Errorf("%d actors after the deleted ledger has left", n.hotActors())
@@ -82,9 +83,9 @@ func TestHotSKUIsDeletedAndCreatedInOneEntry(t *testing.T) {
 		n.must(spec("shoe", 1, true))
 		advance(time.Minute) // The ledger forgets the key of its creation.
 		n.inOneEntry(
-			&stock.Delete{SKU: "shoe"}, spec("shoe", 2, true), &stock.Delete{SKU: "shoe"},
-			spec("shoe", 3, true), place("shoe", "ada", "k"), &stock.Delete{SKU: "shoe"})
-		if sku := n.must(&stock.GetSKU{SKU: "shoe"}).SKU; sku.Number != 3 || sku.Available != 2 || n.hotActors() != 1 {
+			&ledger.Delete{SKU: "shoe"}, spec("shoe", 2, true), &ledger.Delete{SKU: "shoe"},
+			spec("shoe", 3, true), place("shoe", "ada", "k"), &ledger.Delete{SKU: "shoe"})
+		if sku := n.must(&ledger.GetSKU{SKU: "shoe"}).SKU; sku.Number != 3 || sku.Available != 2 || n.hotActors() != 1 {
 			t.Errorf("%+v with %d actors", sku, n.hotActors())
 		}
 		n.sameAsReplay()
@@ -102,8 +103,8 @@ func TestDeletionAnswersWaitingOrders(t *testing.T) {
 			release, _ := n.log.hold()
 			defer release()
 			var answers []<-chan stock.Outcome
-			for _, r := range []stock.Request{
-				&stock.Delete{SKU: "shoe"}, place("shoe", "ada", "k"), place("shoe", "ada", "k"),
+			for _, r := range []ledger.Request{
+				&ledger.Delete{SKU: "shoe"}, place("shoe", "ada", "k"), place("shoe", "ada", "k"),
 				place("shoe", "bob", "parked"), place("shoe", "bob", "parked"),
 			} {
 				answers = append(answers, n.begin(t.Context(), r))
@@ -128,13 +129,13 @@ func TestPurgedSKUsLeaveNothingBehind(t *testing.T) {
 		for i := range 4 {
 			name := fmt.Sprint("shoe", i)
 			n.must(spec(name, 1, i%2 == 0))
-			n.must(&stock.Confirm{Order: n.must(place(name, "ada", "k")).Order.ID, PaymentID: "p"})
-			n.must(&stock.Freeze{SKU: name, Frozen: true})
-			n.must(&stock.Delete{SKU: name, Purge: true})
+			n.must(&ledger.Confirm{Order: n.must(place(name, "ada", "k")).Order.ID, PaymentID: "p"})
+			n.must(&ledger.Freeze{SKU: name, Frozen: true})
+			n.must(&ledger.Delete{SKU: name, Purge: true})
 		}
 		inMemory := func() (count int) {
 			m := &visitor{
-				book:    func(b *stock.Book) { b.Each(func(*stock.Ledger) { count++ }) },
+				book:    func(b *ledger.Book) { b.Each(func(*ledger.Ledger) { count++ }) },
 				handler: func(*skuHandler) { count++ },
 				then:    func() { count += len(n.replica.directory.byNumber) },
 			}

@@ -14,6 +14,7 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // directoryEntry is the part of a SKU that any goroutine may read.
@@ -63,7 +64,7 @@ type directory struct {
 // that is still stopping cannot change the new one.
 type refundSet struct {
 	mu   sync.Mutex
-	skus stock.RefundSKUs
+	skus ledger.RefundSKUs
 }
 
 func (d *directory) refundSet() *refundSet {
@@ -81,7 +82,7 @@ func (r *refundSet) set(k stock.RefundSKU) {
 
 // findRefunds answers from what the actors have published. When a term opens, a hot SKU's actor may
 // still be applying the previous leader's entries. The sender then retries.
-func (s *shardActor) findRefunds(q *stock.FindRefunds) stock.Outcome {
+func (s *shardActor) findRefunds(q *ledger.FindRefunds) stock.Outcome {
 	if s.r.Applied() < s.openedAt {
 		return stock.Outcome{Code: stock.NoLeader}
 	}
@@ -92,7 +93,7 @@ func (s *shardActor) findRefunds(q *stock.FindRefunds) stock.Outcome {
 }
 
 // add returns the entry of a SKU and creates it if necessary.
-func (d *directory) add(l *stock.Ledger) *directoryEntry {
+func (d *directory) add(l *ledger.Ledger) *directoryEntry {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if e := d.byNumber[l.Number()]; e != nil {
@@ -115,7 +116,7 @@ func (d *directory) add(l *stock.Ledger) *directoryEntry {
 }
 
 // removeName hides a deleted SKU from listings and from reads of availability.
-func (d *directory) removeName(l *stock.Ledger) {
+func (d *directory) removeName(l *ledger.Ledger) {
 	d.byName.Delete(l.Name())
 	d.sorted.note(l.Name())
 	d.pools.remove(l)
@@ -207,8 +208,8 @@ func (d *directory) candidates(after string, limit int, filter stock.SKUFilter) 
 
 // of returns the entry for a request about orders. It returns nil for an unknown SKU and for an
 // operator's request, which must succeed even if the SKU has used up its tokens.
-func (d *directory) of(req stock.Request) *directoryEntry {
-	if stock.TraitsOf(req).Class != stock.Client {
+func (d *directory) of(req ledger.Request) *directoryEntry {
+	if ledger.TraitsOf(req).Class != ledger.Client {
 		return nil
 	}
 	target := req.Target()
@@ -238,14 +239,14 @@ func (g *Gateway) List(ctx context.Context, shards []uint32, after string, limit
 	names = slices.DeleteFunc(names, func(name string) bool { return stock.IsShadow(name) != filter.Shadow })
 	slices.Sort(names)
 	skus := make([]stock.SKU, min(limit, len(names)))
-	var reqs []stock.Request
+	var reqs []ledger.Request
 	for _, name := range names[:len(skus)] {
-		reqs = append(reqs, &stock.GetSKU{SKU: name})
+		reqs = append(reqs, &ledger.GetSKU{SKU: name})
 	}
 	// Forces a leadership check even in a shard that lists nothing: a deposed leader could miss new
 	// SKUs (R9).
 	for r := range terms {
-		reqs = append(reqs, &stock.GetSKU{SKU: g.impossibleName(r.shard)})
+		reqs = append(reqs, &ledger.GetSKU{SKU: g.impossibleName(r.shard)})
 	}
 	for i, out := range g.DoAll(ctx, reqs) {
 		switch {
@@ -326,7 +327,7 @@ func (g *Gateway) SKUNames() iter.Seq2[string, bool] {
 type Inspection struct {
 	stock.Availability
 	Stock    int64
-	Expiring [stock.ExpiringSeconds]int64
+	Expiring [ledger.ExpiringSeconds]int64
 	Waves    []stock.Wave `json:",omitempty"`
 }
 
@@ -340,13 +341,13 @@ func (g *Gateway) Inspect(ctx context.Context, sku string, now stock.Time) (Insp
 	}
 	var result atomic.Pointer[Inspection]
 	result.Store(&Inspection{Availability: a, Stock: a.Available + a.Held + a.Sold})
-	inspect := func(l *stock.Ledger, _ uint64) {
+	inspect := func(l *ledger.Ledger, _ uint64) {
 		if l != nil && l.Name() == sku {
 			spec := l.View().Effective()
 			result.Store(&Inspection{l.Availability(), spec.Stock, l.Expiring(now), spec.Waves.List()})
 		}
 	}
-	cold := func(b *stock.Book) { inspect(b.Owner(&stock.GetSKU{SKU: sku}).Ledger, 0) }
+	cold := func(b *ledger.Book) { inspect(b.Owner(&ledger.GetSKU{SKU: sku}).Ledger, 0) }
 	_ = r.visit(ctx, &visitor{book: cold, ledger: inspect})
 	return *result.Load(), true
 }

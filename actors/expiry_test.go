@@ -9,11 +9,12 @@ import (
 	"time"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // These tests run in virtual time.
 
-func holdSpec(sku string, units int64, ttl time.Duration, hot bool) *stock.Create {
+func holdSpec(sku string, units int64, ttl time.Duration, hot bool) *ledger.Create {
 	c := spec(sku, units, hot)
 	c.Spec.HoldTTLMS = ttl.Milliseconds()
 	return c
@@ -24,7 +25,7 @@ const releaseLag = 50 * time.Millisecond
 // expired requires that an order expired in time, by both log time and wall clock.
 func (n *node) expired(o *stock.Order) {
 	n.t.Helper()
-	now := n.must(&stock.GetOrder{Order: o.ID}).Order
+	now := n.must(&ledger.GetOrder{Order: o.ID}).Order
 	if now.State != stock.StateExpired {
 		n.t.Fatalf("order of %v is %v at %v", o.ExpiresAt.Std(), now.State, time.Now())
 	}
@@ -33,7 +34,7 @@ func (n *node) expired(o *stock.Order) {
 	}
 }
 
-func (n *node) expiries() int { return n.log.count(n.t, isA[*stock.Expire]) }
+func (n *node) expiries() int { return n.log.count(n.t, isA[*ledger.Expire]) }
 
 func TestIdleHoldIsReleasedAtItsDeadline(t *testing.T) {
 	forColdAndHot(t, func(t *testing.T, hot bool) {
@@ -91,7 +92,7 @@ func TestLoadedHoldsAreReleasedAtTheirDeadlines(t *testing.T) {
 						// A confirm or an order may release some holds first. The others must still
 						// expire.
 						if i%50 == 0 {
-							n.do(&stock.Confirm{Order: orders[(w+i)%8].ID, PaymentID: "p"})
+							n.do(&ledger.Confirm{Order: orders[(w+i)%8].ID, PaymentID: "p"})
 						}
 					}
 				})
@@ -114,7 +115,7 @@ func TestManyHoldsFallDueAtOnce(t *testing.T) {
 			defer n.close()
 			n.must(holdSpec("shoe", holds, time.Minute, hot))
 			n.must(spec("hat", 1000, false))
-			reqs := make([]stock.Request, holds)
+			reqs := make([]ledger.Request, holds)
 			for i := range reqs {
 				reqs[i] = place("shoe", "u", fmt.Sprint("k", i))
 			}
@@ -150,10 +151,10 @@ func TestManyHoldsFallDueAtOnce(t *testing.T) {
 // largestRelease replays the log and fails when one Expire released more than the bound.
 func (n *node) largestRelease(bound int64) {
 	n.t.Helper()
-	book, most := stock.NewBook(), int64(0)
-	n.log.each(n.t, func(index uint64, h stock.Header, c stock.Command, _ bool) {
+	book, most := ledger.NewBook(), int64(0)
+	n.log.each(n.t, func(index uint64, h ledger.Header, c ledger.Command, _ bool) {
 		at := book.Begin(h, index)
-		e, expiry := c.(*stock.Expire)
+		e, expiry := c.(*ledger.Expire)
 		if !expiry {
 			book.Apply(at, c)
 			return
@@ -222,7 +223,7 @@ func TestExpiryInFlightIsNotProposedAgain(t *testing.T) {
 			release, waiting := n.log.hold()
 			advance(time.Second)
 			for range 20 {
-				n.must(&stock.GetSKU{SKU: "shoe"})
+				n.must(&ledger.GetSKU{SKU: "shoe"})
 				advance(time.Millisecond)
 			}
 			if waiting.Load() != 1 {
@@ -273,7 +274,7 @@ func TestRefusedExpiryDoesNotSpin(t *testing.T) {
 			}
 			n.log.decide(func([]byte) (bool, error) { return true, nil })
 			advance(releaseLag)
-			if now := n.must(&stock.GetOrder{Order: o.ID}).Order; now.State != stock.StateExpired {
+			if now := n.must(&ledger.GetOrder{Order: o.ID}).Order; now.State != stock.StateExpired {
 				t.Errorf("%v", now.State)
 			}
 		})
@@ -291,9 +292,9 @@ func TestSettledHoldsCauseNoExpiry(t *testing.T) {
 			for i := range 100 {
 				id := n.must(place("shoe", "a", fmt.Sprint(i))).Order.ID
 				if i%2 == 0 {
-					n.must(&stock.Cancel{Order: id})
+					n.must(&ledger.Cancel{Order: id})
 				} else {
-					n.must(&stock.Confirm{Order: id, PaymentID: "p"})
+					n.must(&ledger.Confirm{Order: id, PaymentID: "p"})
 				}
 				advance(10 * time.Millisecond)
 			}
@@ -322,7 +323,7 @@ func TestDeadlinesOutliveTerms(t *testing.T) {
 			n.elect(3, true)
 			opened := time.Now()
 			advance(releaseLag)
-			now := n.must(&stock.GetOrder{Order: first.ID}).Order
+			now := n.must(&ledger.GetOrder{Order: first.ID}).Order
 			if now.State != stock.StateExpired || now.UpdatedAt.Std().Sub(opened) > releaseLag {
 				t.Fatalf("%v since %v, opened at %v", now.State, now.UpdatedAt.Std(), opened)
 			}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // Rule R17: a panic stops the replica. No actor restarts with an empty state.
@@ -20,7 +21,7 @@ func (n *node) poisonLedger(sku string) {
 	m := &visitor{done: make(chan struct{})}
 	m.handler = func(d *skuHandler) {
 		if d.ledger.Name() == sku {
-			d.ledger.Apply(stock.Position{}, &stock.OpenTerm{})
+			d.ledger.Apply(stock.Position{}, &ledger.OpenTerm{})
 		}
 	}
 	m.holders.Store(1)
@@ -41,7 +42,7 @@ func TestPanicTakesTheReplicaDown(t *testing.T) {
 			waiting := n.inOrder(context.Background(), place("shoe", "b", "2"))[0]
 			n.poisonLedger("shoe")
 			f := <-n.faults
-			if !errors.Is(f.err, ErrPanic) || !strings.Contains(f.err.Error(), "stock.Open") {
+			if !errors.Is(f.err, ErrPanic) || !strings.Contains(f.err.Error(), "ledger.Open") {
 				t.Errorf("fault %v", f.err)
 			}
 			// A hot SKU's actor reports its own last entry, not the shard actor's.
@@ -92,7 +93,7 @@ func (n *node) rebuild() {
 	if err != nil {
 		n.t.Fatal(err)
 	}
-	if plain := n.log.replay(n.t, stock.NewBook(), 0); plain.Hash() != hash {
+	if plain := n.log.replay(n.t, ledger.NewBook(), 0); plain.Hash() != hash {
 		n.t.Errorf("rebuilt with hash %x, want %x", hash, plain.Hash())
 	}
 	n.gateway = old
@@ -170,14 +171,14 @@ func TestUnknownEntryIsNamed(t *testing.T) {
 }
 
 func flipped(t *testing.T) []byte {
-	data := sealed(t, stock.Header{Term: 1}, &stock.OpenTerm{Term: 1})
+	data := sealed(t, ledger.Header{Term: 1}, &ledger.OpenTerm{Term: 1})
 	data[len(data)-1] ^= 1
 	return data
 }
 
-func sealed(t *testing.T, h stock.Header, cmds ...stock.Command) []byte {
+func sealed(t *testing.T, h ledger.Header, cmds ...ledger.Command) []byte {
 	t.Helper()
-	w := stock.NewProposalWriter(stock.MaxProposalBytes)
+	w := ledger.NewProposalWriter(ledger.MaxProposalBytes)
 	w.Reset(h)
 	for _, c := range cmds {
 		if err := w.Add(c); err != nil {

@@ -10,12 +10,13 @@ import (
 
 	"holdfast/feed"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 var eventBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
 // configure prepares a new or restored book.
-func (r *Replica) configure(b *stock.Book) {
+func (r *Replica) configure(b *ledger.Book) {
 	b.SetJournalLimit(r.cfg.maxJournalRows)
 	if r.cfg.Feed != nil {
 		b.RecordEvents()
@@ -52,7 +53,7 @@ func (p *progress) appendToFeed(e *entry) {
 // feedSnapshot is a snapshot that is complete only after the feed has been synced. The log before a
 // snapshot may be truncated, so no replay could create its events again.
 type feedSnapshot struct {
-	cut  *stock.Cut
+	cut  *ledger.Cut
 	feed *feed.Writer
 }
 

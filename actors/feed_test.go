@@ -14,6 +14,7 @@ import (
 
 	"holdfast/feed"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // openFeed returns a feed in dir and the option that attaches it to a replica.
@@ -38,7 +39,7 @@ func (n *node) sameFeedAsReplay(store *feed.Store, after uint64) (events int) {
 	if err != nil || page.More || page.Next.Index != uint64(n.log.length())+1 {
 		n.t.Fatalf("the feed ends at %v, the log at %d: %v", page.Next, n.log.length(), err)
 	}
-	b := n.log.replayTo(n.t, stock.NewBook(), 0, after)
+	b := n.log.replayTo(n.t, ledger.NewBook(), 0, after)
 	b.RecordEvents()
 	for i := after; i < uint64(n.log.length()); i++ {
 		n.log.replayTo(n.t, b, i, i+1)
@@ -59,10 +60,10 @@ func (n *node) sameFeedAsReplay(store *feed.Store, after uint64) (events int) {
 	return events
 }
 
-func (n *node) commitEntry(commands []stock.Command) {
+func (n *node) commitEntry(commands []ledger.Command) {
 	n.t.Helper()
-	w := stock.NewProposalWriter(0)
-	w.Reset(stock.Header{Term: 1})
+	w := ledger.NewProposalWriter(0)
+	w.Reset(ledger.Header{Term: 1})
 	for _, c := range commands {
 		if err := w.Add(c); err != nil {
 			n.t.Fatal(err)
@@ -78,15 +79,15 @@ func (n *node) commitRandom(rng *rand.Rand, entries int) {
 	n.t.Helper()
 	skus := []string{"hat", "shoe", "sock"}
 	for range entries {
-		var commands []stock.Command
+		var commands []ledger.Command
 		for range 1 + rng.IntN(20) {
 			sku, key := skus[rng.IntN(len(skus))], fmt.Sprint(rng.Uint64())
-			var c stock.Command = place(sku, key, key)
+			var c ledger.Command = place(sku, key, key)
 			switch rng.IntN(8) {
 			case 0:
 				c = holdSpec(sku, 1000, time.Minute, false)
 			case 1, 2:
-				c = &stock.Update{Meta: stock.Meta{Key: key}, SKU: sku, Patch: stock.Patch{Hot: new(rng.IntN(2) == 0)}}
+				c = &ledger.Update{Meta: ledger.Meta{Key: key}, SKU: sku, Patch: stock.Patch{Hot: new(rng.IntN(2) == 0)}}
 			}
 			commands = append(commands, c)
 		}
@@ -120,11 +121,11 @@ func TestFeedEventsAcrossShortPromotion(t *testing.T) {
 		n.must(spec("hat", 100, false))
 		n.must(spec("shoe", 1e6, false))
 		for round := range 5 {
-			var commands []stock.Command
+			var commands []ledger.Command
 			for _, hot := range []bool{true, false} {
 				key := fmt.Sprint(round, hot)
 				commands = append(commands, place("hat", "u", key),
-					&stock.Update{Meta: stock.Meta{Key: key}, SKU: "hat", Patch: stock.Patch{Hot: &hot}})
+					&ledger.Update{Meta: ledger.Meta{Key: key}, SKU: "hat", Patch: stock.Patch{Hot: &hot}})
 			}
 			for i := range 2000 {
 				commands = append(commands, place("shoe", "u", fmt.Sprint(round, "-", i)))

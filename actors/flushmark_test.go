@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // Settled orders leave memory at a flush mark, when they are in storage and past retention (rule
@@ -17,7 +18,7 @@ func shortRetention(c *ReplicaConfig) {
 	c.Init.Settings.RetentionMS, c.Init.Settings.SoldRetentionMS = 10_000, 10_000
 }
 
-func (n *node) marks() int { return n.log.count(n.t, isA[*stock.FlushSpan]) }
+func (n *node) marks() int { return n.log.count(n.t, isA[*ledger.FlushSpan]) }
 
 func TestFlushMarkEvicts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -29,7 +30,7 @@ func TestFlushMarkEvicts(t *testing.T) {
 			for i := range 10 {
 				id := n.must(place(sku, "u", fmt.Sprint(i))).Order.ID
 				if i < 5 {
-					n.must(&stock.Cancel{Order: id})
+					n.must(&ledger.Cancel{Order: id})
 					settled = append(settled, id)
 				}
 			}
@@ -44,7 +45,7 @@ func TestFlushMarkEvicts(t *testing.T) {
 			t.Errorf("%d marks in two seconds for what one evicts", got)
 		}
 		for _, id := range settled {
-			want(t, "a settled order", n.do(&stock.GetOrder{Order: id}), stock.OrderNotFound)
+			want(t, "a settled order", n.do(&ledger.GetOrder{Order: id}), stock.OrderNotFound)
 		}
 		for _, sku := range []string{"hot", "cold"} {
 			if a := n.available(sku); a.Held != 5 || a.Available != 95 {
@@ -71,7 +72,7 @@ func TestFlushMarkWaitsForAllSinks(t *testing.T) {
 			n.must(spec("shoe", 100, hot))
 			cancelled := func(key string) stock.OrderID {
 				id := n.must(place("shoe", "u", key)).Order.ID
-				n.must(&stock.Cancel{Order: id})
+				n.must(&ledger.Cancel{Order: id})
 				return id
 			}
 			first := cancelled("1")
@@ -82,7 +83,7 @@ func TestFlushMarkWaitsForAllSinks(t *testing.T) {
 			}
 			n.replica.FlushedEverywhere(1, n.replica.Applied())
 			advance(3 * time.Second)
-			want(t, "an order that all sinks have", n.do(&stock.GetOrder{Order: first}), stock.OrderNotFound)
+			want(t, "an order that all sinks have", n.do(&ledger.GetOrder{Order: first}), stock.OrderNotFound)
 
 			second := cancelled("2")
 			n.replica.FlushedEverywhere(1, n.replica.Applied())
@@ -94,10 +95,10 @@ func TestFlushMarkWaitsForAllSinks(t *testing.T) {
 			if n.marks() != marks {
 				t.Fatal("a mark by what was found out in an earlier term")
 			}
-			n.must(&stock.GetOrder{Order: second})
+			n.must(&ledger.GetOrder{Order: second})
 			n.replica.FlushedEverywhere(3, n.replica.Applied())
 			advance(3 * time.Second)
-			want(t, "the second order", n.do(&stock.GetOrder{Order: second}), stock.OrderNotFound)
+			want(t, "the second order", n.do(&ledger.GetOrder{Order: second}), stock.OrderNotFound)
 		})
 	})
 }
@@ -112,7 +113,7 @@ func TestFlushMarksAreRare(t *testing.T) {
 			defer n.close()
 			n.must(spec("shoe", 1000, hot))
 			for i := range 60 {
-				n.must(&stock.Cancel{Order: n.must(place("shoe", "u", fmt.Sprint(i))).Order.ID})
+				n.must(&ledger.Cancel{Order: n.must(place("shoe", "u", fmt.Sprint(i))).Order.ID})
 			}
 			n.flushed(n.replica.Applied())
 			advance(11 * time.Second)
@@ -125,8 +126,8 @@ func TestFlushMarksAreRare(t *testing.T) {
 				t.Errorf("%d marks in ten seconds", got)
 			}
 			var last stock.Time
-			n.log.each(t, func(_ uint64, h stock.Header, c stock.Command, _ bool) {
-				if !isA[*stock.FlushSpan](c) {
+			n.log.each(t, func(_ uint64, h ledger.Header, c ledger.Command, _ bool) {
+				if !isA[*ledger.FlushSpan](c) {
 					return
 				}
 				if last != 0 && h.Clock-last < 990 {
@@ -147,7 +148,7 @@ func TestColdSKUsShareOneFlushMark(t *testing.T) {
 		for i := range 6 {
 			sku := fmt.Sprint("shoe", i)
 			n.must(spec(sku, 10, i%2 == 0))
-			n.must(&stock.Cancel{Order: n.must(place(sku, "u", "1")).Order.ID})
+			n.must(&ledger.Cancel{Order: n.must(place(sku, "u", "1")).Order.ID})
 		}
 		n.flushed(n.replica.Applied())
 		advance(15 * time.Second)
@@ -166,7 +167,7 @@ func TestLargeFlushMarkIsSplit(t *testing.T) {
 		n := start(t, shortRetention)
 		defer n.close()
 		for from := 0; from < skus; from += 1000 {
-			var creates, places []stock.Request
+			var creates, places []ledger.Request
 			for i := from; i < from+1000; i++ {
 				creates = append(creates, spec(fmt.Sprint("shoe", i), 10, i == 5000))
 				for k := range orders {
@@ -176,9 +177,9 @@ func TestLargeFlushMarkIsSplit(t *testing.T) {
 				}
 			}
 			n.gateway.DoAll(context.Background(), creates)
-			var cancels []stock.Request
+			var cancels []ledger.Request
 			for _, out := range n.gateway.DoAll(context.Background(), places) {
-				cancels = append(cancels, &stock.Cancel{Order: out.Order.ID})
+				cancels = append(cancels, &ledger.Cancel{Order: out.Order.ID})
 			}
 			n.gateway.DoAll(context.Background(), cancels)
 		}
@@ -186,8 +187,8 @@ func TestLargeFlushMarkIsSplit(t *testing.T) {
 		n.flushed(n.replica.Applied())
 		advance(14 * time.Second)
 		seen, pieces := 0, 0
-		n.log.each(t, func(_ uint64, _ stock.Header, c stock.Command, _ bool) {
-			if span, ok := c.(*stock.FlushSpan); ok {
+		n.log.each(t, func(_ uint64, _ ledger.Header, c ledger.Command, _ bool) {
+			if span, ok := c.(*ledger.FlushSpan); ok {
 				pieces++
 				seen += int(span.Last - span.First + 1)
 				if most := int(span.Last-span.First+1) * orders; most > 8192+orders {
@@ -200,8 +201,8 @@ func TestLargeFlushMarkIsSplit(t *testing.T) {
 		}
 		left := 0
 		if err := n.replica.visit(context.Background(), &visitor{
-			book:   func(b *stock.Book) { b.Each(func(l *stock.Ledger) { left += len(l.Orders()) }) },
-			ledger: func(l *stock.Ledger, _ uint64) { left += len(l.Orders()) },
+			book:   func(b *ledger.Book) { b.Each(func(l *ledger.Ledger) { left += len(l.Orders()) }) },
+			ledger: func(l *ledger.Ledger, _ uint64) { left += len(l.Orders()) },
 		}); err != nil || left != 0 {
 			t.Errorf("%d orders are left: %v", left, err)
 		}
@@ -217,14 +218,14 @@ func TestLostFlushMarkIsProposedAgain(t *testing.T) {
 			defer n.close()
 			n.must(spec("shoe", 1000, hot))
 			id := n.must(place("shoe", "u", "1")).Order.ID
-			n.must(&stock.Cancel{Order: id})
+			n.must(&ledger.Cancel{Order: id})
 			n.flushed(n.replica.Applied())
 			left := n.log.lose(2, stock.ErrNotExecuted)
 			advance(15 * time.Second)
 			if left.Load() > 0 {
 				t.Fatal("vacuous: no mark was lost")
 			}
-			want(t, "the settled order", n.do(&stock.GetOrder{Order: id}), stock.OrderNotFound)
+			want(t, "the settled order", n.do(&ledger.GetOrder{Order: id}), stock.OrderNotFound)
 		})
 	})
 }

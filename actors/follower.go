@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // ReadIndex is the leader's position at one moment, as in section 6.4 of Ongaro's thesis. It is a
@@ -54,7 +55,7 @@ func (g *Gateway) ReadIndex(shard uint32, member string, term uint64) (ReadIndex
 //
 // If a Check is refused, the other Checks of the call get an outcome too where possible, so that a
 // cart with a sold-out line reaches no leader.
-func (g *Gateway) Refuse(ctx context.Context, reqs []stock.Request) []stock.Outcome {
+func (g *Gateway) Refuse(ctx context.Context, reqs []ledger.Request) []stock.Outcome {
 	outs := make([]stock.Outcome, len(reqs))
 	shares := g.followerShares(reqs)
 	if len(shares) == 0 {
@@ -84,14 +85,14 @@ func (g *Gateway) Refuse(ctx context.Context, reqs []stock.Request) []stock.Outc
 }
 
 // followerShares returns the requests that are worth a read index, by replica.
-func (g *Gateway) followerShares(reqs []stock.Request) (shares []share) {
+func (g *Gateway) followerShares(reqs []ledger.Request) (shares []share) {
 	guess := guesser{g: g, now: stock.TimeOf(g.cfg.Now())}
 	if !slices.ContainsFunc(reqs, guess.expectsRefusal) {
 		return nil
 	}
 	for i, req := range reqs {
 		expected := guess.expectsRefusal(req)
-		if expected || guess.replica != nil && stock.TraitsOf(req).Forecast {
+		if expected || guess.replica != nil && ledger.TraitsOf(req).Forecast {
 			shares = addToShare(shares, guess.replica, i, req)
 		}
 	}
@@ -109,15 +110,15 @@ type guesser struct {
 	published *stock.Availability
 }
 
-func (u *guesser) expectsRefusal(req stock.Request) bool {
-	if !stock.FollowerMayRefuse(req) {
+func (u *guesser) expectsRefusal(req ledger.Request) bool {
+	if !ledger.FollowerMayRefuse(req) {
 		u.sku, u.replica = "", nil
 		return false
 	}
 	if sku := req.Target().SKU; sku != u.sku {
 		u.lookUp(sku)
 	}
-	return u.replica != nil && stock.ExpectsRefusal(req, u.published, u.now)
+	return u.replica != nil && ledger.ExpectsRefusal(req, u.published, u.now)
 }
 
 func (u *guesser) lookUp(sku string) {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // refuser is a follower of a node's log. It gets entries only from catchUp and Commit.
@@ -98,12 +99,12 @@ func (f *refuser) holdRead() (release func()) {
 	return func() { close(gate) }
 }
 
-func (f *refuser) refuse(r stock.Request) stock.Outcome {
-	return f.gateway.Refuse(context.Background(), []stock.Request{r})[0]
+func (f *refuser) refuse(r ledger.Request) stock.Outcome {
+	return f.gateway.Refuse(context.Background(), []ledger.Request{r})[0]
 }
 
 // begin returns when the request waits for a read index.
-func (f *refuser) begin(r stock.Request) <-chan stock.Outcome {
+func (f *refuser) begin(r ledger.Request) <-chan stock.Outcome {
 	answer := make(chan stock.Outcome, 1)
 	go func() { answer <- f.refuse(r) }()
 	synctest.Wait()
@@ -116,14 +117,14 @@ const forwarded stock.Code = 0
 func TestFollowerRefusesLikeTheLeader(t *testing.T) {
 	forColdAndHot(t, func(t *testing.T, hot bool) {
 		withFollower(t, hot, func(t *testing.T, f *refuser, _ stock.OrderID) {
-			f.leader.do(&stock.Fence{Meta: stock.Meta{Key: "fenced"}, SKU: "tea"})
+			f.leader.do(&ledger.Fence{Meta: ledger.Meta{Key: "fenced"}, SKU: "tea"})
 			synctest.Wait()
 			entries := f.leader.log.length()
-			for code, order := range map[stock.Code]stock.Place{
+			for code, order := range map[stock.Code]ledger.Place{
 				stock.SoldOutPending:       *place("tea", "bob", "new"),
 				stock.IdempotencyKeyReused: *place("tea", "bob", "first"),
 				stock.Fenced:               *place("tea", "bob", "fenced"),
-				stock.QtyAboveMax:          {Meta: stock.Meta{Key: "many"}, SKU: "tea", User: "bob", Qty: 11},
+				stock.QtyAboveMax:          {Meta: ledger.Meta{Key: "many"}, SKU: "tea", User: "bob", Qty: 11},
 			} {
 				here, there := f.refuse(new(order)), f.leader.do(new(order))
 				if here.Code != code || !reflect.DeepEqual(here, there) {
@@ -144,7 +145,7 @@ func TestFollowerRefusesLikeTheLeader(t *testing.T) {
 
 func TestFollowerGetsNoReadIndexForASKUInStock(t *testing.T) {
 	withFollower(t, false, func(t *testing.T, f *refuser, held stock.OrderID) {
-		f.leader.must(&stock.Cancel{Order: held})
+		f.leader.must(&ledger.Cancel{Order: held})
 		f.catchUp()
 		want(t, "order", f.refuse(place("tea", "bob", "new")), forwarded)
 		if reads := f.reads.Load(); reads != 0 {
@@ -159,7 +160,7 @@ func TestFollowerSeesARelease(t *testing.T) {
 		for _, cut := range []bool{false, true} {
 			withFollower(t, hot, func(t *testing.T, f *refuser, held stock.OrderID) {
 				f.cut.Store(cut)
-				f.leader.must(&stock.Cancel{Order: held})
+				f.leader.must(&ledger.Cancel{Order: held})
 				want(t, "order", f.refuse(place("tea", "bob", "new")), forwarded)
 			})
 		}
@@ -170,7 +171,7 @@ func TestFollowerSharesOnlyALaterReadIndex(t *testing.T) {
 	withFollower(t, false, func(t *testing.T, f *refuser, held stock.OrderID) {
 		release := f.holdRead()
 		early := f.begin(place("tea", "bob", "early"))
-		f.leader.must(&stock.Cancel{Order: held})
+		f.leader.must(&ledger.Cancel{Order: held})
 		var late []<-chan stock.Outcome
 		for range 20 {
 			late = append(late, f.begin(place("tea", "bob", "late")))
@@ -194,14 +195,14 @@ func TestReadIndexCoversAnEntryThatIsPartlyApplied(t *testing.T) {
 		f.leader.must(spec("slow", 1, true))
 		gate := make(chan struct{})
 		defer close(gate)
-		go f.leader.replica.visit(context.Background(), &visitor{ledger: func(l *stock.Ledger, _ uint64) {
+		go f.leader.replica.visit(context.Background(), &visitor{ledger: func(l *ledger.Ledger, _ uint64) {
 			if l.Name() == "slow" {
 				<-gate
 			}
 		}})
 		synctest.Wait()
-		f.leader.replica.submit([]item{{cmd: &stock.Expire{SKU: "slow"}, term: 1}})
-		f.leader.must(&stock.Cancel{Order: held})
+		f.leader.replica.submit([]item{{cmd: &ledger.Expire{SKU: "slow"}, term: 1}})
+		f.leader.must(&ledger.Cancel{Order: held})
 		want(t, "order", f.refuse(place("tea", "bob", "new")), forwarded)
 	})
 }
@@ -210,12 +211,12 @@ func TestReadIndexCoversAnEntryThatIsPartlyApplied(t *testing.T) {
 // showed its effect, a later read at the leader would go back in time.
 func TestFollowerAheadOfTheLeaderForwards(t *testing.T) {
 	for name, c := range map[string]struct {
-		change func(held stock.OrderID) stock.Request
+		change func(held stock.OrderID) ledger.Request
 		code   stock.Code
 	}{
-		"the SKU":     {func(held stock.OrderID) stock.Request { return &stock.Confirm{Order: held} }, forwarded},
-		"all SKUs":    {func(stock.OrderID) stock.Request { return &stock.EraseUser{User: "ada"} }, forwarded},
-		"another SKU": {func(stock.OrderID) stock.Request { return spec("coffee", 1, false) }, stock.SoldOutPending},
+		"the SKU":     {func(held stock.OrderID) ledger.Request { return &ledger.Confirm{Order: held} }, forwarded},
+		"all SKUs":    {func(stock.OrderID) ledger.Request { return &ledger.EraseUser{User: "ada"} }, forwarded},
+		"another SKU": {func(stock.OrderID) ledger.Request { return spec("coffee", 1, false) }, stock.SoldOutPending},
 	} {
 		withFollower(t, false, func(t *testing.T, f *refuser, held stock.OrderID) {
 			release := f.holdRead()
@@ -281,11 +282,11 @@ func TestLaggingFollowerPauses(t *testing.T) {
 func TestLaggingFollowerLeavesTimeForTheLeader(t *testing.T) {
 	withFollower(t, false, func(t *testing.T, f *refuser, held stock.OrderID) {
 		f.cut.Store(true)
-		f.leader.must(&stock.Cancel{Order: held})
+		f.leader.must(&ledger.Cancel{Order: held})
 		ctx, cancel := context.WithTimeout(t.Context(), readIndexTimeout/2)
 		defer cancel()
 		order := place("tea", "bob", "new")
-		want(t, "at the follower", f.gateway.Refuse(ctx, []stock.Request{order})[0], forwarded)
+		want(t, "at the follower", f.gateway.Refuse(ctx, []ledger.Request{order})[0], forwarded)
 		if ctx.Err() != nil {
 			t.Error("no time is left")
 		}
@@ -295,13 +296,13 @@ func TestLaggingFollowerLeavesTimeForTheLeader(t *testing.T) {
 
 func TestOneCallerLeavesAFollowerToOthers(t *testing.T) {
 	withFollower(t, false, func(t *testing.T, f *refuser, _ stock.OrderID) {
-		by := func(caller string) stock.Request {
+		by := func(caller string) ledger.Request {
 			order := place("tea", "bob", "new")
 			order.Caller = caller
 			return order
 		}
 		release := f.holdRead()
-		go f.gateway.Refuse(t.Context(), slices.Repeat([]stock.Request{by("partner")}, f.replica.cfg.MaxTokens))
+		go f.gateway.Refuse(t.Context(), slices.Repeat([]ledger.Request{by("partner")}, f.replica.cfg.MaxTokens))
 		synctest.Wait()
 		for range 10 {
 			want(t, "an order without a token", f.refuse(by("partner")), forwarded)
@@ -348,16 +349,16 @@ func TestFollowerRefusesACart(t *testing.T) {
 	withFollower(t, false, func(t *testing.T, f *refuser, held stock.OrderID) {
 		f.leader.must(spec("cups", 5, false))
 		f.catchUp()
-		ask := stock.Ask{User: "bob", Qty: 1}
-		checks := []stock.Request{&stock.Check{SKU: "cups", Ask: ask}, &stock.Check{SKU: "tea", Ask: ask}}
+		ask := ledger.Ask{User: "bob", Qty: 1}
+		checks := []ledger.Request{&ledger.Check{SKU: "cups", Ask: ask}, &ledger.Check{SKU: "tea", Ask: ask}}
 		outs := f.gateway.Refuse(t.Context(), checks)
 		want(t, "the line in stock", outs[0], stock.OK)
 		want(t, "the sold-out line", outs[1], stock.SoldOutPending)
 		refusal := &stock.Refusal{SKU: "tea", Code: outs[1].Code, Detail: outs[1].Detail}
-		begin := &stock.BeginPlace{Meta: stock.Meta{Key: "cart"}, SKU: "cups", User: "bob", Plan: stock.Plan{Refusal: refusal}}
+		begin := &ledger.BeginPlace{Meta: ledger.Meta{Key: "cart"}, SKU: "cups", User: "bob", Plan: ledger.Plan{Refusal: refusal}}
 		want(t, "the Begin", f.refuse(begin), stock.SoldOutPending)
 
-		f.leader.must(&stock.Cancel{Order: held})
+		f.leader.must(&ledger.Cancel{Order: held})
 		synctest.Wait()
 		for _, out := range f.gateway.Refuse(t.Context(), checks) {
 			want(t, "a line of a cart that could succeed", out, forwarded)
@@ -372,8 +373,8 @@ func TestRequestWithAReadIndexIsNeverProposed(t *testing.T) {
 		n := start(t, nil)
 		defer n.close()
 		n.must(spec("tea", 1, false))
-		for _, order := range []*stock.Place{place("tea", "bob", "new"), {Meta: stock.Meta{Key: "k", Retry: true}, SKU: "coffee"}} {
-			group := n.replica.takeTokens([]stock.Request{order})
+		for _, order := range []*ledger.Place{place("tea", "bob", "new"), {Meta: ledger.Meta{Key: "k", Retry: true}, SKU: "coffee"}} {
+			group := n.replica.takeTokens([]ledger.Request{order})
 			group.readIndex = &ReadIndex{Started: 100, Applied: 100}
 			n.replica.dispatch(group)
 			outs := make([]stock.Outcome, 1)

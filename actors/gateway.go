@@ -14,17 +14,18 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // Do executes one request.
-func (g *Gateway) Do(ctx context.Context, req stock.Request) stock.Outcome {
-	return g.DoAll(ctx, []stock.Request{req})[0]
+func (g *Gateway) Do(ctx context.Context, req ledger.Request) stock.Outcome {
+	return g.DoAll(ctx, []ledger.Request{req})[0]
 }
 
 // DoAll executes independent requests and returns their outcomes in the same order. The outcome is
 // NoLeader if this node does not lead the shard of a request. Requests of the class
-// stock.Completion must not share a call with other classes. The same holds for stock.ShedFirst.
-func (g *Gateway) DoAll(ctx context.Context, reqs []stock.Request) []stock.Outcome {
+// ledger.Completion must not share a call with other classes. The same holds for ledger.ShedFirst.
+func (g *Gateway) DoAll(ctx context.Context, reqs []ledger.Request) []stock.Outcome {
 	outs := make([]stock.Outcome, len(reqs))
 	if len(reqs) == 0 || g.draining.Load() && !completes(reqs[0]) {
 		for i := range outs {
@@ -41,20 +42,20 @@ func (g *Gateway) DoAll(ctx context.Context, reqs []stock.Request) []stock.Outco
 	return outs
 }
 
-func (g *Gateway) logFullFor(req stock.Request) bool {
-	if stock.ShedFirst(req) {
+func (g *Gateway) logFullFor(req ledger.Request) bool {
+	if ledger.ShedFirst(req) {
 		return g.cfg.LogHalfFull != nil && g.cfg.LogHalfFull()
 	}
-	return g.cfg.LogFull != nil && g.cfg.LogFull() && stock.TraitsOf(req).Class != stock.Operator && !completes(req)
+	return g.cfg.LogFull != nil && g.cfg.LogFull() && ledger.TraitsOf(req).Class != ledger.Operator && !completes(req)
 }
 
 // sameSKU reports whether a and b are orders for the same SKU. It saves a lookup in batches.
-func sameSKU(a, b stock.Request) bool {
-	p, ok := a.(*stock.Place)
+func sameSKU(a, b ledger.Request) bool {
+	p, ok := a.(*ledger.Place)
 	if !ok {
 		return false
 	}
-	q, ok := b.(*stock.Place)
+	q, ok := b.(*ledger.Place)
 	return ok && p.SKU == q.SKU
 }
 
@@ -63,11 +64,11 @@ type share struct {
 	replica *Replica
 	group   *requestGroup
 	indexes []int // in the call
-	reqs    []stock.Request
+	reqs    []ledger.Request
 }
 
 // addToShare adds the request at index i of a call to its replica's share.
-func addToShare(shares []share, r *Replica, i int, req stock.Request) []share {
+func addToShare(shares []share, r *Replica, i int, req ledger.Request) []share {
 	at := slices.IndexFunc(shares, func(s share) bool { return s.replica == r })
 	if at < 0 {
 		at, shares = len(shares), append(shares, share{replica: r})
@@ -93,7 +94,7 @@ func gather(ctx context.Context, shares []share, outs []stock.Outcome) {
 }
 
 // scatter splits reqs by replica and gathers the outcomes. If the log is full, only queries run.
-func (g *Gateway) scatter(ctx context.Context, reqs []stock.Request, outs []stock.Outcome, logFull bool) {
+func (g *Gateway) scatter(ctx context.Context, reqs []ledger.Request, outs []stock.Outcome, logFull bool) {
 	var shares []share
 	for i, req := range reqs {
 		if logFull && needsLog(req) {
@@ -114,7 +115,7 @@ func (g *Gateway) scatter(ctx context.Context, reqs []stock.Request, outs []stoc
 }
 
 // launch sends the requests that get admission tokens to the actors.
-func (g *Gateway) launch(ctx context.Context, r *Replica, reqs []stock.Request) *requestGroup {
+func (g *Gateway) launch(ctx context.Context, r *Replica, reqs []ledger.Request) *requestGroup {
 	group := r.takeTokens(reqs)
 	var deadline stock.Time // in log time
 	if d, ok := ctx.Deadline(); ok {
@@ -131,12 +132,12 @@ func (g *Gateway) launch(ctx context.Context, r *Replica, reqs []stock.Request) 
 
 // takeTokens rejects the requests that get no admission token. The first request determines the
 // class and the party of all.
-func (r *Replica) takeTokens(reqs []stock.Request) *requestGroup {
+func (r *Replica) takeTokens(reqs []ledger.Request) *requestGroup {
 	group := newRequestGroup(r, reqs)
 	group.tokens, _ = r.tokensFor(reqs[0])
-	group.shedFirst = stock.ShedFirst(reqs[0])
+	group.shedFirst = ledger.ShedFirst(reqs[0])
 	if !group.shedFirst { // A real key with the same name keeps its whole share.
-		group.share = r.shareOf(stock.PartyOf(reqs[0]))
+		group.share = r.shareOf(ledger.PartyOf(reqs[0]))
 	}
 	tokens := r.acquire(r.acquirePerSKU(group.requests, group.share), reqs[0], group.share)
 	group.setSent(tokens)
@@ -193,8 +194,8 @@ func (r *Replica) dispatch(group *requestGroup) {
 
 // setDeadlineAndKey fills in missing values only, so all copies of a command have the same key and
 // deadline, and take effect at most once (R4, R5).
-func (g *Gateway) setDeadlineAndKey(req stock.Request, deadline stock.Time) {
-	c, ok := req.(stock.Command)
+func (g *Gateway) setDeadlineAndKey(req ledger.Request, deadline stock.Time) {
+	c, ok := req.(ledger.Command)
 	if !ok {
 		return
 	}
@@ -208,7 +209,7 @@ func (g *Gateway) setDeadlineAndKey(req stock.Request, deadline stock.Time) {
 }
 
 // commonLeader returns the local leader for reqs if they all have the same leader, or nil.
-func (g *Gateway) commonLeader(reqs []stock.Request) *Replica {
+func (g *Gateway) commonLeader(reqs []ledger.Request) *Replica {
 	first := g.leader(reqs[0].Target().Partition())
 	for i := 1; i < len(reqs); i++ {
 		if !sameSKU(reqs[i-1], reqs[i]) && g.leader(reqs[i].Target().Partition()) != first {
@@ -219,13 +220,13 @@ func (g *Gateway) commonLeader(reqs []stock.Request) *Replica {
 }
 
 // needsLog includes a Check, so that a cart fails before it reserves units on other shards.
-func needsLog(r stock.Request) bool {
-	_, command := r.(stock.Command)
-	return command || stock.TraitsOf(r).Forecast
+func needsLog(r ledger.Request) bool {
+	_, command := r.(ledger.Command)
+	return command || ledger.TraitsOf(r).Forecast
 }
 
 // completes reports whether r is one of the last steps of a cart, which no overload refuses (R34).
-func completes(r stock.Request) bool { return stock.TraitsOf(r).Class == stock.Completion }
+func completes(r ledger.Request) bool { return ledger.TraitsOf(r).Class == ledger.Completion }
 
 func overloaded(bound string) stock.Outcome {
 	return stock.Outcome{Code: stock.Overloaded, Detail: &stock.Detail{Bound: bound}}
@@ -247,7 +248,7 @@ type requestGroup struct {
 	requests []pending
 	tokens   *atomic.Int64 // Replica.tokens or Replica.completions
 	share    *tokenShare   // is charged for the tokens; may be nil
-	// shedFirst is stock.ShedFirst. reserved is the group's part of Replica.shadowReserved.
+	// shedFirst is ledger.ShedFirst. reserved is the group's part of Replica.shadowReserved.
 	shedFirst bool
 	reserved  atomic.Int32
 	// readIndex is set for requests that a follower may refuse, and that must not be proposed.
@@ -260,7 +261,7 @@ type requestGroup struct {
 	only [1]pending
 }
 
-func newRequestGroup(r *Replica, reqs []stock.Request) *requestGroup {
+func newRequestGroup(r *Replica, reqs []ledger.Request) *requestGroup {
 	g := &requestGroup{replica: r, tokens: &r.tokens, done: make(chan struct{})}
 	g.requests = g.only[:]
 	if len(reqs) != 1 {
@@ -306,7 +307,7 @@ const (
 
 // pending is a request with a waiting caller. Its last holder must call finish exactly once.
 type pending struct {
-	flight stock.Flight
+	flight ledger.Flight
 	group  *requestGroup
 	// sku is charged for the request's token. It may be nil; see directory.of.
 	sku    *directoryEntry

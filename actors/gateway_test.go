@@ -16,6 +16,7 @@ import (
 
 	"holdfast/internal/waittest"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // pair is a gateway over two shards, for even and odd partitions.
@@ -49,7 +50,7 @@ func TestBatchIsAnsweredInItsOrder(t *testing.T) {
 	p, g := startPair(t, nil)
 	defer p.close()
 	ctx := context.Background()
-	var reqs []stock.Request
+	var reqs []ledger.Request
 	for i := range 40 {
 		reqs = append(reqs, spec(fmt.Sprint("sku", i), 1000, i%3 == 0))
 	}
@@ -70,7 +71,7 @@ func TestBatchIsAnsweredInItsOrder(t *testing.T) {
 			reqs = append(reqs, o)
 		}
 		for i, out := range g.DoAll(ctx, reqs) {
-			o := reqs[i].(*stock.Place)
+			o := reqs[i].(*ledger.Place)
 			switch {
 			case stock.PartitionOf(o.SKU) == gone:
 				want(t, "no leader", out, stock.NoLeader)
@@ -94,7 +95,7 @@ func TestSameKeyTwiceInABatch(t *testing.T) {
 		n := start(t, nil)
 		defer n.close()
 		n.must(spec("shoe", 5, hot))
-		outs := n.gateway.DoAll(context.Background(), []stock.Request{
+		outs := n.gateway.DoAll(context.Background(), []ledger.Request{
 			place("shoe", "a", "k"), place("shoe", "a", "k"), place("shoe", "b", "k"), place("shoe", "a", "l"),
 		})
 		if outs[0].Code != stock.OK || outs[1].Code != stock.OK || outs[0].Replayed || !outs[1].Replayed || *outs[0].Order != *outs[1].Order {
@@ -128,7 +129,7 @@ func TestTokensBoundRequests(t *testing.T) {
 		for i, n := range p.nodes {
 			release[i], _ = n.log.hold()
 		}
-		var reqs []stock.Request
+		var reqs []ledger.Request
 		for i := range 25 {
 			reqs = append(reqs, place(skus[0], "u", fmt.Sprint(i)))
 		}
@@ -179,15 +180,15 @@ func TestFullAndDraining(t *testing.T) {
 	if out.Detail.Bound != "wal-soft-bytes" {
 		t.Errorf("bound %q", out.Detail.Bound)
 	}
-	want(t, "a query while full", g.Do(ctx, &stock.GetSKU{SKU: "shoe"}), stock.OK)
-	want(t, "a change of a SKU while full", g.Do(ctx, &stock.Freeze{SKU: "shoe"}), stock.OK)
+	want(t, "a query while full", g.Do(ctx, &ledger.GetSKU{SKU: "shoe"}), stock.OK)
+	want(t, "a change of a SKU while full", g.Do(ctx, &ledger.Freeze{SKU: "shoe"}), stock.OK)
 	// Each request of a batch is handled independently.
-	query := &stock.GetOutcome{SKU: "shoe", Key: "1"}
-	for _, reqs := range [][]stock.Request{
+	query := &ledger.GetOutcome{SKU: "shoe", Key: "1"}
+	for _, reqs := range [][]ledger.Request{
 		{query, place("shoe", "a", "2"), query, place("shoe", "a", "3")}, {place("shoe", "a", "2"), query, place("shoe", "a", "3")},
 	} {
 		for i, out := range g.DoAll(ctx, reqs) {
-			if _, command := reqs[i].(stock.Command); command {
+			if _, command := reqs[i].(ledger.Command); command {
 				want(t, "a command of a batch", out, stock.Overloaded)
 			} else {
 				want(t, "a query of a batch", out, stock.OK)
@@ -198,13 +199,13 @@ func TestFullAndDraining(t *testing.T) {
 		}
 	}
 	g.Drain()
-	want(t, "draining", g.Do(ctx, &stock.GetSKU{SKU: "shoe"}), stock.Draining)
+	want(t, "draining", g.Do(ctx, &ledger.GetSKU{SKU: "shoe"}), stock.Draining)
 	if outs := g.DoAll(ctx, nil); len(outs) != 0 {
 		t.Errorf("%v", outs)
 	}
 	g.draining.Store(false)
 	for _, key := range []string{"2", "3"} {
-		want(t, "the key", n.do(&stock.GetOutcome{SKU: "shoe", Key: key}), stock.OutcomeNotSeen)
+		want(t, "the key", n.do(&ledger.GetOutcome{SKU: "shoe", Key: key}), stock.OutcomeNotSeen)
 	}
 }
 
@@ -265,7 +266,7 @@ func TestAvailabilityIsPublishedBeforeAnyAnswerOfABatch(t *testing.T) {
 				t.Errorf("answer %d leaves, %d units are published as held", answers, a.Held)
 			}
 		}}
-		var reqs []stock.Request
+		var reqs []ledger.Request
 		for i := range 50 {
 			reqs = append(reqs, place("shoe", "u", fmt.Sprint(i)))
 		}
@@ -298,9 +299,9 @@ func TestForwardedCommandsKeepKeyAndDeadline(t *testing.T) {
 		if !leads || !n.gateway.Leads(stock.PartitionOf("shoe")) {
 			t.Fatal("it does not lead")
 		}
-		first := &stock.Freeze{Meta: stock.Meta{Key: "made-there", Deadline: now.Add(77_000)}, SKU: "shoe", Frozen: true}
+		first := &ledger.Freeze{Meta: ledger.Meta{Key: "made-there", Deadline: now.Add(77_000)}, SKU: "shoe", Frozen: true}
 		want(t, "freeze", n.within(time.Second, first), stock.OK)
-		late := &stock.Freeze{Meta: stock.Meta{Key: "late", Deadline: now}, SKU: "shoe"}
+		late := &ledger.Freeze{Meta: ledger.Meta{Key: "late", Deadline: now}, SKU: "shoe"}
 		want(t, "late", n.within(time.Second, late), stock.DeadlineExceeded)
 		if first.Key != "made-there" || first.Deadline != now.Add(77_000) || late.Deadline != now {
 			t.Errorf("%+v and %+v", first.Meta, late.Meta)
@@ -369,7 +370,7 @@ func TestPartsOfAnEntryShareItsMemory(t *testing.T) {
 		s := &shardActor{}
 		e := &entry{items: make([]item, 1+dice.IntN(12))}
 		for i := range e.items {
-			e.items[i].cmd = &stock.Expire{}
+			e.items[i].cmd = &ledger.Expire{}
 		}
 		was := slices.Clone(e.items)
 		hot := []*hotSKU{{number: 1}, {number: 2}}
@@ -420,7 +421,7 @@ func TestAbandonedBatchesReleaseTokensOnce(t *testing.T) {
 		batches := make(chan []stock.Outcome)
 		for b := range 8 {
 			go func() {
-				var reqs []stock.Request
+				var reqs []ledger.Request
 				for i := range 30 {
 					// a third of the keys comes twice
 					p := place("shoe", "u", string(rune('a'+b))+string(rune('a'+i%20)))
@@ -454,7 +455,7 @@ func TestAbandonedBatchesReleaseTokensOnce(t *testing.T) {
 }
 
 // sendAndAbandon sends a batch that its caller may abandon early.
-func (n *node) sendAndAbandon(soon bool, reqs []stock.Request) []stock.Outcome {
+func (n *node) sendAndAbandon(soon bool, reqs []ledger.Request) []stock.Outcome {
 	after := waittest.Patience
 	if soon {
 		after = 20 * time.Millisecond

@@ -14,6 +14,7 @@ import (
 	"holdfast/internal/longtest"
 	"holdfast/internal/waittest"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // testLog is an in-memory Raft group. It commits in order and keeps all entries for replay.
@@ -149,7 +150,7 @@ func (l *testLog) close() {
 }
 
 // each visits the commands of the log in order. void marks commands admitted in another term.
-func (l *testLog) each(t testing.TB, visit func(index uint64, h stock.Header, c stock.Command, void bool)) {
+func (l *testLog) each(t testing.TB, visit func(index uint64, h ledger.Header, c ledger.Command, void bool)) {
 	t.Helper()
 	l.mu.Lock()
 	entries, terms := l.entries[:len(l.entries):len(l.entries)], l.terms
@@ -158,7 +159,7 @@ func (l *testLog) each(t testing.TB, visit func(index uint64, h stock.Header, c 
 		if data == nil {
 			continue
 		}
-		p, err := stock.DecodeProposal(data)
+		p, err := ledger.DecodeProposal(data)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -169,9 +170,9 @@ func (l *testLog) each(t testing.TB, visit func(index uint64, h stock.Header, c 
 }
 
 // count returns the number of chosen commands that are not void.
-func (l *testLog) count(t testing.TB, chosen func(stock.Command) bool) (n int) {
+func (l *testLog) count(t testing.TB, chosen func(ledger.Command) bool) (n int) {
 	t.Helper()
-	l.each(t, func(_ uint64, _ stock.Header, c stock.Command, void bool) {
+	l.each(t, func(_ uint64, _ ledger.Header, c ledger.Command, void bool) {
 		if !void && chosen(c) {
 			n++
 		}
@@ -179,30 +180,30 @@ func (l *testLog) count(t testing.TB, chosen func(stock.Command) bool) (n int) {
 	return n
 }
 
-func isA[C stock.Command](c stock.Command) bool {
+func isA[C ledger.Command](c ledger.Command) bool {
 	_, ok := c.(C)
 	return ok
 }
 
-func keyed(key string) func(stock.Command) bool {
-	return func(c stock.Command) bool { return c.Head() != nil && c.Head().Key == key }
+func keyed(key string) func(ledger.Command) bool {
+	return func(c ledger.Command) bool { return c.Head() != nil && c.Head().Key == key }
 }
 
 // replay applies the entries after an index, up to another or to the end, to a plain book.
-func (l *testLog) replay(t testing.TB, b *stock.Book, after uint64) *stock.Book {
+func (l *testLog) replay(t testing.TB, b *ledger.Book, after uint64) *ledger.Book {
 	t.Helper()
 	return l.replayTo(t, b, after, uint64(l.length()))
 }
 
-func (l *testLog) replayTo(t testing.TB, b *stock.Book, after, upTo uint64) *stock.Book {
+func (l *testLog) replayTo(t testing.TB, b *ledger.Book, after, upTo uint64) *ledger.Book {
 	t.Helper()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for i := after; i < upTo; i++ {
-		p := stock.Proposal{Header: stock.Header{Term: l.terms[i]}}
+		p := ledger.Proposal{Header: ledger.Header{Term: l.terms[i]}}
 		if l.entries[i] != nil {
 			var err error
-			p, err = stock.DecodeProposal(l.entries[i])
+			p, err = ledger.DecodeProposal(l.entries[i])
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -261,7 +262,7 @@ func launch(t testing.TB, change func(*ReplicaConfig), f commitHook) *node {
 		n.log.decide(f)
 	}
 	n.cfg = ReplicaConfig{
-		Shard: 1, Log: n.log, Init: stock.Init{Partitions: allPartitions(), Settings: stock.DefaultSettings()},
+		Shard: 1, Log: n.log, Init: ledger.Init{Partitions: allPartitions(), Settings: stock.DefaultSettings()},
 		OnFault: func(index uint64, err error) { n.faults <- fault{index, err} },
 	}
 	if change != nil {
@@ -346,22 +347,22 @@ func (n *node) eventually(what string, ok func() bool) {
 	waittest.Until(n.t, what, ok)
 }
 
-func (n *node) do(r stock.Request) stock.Outcome { return n.within(10*time.Second, r) }
+func (n *node) do(r ledger.Request) stock.Outcome { return n.within(10*time.Second, r) }
 
-func (n *node) within(d time.Duration, r stock.Request) stock.Outcome {
+func (n *node) within(d time.Duration, r ledger.Request) stock.Outcome {
 	ctx, cancel := context.WithTimeout(context.Background(), d)
 	defer cancel()
 	return n.gateway.Do(ctx, r)
 }
 
 // begin sends a request and returns where its answer will come.
-func (n *node) begin(ctx context.Context, r stock.Request) <-chan stock.Outcome {
+func (n *node) begin(ctx context.Context, r ledger.Request) <-chan stock.Outcome {
 	answer := make(chan stock.Outcome, 1)
 	go func() { answer <- n.gateway.Do(ctx, r) }()
 	return answer
 }
 
-func (n *node) must(r stock.Request) stock.Outcome {
+func (n *node) must(r ledger.Request) stock.Outcome {
 	n.t.Helper()
 	out := n.do(r)
 	if out.Code != stock.OK {
@@ -382,7 +383,7 @@ func (n *node) available(sku string) stock.Availability {
 // setHot promotes or demotes a SKU.
 func (n *node) setHot(sku string, hot bool) {
 	n.t.Helper()
-	n.must(&stock.Update{SKU: sku, Patch: stock.Patch{Hot: &hot}})
+	n.must(&ledger.Update{SKU: sku, Patch: stock.Patch{Hot: &hot}})
 }
 
 // sameAsReplay compares the state with a plain replay of the log.
@@ -392,17 +393,17 @@ func (n *node) sameAsReplay() {
 	if err != nil {
 		n.t.Fatal(err)
 	}
-	if plain := n.log.replayTo(n.t, stock.NewBook(), 0, index); plain.Hash() != got {
+	if plain := n.log.replayTo(n.t, ledger.NewBook(), 0, index); plain.Hash() != got {
 		n.t.Errorf("actors have %x at %d, the log replays to %x at %d", got, index, plain.Hash(), plain.Index())
 	}
 }
 
-func spec(sku string, units int64, hot bool) *stock.Create {
-	return &stock.Create{Spec: stock.Spec{SKU: sku, Stock: units, Mode: stock.ModeHold, HoldTTLMS: 600_000, MaxQty: 10, Hot: hot}}
+func spec(sku string, units int64, hot bool) *ledger.Create {
+	return &ledger.Create{Spec: stock.Spec{SKU: sku, Stock: units, Mode: stock.ModeHold, HoldTTLMS: 600_000, MaxQty: 10, Hot: hot}}
 }
 
-func place(sku, user, key string) *stock.Place {
-	return &stock.Place{Meta: stock.Meta{Key: key}, SKU: sku, User: user, Qty: 1}
+func place(sku, user, key string) *ledger.Place {
+	return &ledger.Place{Meta: ledger.Meta{Key: key}, SKU: sku, User: user, Qty: 1}
 }
 
 func want(t testing.TB, what string, out stock.Outcome, code stock.Code) {

@@ -11,6 +11,7 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // Hash marks detect diverged replicas (rule R24). Each replica records its state hash at a mark.
@@ -70,10 +71,10 @@ func (h *hashReports) forget() {
 }
 
 // nextMark builds a mark from the voters' reports on the previous mark and counts missing reports.
-func (h *hashReports) nextMark(self string, voters, learners []string) (m *stock.HashMark, missing int) {
+func (h *hashReports) nextMark(self string, voters, learners []string) (m *ledger.HashMark, missing int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	m = &stock.HashMark{}
+	m = &ledger.HashMark{}
 	for name := range h.others {
 		if !slices.Contains(voters, name) && !slices.Contains(learners, name) {
 			delete(h.others, name)
@@ -89,17 +90,17 @@ func (h *hashReports) nextMark(self string, voters, learners []string) (m *stock
 		if name == self {
 			report = hashReport{h.index, h.hash}
 		}
-		if report.index != h.index || len(m.Reports) == stock.MaxHashReports {
+		if report.index != h.index || len(m.Reports) == ledger.MaxHashReports {
 			missing++
 			continue
 		}
-		m.Reports = append(m.Reports, stock.HashReport{Replica: name, Hash: report.hash})
+		m.Reports = append(m.Reports, ledger.HashReport{Replica: name, Hash: report.hash})
 	}
 	return m, missing
 }
 
 // contradicted reports whether the mark would stop one of the learners.
-func (h *hashReports) contradicted(m *stock.HashMark, voters int, learners []string) bool {
+func (h *hashReports) contradicted(m *ledger.HashMark, voters int, learners []string) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return slices.ContainsFunc(learners, func(name string) bool {
@@ -148,7 +149,7 @@ func (m *hashTracker) due(now stock.Time, diverged bool, missing int, noted, exp
 // note records client work. It ignores the leader's own commands, so an idle shard writes no marks.
 func (m *hashTracker) note(e *entry) {
 	for i := range e.items {
-		if !stock.TraitsOf(e.items[i].cmd).Housekeeping {
+		if !ledger.TraitsOf(e.items[i].cmd).Housekeeping {
 			m.worked = e.index
 			return
 		}
@@ -183,7 +184,7 @@ func (s *shardActor) proposeHashMark(now stock.Time) {
 
 // isDivergedLearner reports whether this replica is a learner whose hash the mark contradicts. If
 // its hot SKU actors have not reached the earlier mark yet, a later mark decides.
-func (r *Replica) isDivergedLearner(m *stock.HashMark) bool {
+func (r *Replica) isDivergedLearner(m *ledger.HashMark) bool {
 	index, hash := r.MarkedHash()
 	if r.cfg.Members == nil || index != m.Index {
 		return false
@@ -194,7 +195,7 @@ func (r *Replica) isDivergedLearner(m *stock.HashMark) bool {
 
 // applyHashMark stops this replica if it has diverged. It then reports no further hashes, because
 // they would count against healthy replicas.
-func (s *shardActor) applyHashMark(ctx actor.Context, e *entry, m *stock.HashMark) {
+func (s *shardActor) applyHashMark(ctx actor.Context, e *entry, m *ledger.HashMark) {
 	s.r.metrics.hashMarks.Inc()
 	s.hashes.marked = e.index
 	diverged := m.Diverged()
@@ -222,8 +223,8 @@ func (s *shardActor) applyHashMark(ctx actor.Context, e *entry, m *stock.HashMar
 func (s *shardActor) recordHash(ctx actor.Context, index uint64) {
 	var sum atomic.Uint64
 	m := &visitor{
-		book:   func(b *stock.Book) { sum.Add(b.Hash()) },
-		ledger: func(l *stock.Ledger, _ uint64) { sum.Add(l.Hash()) },
+		book:   func(b *ledger.Book) { sum.Add(b.Hash()) },
+		ledger: func(l *ledger.Ledger, _ uint64) { sum.Add(l.Hash()) },
 		then:   func() { s.r.hashes.record(index, sum.Load()) },
 		done:   make(chan struct{}),
 	}

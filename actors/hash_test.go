@@ -17,6 +17,7 @@ import (
 	"unsafe"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // trio is a shard with the leader a#1 and the followers b#1 and c#1.
@@ -128,20 +129,20 @@ func (g *trio) closeAll() {
 	g.shut()
 }
 
-func (n *node) hashMarks() int { return n.log.count(n.t, isA[*stock.HashMark]) }
+func (n *node) hashMarks() int { return n.log.count(n.t, isA[*ledger.HashMark]) }
 
 // flip corrupts one bit of a SKU's ledger, on its actor.
 func flip(t *testing.T, r *Replica, sku, field string) {
 	t.Helper()
 	flipped := false
-	change := func(l *stock.Ledger) {
+	change := func(l *ledger.Ledger) {
 		if l.Name() == sku {
 			f := reflect.ValueOf(l).Elem().FieldByName(field)
 			*(*int64)(unsafe.Pointer(f.UnsafeAddr())) ^= 1
 			flipped = true
 		}
 	}
-	m := &visitor{book: func(b *stock.Book) { b.Each(change) }, ledger: func(l *stock.Ledger, _ uint64) { change(l) }}
+	m := &visitor{book: func(b *ledger.Book) { b.Each(change) }, ledger: func(l *ledger.Ledger, _ uint64) { change(l) }}
 	if err := r.visit(context.Background(), m); err != nil || !flipped {
 		t.Fatalf("flipped %v: %v", flipped, err)
 	}
@@ -151,7 +152,7 @@ func flip(t *testing.T, r *Replica, sku, field string) {
 func (g *trio) identicalAt(r *Replica) (index uint64) {
 	g.t.Helper()
 	index, hash := r.MarkedHash()
-	if plain := g.log.replayTo(g.t, stock.NewBook(), 0, index); index != 0 && plain.Hash() != hash {
+	if plain := g.log.replayTo(g.t, ledger.NewBook(), 0, index); index != 0 && plain.Hash() != hash {
 		g.t.Errorf("noted %x at %d, the log replays to %x", hash, index, plain.Hash())
 	}
 	return index
@@ -180,8 +181,8 @@ func TestEqualReplicasPassHashMarks(t *testing.T) {
 			}
 		}
 		full := 0
-		g.log.each(t, func(_ uint64, _ stock.Header, c stock.Command, _ bool) {
-			if m, ok := c.(*stock.HashMark); ok && len(m.Reports) == 3 && len(m.Diverged()) == 0 {
+		g.log.each(t, func(_ uint64, _ ledger.Header, c ledger.Command, _ bool) {
+			if m, ok := c.(*ledger.HashMark); ok && len(m.Reports) == 3 && len(m.Diverged()) == 0 {
 				full++
 			}
 		})
@@ -410,9 +411,9 @@ func TestReportsOutliveTheLeader(t *testing.T) {
 		g.eventually("it opens again", func() bool { return g.replica.Term() == 2 })
 		g.work("shoe")
 		g.pass(15 * time.Second)
-		var last *stock.HashMark
-		g.log.each(t, func(_ uint64, _ stock.Header, c stock.Command, void bool) {
-			if m, ok := c.(*stock.HashMark); ok && !void {
+		var last *ledger.HashMark
+		g.log.each(t, func(_ uint64, _ ledger.Header, c ledger.Command, void bool) {
+			if m, ok := c.(*ledger.HashMark); ok && !void {
 				last = m
 			}
 		})
@@ -446,9 +447,9 @@ func markMoves(t *testing.T, seed uint64) {
 		switch dice.IntN(6) {
 		case 0:
 			hot := dice.IntN(2) == 0
-			g.begin(context.Background(), &stock.Update{SKU: sku, Patch: stock.Patch{Hot: &hot}})
+			g.begin(context.Background(), &ledger.Update{SKU: sku, Patch: stock.Patch{Hot: &hot}})
 		case 1, 2:
-			g.replica.submit([]item{{cmd: &stock.HashMark{}, term: g.replica.Term()}})
+			g.replica.submit([]item{{cmd: &ledger.HashMark{}, term: g.replica.Term()}})
 		case 3:
 			if _, err := g.replica.Snapshot(); err != nil {
 				t.Fatal(err)
@@ -555,7 +556,7 @@ func TestReportHash(t *testing.T) {
 		r.ReportHash(said.who, said.index, said.hash)
 	}
 	m, missing := r.hashes.nextMark("a#1", []string{"b#1", "a#1", "d#1"}, nil)
-	want := []stock.HashReport{{Replica: "a#1", Hash: 1}, {Replica: "b#1", Hash: 5}}
+	want := []ledger.HashReport{{Replica: "a#1", Hash: 1}, {Replica: "b#1", Hash: 5}}
 	if m.Index != 9 || missing != 1 || !reflect.DeepEqual(m.Reports, want) {
 		t.Errorf("%+v, %d missing", m, missing)
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // hotSKU is the shard actor's handle for a SKU with its own actor. A SKU changes actors at a log
@@ -83,9 +84,9 @@ func (s *shardActor) detectHot(h *skuHandler, clock stock.Time) {
 	if h.shadow && s.hotShadow+len(s.promoting) >= maxHotShadow {
 		return
 	}
-	meta := stock.Meta{Key: fmt.Sprintf("hot-%d-%d", s.term, clock), Deadline: clock.Add(promotionTimeoutMS)}
+	meta := ledger.Meta{Key: fmt.Sprintf("hot-%d-%d", s.term, clock), Deadline: clock.Add(promotionTimeoutMS)}
 	s.promoting[number] = meta.Deadline
-	s.output.propose(&stock.Update{Meta: meta, SKU: h.ledger.Name(), Patch: stock.Patch{Hot: new(true)}}, nil, s.term)
+	s.output.propose(&ledger.Update{Meta: meta, SKU: h.ledger.Name(), Patch: stock.Patch{Hot: new(true)}}, nil, s.term)
 	h.metrics().detected.Inc()
 }
 
@@ -161,7 +162,7 @@ func (s *shardActor) restore(ctx actor.Context, m *restored) {
 	s.publishSettings()
 	s.handlers, s.hot = make(map[uint32]*skuHandler), make(map[uint32]*hotSKU)
 	var hot []*skuHandler
-	s.book.Each(func(l *stock.Ledger) {
+	s.book.Each(func(l *ledger.Ledger) {
 		dirEntry := s.r.directory.add(l)
 		handler := newSKUHandler(s.r, l, dirEntry, 0, &s.output)
 		handler.publish()

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // A busy SKU changes actors every few commands, amid duplicates, parked orders, cancels, confirms,
@@ -50,10 +51,10 @@ func handOverStorm(t *testing.T, seed int) {
 				case out.Code != stock.OK:
 					<-time.After(time.Millisecond)
 				case i%4 == 0:
-					n.do(&stock.Cancel{Order: out.Order.ID})
+					n.do(&ledger.Cancel{Order: out.Order.ID})
 				case i%16 == 1:
-					n.do(&stock.Confirm{Order: out.Order.ID, PaymentID: "p"})
-					n.do(&stock.Return{Meta: stock.Meta{Key: "r" + p.Key}, Order: out.Order.ID, Restock: true})
+					n.do(&ledger.Confirm{Order: out.Order.ID, PaymentID: "p"})
+					n.do(&ledger.Return{Meta: ledger.Meta{Key: "r" + p.Key}, Order: out.Order.ID, Restock: true})
 				}
 			}
 		})
@@ -62,7 +63,7 @@ func handOverStorm(t *testing.T, seed int) {
 	wg.Go(func() {
 		for hot := true; time.Now().Before(over); hot = !hot {
 			to := hot
-			ok := n.do(&stock.Update{SKU: "shoe", Patch: stock.Patch{Hot: &to}}).Code == stock.OK
+			ok := n.do(&ledger.Update{SKU: "shoe", Patch: stock.Patch{Hot: &to}}).Code == stock.OK
 			if ok {
 				handOvers++
 			}
@@ -157,8 +158,8 @@ func TestDemotedActorsStopAfterCooldown(t *testing.T) {
 		n.setHot("shoe", false)
 		synctest.Wait()
 		send := func(key string) stock.Outcome {
-			n.replica.acquire(1, &stock.Place{}, nil)
-			g := newRequestGroup(n.replica, []stock.Request{place("shoe", "u", key)})
+			n.replica.acquire(1, &ledger.Place{}, nil)
+			g := newRequestGroup(n.replica, []ledger.Request{place("shoe", "u", key)})
 			n.replica.system.Root.Send(stale, &g.requests[0])
 			outs := []stock.Outcome{{}}
 			ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
@@ -201,10 +202,10 @@ func TestHandoffRepeatsWhilePending(t *testing.T) {
 	n.must(spec("shoe", 1000, true))
 	for round := range 50 {
 		release, _ := n.log.hold()
-		var reqs []stock.Request
+		var reqs []ledger.Request
 		for i := range 12 {
 			hot := i%2 == 1
-			reqs = append(reqs, &stock.Update{SKU: "shoe", Patch: stock.Patch{Hot: &hot}}, place("shoe", "u", fmt.Sprint(round, "-", i)))
+			reqs = append(reqs, &ledger.Update{SKU: "shoe", Patch: stock.Patch{Hot: &hot}}, place("shoe", "u", fmt.Sprint(round, "-", i)))
 		}
 		answers := make(chan []stock.Outcome, 1)
 		go func() { answers <- n.gateway.DoAll(context.Background(), reqs) }()
@@ -226,7 +227,7 @@ func TestRefusedSettingsReachNoLedger(t *testing.T) {
 		propose := func(key string, batch int64, deadline stock.Time) {
 			s := stock.DefaultSettings()
 			s.ExpiryBatch = batch
-			c := &stock.SetSettings{Meta: stock.Meta{Key: key, Deadline: deadline}, Settings: s}
+			c := &ledger.SetSettings{Meta: ledger.Meta{Key: key, Deadline: deadline}, Settings: s}
 			n.replica.submit([]item{{cmd: c, term: 1}})
 			synctest.Wait()
 		}
@@ -236,7 +237,7 @@ func TestRefusedSettingsReachNoLedger(t *testing.T) {
 		advance(time.Second)
 		propose("late", 30, now.Add(500))
 		n.sameAsReplay()
-		if got := n.log.replay(t, stock.NewBook(), 0).Settings().ExpiryBatch; got != 20 {
+		if got := n.log.replay(t, ledger.NewBook(), 0).Settings().ExpiryBatch; got != 20 {
 			t.Errorf("vacuous: expiry batch %d", got)
 		}
 	})
@@ -244,8 +245,8 @@ func TestRefusedSettingsReachNoLedger(t *testing.T) {
 
 // These tests queue handoffs between other commands while the log is blocked (rule R16).
 
-func moveTo(sku string, hot bool) *stock.Update {
-	return &stock.Update{SKU: sku, Patch: stock.Patch{Hot: &hot}}
+func moveTo(sku string, hot bool) *ledger.Update {
+	return &ledger.Update{SKU: sku, Patch: stock.Patch{Hot: &hot}}
 }
 
 // Commands keep their order across a handoff, including a freeze between them.
@@ -256,17 +257,17 @@ func TestHandoffKeepsCommandOrder(t *testing.T) {
 			defer n.close()
 			n.must(spec("shoe", 100, hot))
 			release, _ := n.log.hold()
-			reqs := []stock.Request{
+			reqs := []ledger.Request{
 				place("shoe", "a", "1"), moveTo("shoe", !hot), place("shoe", "a", "2"), moveTo("shoe", hot), moveTo("shoe", !hot), place("shoe", "a", "3"),
-				&stock.Freeze{SKU: "shoe", Frozen: true}, place("shoe", "a", "4"), moveTo("shoe", hot), place("shoe", "a", "5"),
-				&stock.Freeze{SKU: "shoe"}, moveTo("shoe", hot), moveTo("shoe", !hot), place("shoe", "a", "6"),
+				&ledger.Freeze{SKU: "shoe", Frozen: true}, place("shoe", "a", "4"), moveTo("shoe", hot), place("shoe", "a", "5"),
+				&ledger.Freeze{SKU: "shoe"}, moveTo("shoe", hot), moveTo("shoe", !hot), place("shoe", "a", "6"),
 			}
 			answers := n.inOrder(context.Background(), reqs...)
 			release()
 			last := uint64(0)
 			for i, answer := range answers {
 				out, want := <-answer, stock.OK
-				if p, ok := reqs[i].(*stock.Place); ok && (p.Key == "4" || p.Key == "5") {
+				if p, ok := reqs[i].(*ledger.Place); ok && (p.Key == "4" || p.Key == "5") {
 					want = stock.Frozen
 				}
 				if out.Code != want {
@@ -338,7 +339,7 @@ func TestInterruptedHandoffAnswersEveryRequest(t *testing.T) {
 func moveAtTheEnd(t *testing.T, end string, hot bool) {
 	n := start(t, func(c *ReplicaConfig) { c.maxOutstanding = 1 })
 	skus := []string{"a", "b", "c"}
-	var reqs []stock.Request
+	var reqs []ledger.Request
 	for i, sku := range skus {
 		n.must(spec(sku, 2, hot == (i%2 == 0)))
 	}
@@ -398,7 +399,7 @@ func moveAtTheEnd(t *testing.T, end string, hot bool) {
 	for i, sku := range skus {
 		g := n.gateway
 		g.draining.Store(false)
-		out := g.Do(context.Background(), &stock.Adjust{Meta: stock.Meta{Key: fmt.Sprint("more", i)}, SKU: sku, Delta: 5})
+		out := g.Do(context.Background(), &ledger.Adjust{Meta: ledger.Meta{Key: fmt.Sprint("more", i)}, SKU: sku, Delta: 5})
 		want(t, "in the next term", out, stock.OK)
 		want(t, "in the next term", g.Do(context.Background(), place(sku, "u", "next")), stock.OK)
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // unconfirmedReply is a read or refusal based on applied state. Another replica may have become
@@ -20,7 +21,7 @@ type unconfirmedReply struct {
 // reply finishes a request without a log entry, after a leadership check if out needs one.
 func (b *outputBuffer) reply(p *pending, out stock.Outcome, term uint64) {
 	r := p.group.replica
-	_, order := p.flight.Req.(*stock.Place)
+	_, order := p.flight.Req.(*ledger.Place)
 	switch {
 	case !out.Code.DependsOnState():
 		p.metrics().refused(out)
@@ -42,7 +43,7 @@ func (b *outputBuffer) reply(p *pending, out stock.Outcome, term uint64) {
 // isRetry reports whether another copy of the request may be in flight. Only the log may then
 // refuse it (R4).
 func (p *pending) isRetry() bool {
-	c, ok := p.flight.Req.(stock.Command)
+	c, ok := p.flight.Req.(ledger.Command)
 	return ok && c.Head() != nil && c.Head().Retry
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // Rule R9: a reply based on applied state waits for a leadership check that starts after it.
@@ -30,11 +31,11 @@ func soldOut(t *testing.T, hot bool, change func(*ReplicaConfig)) (*node, *peers
 
 // stateReplies are requests that need no log entry, with their expected outcomes.
 func stateReplies(first *stock.Order) map[string]struct {
-	req  stock.Request
+	req  ledger.Request
 	want stock.Code
 } {
 	type row = struct {
-		req  stock.Request
+		req  ledger.Request
 		want stock.Code
 	}
 	missing := first.ID
@@ -47,23 +48,23 @@ func stateReplies(first *stock.Order) map[string]struct {
 		"sold out":         {place("shoe", "b", "b"), stock.SoldOutPending},
 		"quantity":         {many, stock.QtyAboveMax},
 		"no such SKU":      {place("hat", "b", "b"), stock.SKUNotFound},
-		"no such order":    {&stock.Cancel{Order: missing}, stock.OrderNotFound},
+		"no such order":    {&ledger.Cancel{Order: missing}, stock.OrderNotFound},
 		"key known":        {place("shoe", "a", "first"), stock.OK},
 		"key reused":       {other, stock.IdempotencyKeyReused},
-		"an order":         {&stock.GetOrder{Order: first.ID}, stock.OK},
-		"no order":         {&stock.GetOrder{Order: missing}, stock.OrderNotFound},
-		"an outcome":       {&stock.GetOutcome{SKU: "shoe", Key: "first"}, stock.OK},
-		"no outcome":       {&stock.GetOutcome{SKU: "shoe", Key: "never"}, stock.OutcomeNotSeen},
-		"a SKU":            {&stock.GetSKU{SKU: "shoe"}, stock.OK},
-		"a SKU not there":  {&stock.GetSKU{SKU: "hat"}, stock.SKUNotFound},
-		"outcome, no SKU":  {&stock.GetOutcome{SKU: "hat", Key: "k"}, stock.SKUNotFound},
-		"order, no SKU":    {&stock.GetOrder{Order: stock.OrderID{SKU: 7, Counter: 1}}, stock.OrderNotFound},
-		"a change, no SKU": {&stock.Freeze{SKU: "hat", Frozen: true}, stock.SKUNotFound},
+		"an order":         {&ledger.GetOrder{Order: first.ID}, stock.OK},
+		"no order":         {&ledger.GetOrder{Order: missing}, stock.OrderNotFound},
+		"an outcome":       {&ledger.GetOutcome{SKU: "shoe", Key: "first"}, stock.OK},
+		"no outcome":       {&ledger.GetOutcome{SKU: "shoe", Key: "never"}, stock.OutcomeNotSeen},
+		"a SKU":            {&ledger.GetSKU{SKU: "shoe"}, stock.OK},
+		"a SKU not there":  {&ledger.GetSKU{SKU: "hat"}, stock.SKUNotFound},
+		"outcome, no SKU":  {&ledger.GetOutcome{SKU: "hat", Key: "k"}, stock.SKUNotFound},
+		"order, no SKU":    {&ledger.GetOrder{Order: stock.OrderID{SKU: 7, Counter: 1}}, stock.OrderNotFound},
+		"a change, no SKU": {&ledger.Freeze{SKU: "hat", Frozen: true}, stock.SKUNotFound},
 	}
 }
 
 // Each case runs in its own synctest bubble, with peers that acknowledge only on demand.
-func eachFinding(t *testing.T, test func(t *testing.T, n *node, p *peers, req stock.Request, code stock.Code)) {
+func eachFinding(t *testing.T, test func(t *testing.T, n *node, p *peers, req ledger.Request, code stock.Code)) {
 	for _, hot := range []bool{false, true} {
 		for name := range stateReplies(&stock.Order{}) {
 			t.Run(fmt.Sprintf("hot=%v/%s", hot, name), func(t *testing.T) {
@@ -82,7 +83,7 @@ func eachFinding(t *testing.T, test func(t *testing.T, n *node, p *peers, req st
 // Only acknowledgements of messages sent after the decision release a reply.
 func TestReadsAndRefusalsWaitForLeadershipCheck(t *testing.T) {
 	t.Parallel()
-	eachFinding(t, func(t *testing.T, n *node, p *peers, req stock.Request, code stock.Code) {
+	eachFinding(t, func(t *testing.T, n *node, p *peers, req ledger.Request, code stock.Code) {
 		early, before := p.send(), p.prompted()
 		answer := n.begin(context.Background(), req)
 		synctest.Wait()
@@ -104,7 +105,7 @@ func TestTermEndsBeforeTheCheck(t *testing.T) {
 	t.Parallel()
 	for _, signal := range []bool{true, false} {
 		t.Run(fmt.Sprintf("signal=%v", signal), func(t *testing.T) {
-			eachFinding(t, func(t *testing.T, n *node, p *peers, req stock.Request, _ stock.Code) {
+			eachFinding(t, func(t *testing.T, n *node, p *peers, req ledger.Request, _ stock.Code) {
 				answer := n.begin(context.Background(), req)
 				synctest.Wait()
 				n.log.enter(2, false)
@@ -197,7 +198,7 @@ func TestUnconfirmedRepliesAreBounded(t *testing.T) {
 		defer n.close()
 		p.mute(true)
 		a := n.inOrder(context.Background(), place("shoe", "b", "1"), place("shoe", "b", "2"), place("shoe", "b", "3"))
-		if used := n.replica.tokens.Load(); n.replica.acquire(1, &stock.Freeze{SKU: "shoe"}, nil) != 1 {
+		if used := n.replica.tokens.Load(); n.replica.acquire(1, &ledger.Freeze{SKU: "shoe"}, nil) != 1 {
 			t.Errorf("an operator has no room beside %d requests", used)
 		} else {
 			n.replica.tokens.Add(-1)
@@ -342,7 +343,7 @@ func TestPausedLeader(t *testing.T) {
 			defer n.close()
 			resume := n.stallAll()
 			a := []<-chan stock.Outcome{
-				n.begin(context.Background(), place("shoe", "b", "1")), n.begin(context.Background(), &stock.GetOrder{Order: first.ID}),
+				n.begin(context.Background(), place("shoe", "b", "1")), n.begin(context.Background(), &ledger.GetOrder{Order: first.ID}),
 			}
 			synctest.Wait()
 			advance(10 * time.Second)
@@ -427,7 +428,7 @@ func TestFastRefusals(t *testing.T) {
 			fast := 0
 			for name, row := range stateReplies(first) {
 				answer := n.begin(context.Background(), row.req)
-				_, order := row.req.(*stock.Place)
+				_, order := row.req.(*ledger.Place)
 				order = order && row.want != stock.OK
 				if decidedYet(t, answer) != order {
 					t.Errorf("%s: at once: %v", name, !order)

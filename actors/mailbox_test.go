@@ -11,6 +11,7 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // recorder is an actor that records its message batches.
@@ -169,10 +170,10 @@ func TestVisitorOvertakesQueuedRequests(t *testing.T) {
 		n := start(t, func(c *ReplicaConfig) { c.MaxTokens = 100_000 })
 		defer n.close()
 		n.must(spec("shoe", 10, hot))
-		n.do(&stock.GetOutcome{SKU: "shoe", Key: "k"}) // gives a cold SKU its handler
+		n.do(&ledger.GetOutcome{SKU: "shoe", Key: "k"}) // gives a cold SKU its handler
 		const crowd = 50_000
 		resume := n.stallAll()
-		reqs := make([]stock.Request, crowd)
+		reqs := make([]ledger.Request, crowd)
 		for i := range reqs {
 			reqs[i] = place("shoe", "u", fmt.Sprint("k", i))
 		}
@@ -210,12 +211,12 @@ func (n *node) stallAll() (resume func()) {
 		return true
 	})
 	in.Add(1 + hot)
-	m := &visitor{done: make(chan struct{}), ledger: func(*stock.Ledger, uint64) {
+	m := &visitor{done: make(chan struct{}), ledger: func(*ledger.Ledger, uint64) {
 		in.Done()
 		<-gate
 	}}
 	// This visitor blocks the hot SKUs. A second visitor blocks the shard actor.
-	m.book = func(*stock.Book) {}
+	m.book = func(*ledger.Book) {}
 	m.holders.Store(1)
 	n.replica.send(m)
 	shard := n.stall()

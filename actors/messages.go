@@ -4,11 +4,12 @@ import (
 	"sync/atomic"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // item is a command. p is its waiting request, on the replica that proposed it.
 type item struct {
-	cmd stock.Command
+	cmd ledger.Command
 	p   *pending
 	// term is the term of admission. The item must not be proposed in another term (rule R14).
 	term uint64
@@ -17,7 +18,7 @@ type item struct {
 // entry is a committed log entry.
 type entry struct {
 	index, term uint64
-	header      stock.Header
+	header      ledger.Header
 	items       []item
 	// holders counts the actors that have not applied their part yet.
 	holders atomic.Int64
@@ -88,7 +89,7 @@ type returnedLedger struct {
 
 // restored replaces the whole state of a replica.
 type restored struct {
-	book *stock.Book
+	book *ledger.Book
 	done chan struct{}
 }
 

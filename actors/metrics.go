@@ -8,6 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // metrics holds resolved counters, so the hot path looks up no label and every series exists from
@@ -63,7 +64,7 @@ const (
 var boundNames = []string{
 	boundPending, boundPendingPerSKU, boundLog, boundMemory, otherBound,
 	"max-parked", "max-remembered", "max-records-per-caller", "max_open_orders_per_sku",
-	"max_pending_erasures", stock.BoundDeletedPerName, stock.BoundParticipants,
+	"max_pending_erasures", ledger.BoundDeletedPerName, stock.BoundParticipants,
 }
 
 func newMetrics(reg prometheus.Registerer) *metrics {
@@ -137,9 +138,9 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 }
 
 // rejected counts a request that reached a bound before its actor, and returns its outcome.
-func (m *metrics) rejected(req stock.Request, bound string) stock.Outcome {
-	if stock.IsShadowRequest(req) {
-		return overloaded(stock.BoundShadowPending)
+func (m *metrics) rejected(req ledger.Request, bound string) stock.Outcome {
+	if ledger.IsShadowRequest(req) {
+		return overloaded(ledger.BoundShadowPending)
 	}
 	m.overloaded[bound].Inc()
 	return overloaded(bound)
@@ -168,7 +169,7 @@ func (m *metrics) overload(out stock.Outcome) {
 
 // count records the order state changes of an entry. Metrics count them on the leader only, so a
 // replay does not count them again.
-func (r *Replica) count(o stock.Transitions, term, index uint64) {
+func (r *Replica) count(o ledger.Transitions, term, index uint64) {
 	if o.Expired > 0 {
 		r.expired(index)
 	}

@@ -11,6 +11,7 @@ import (
 	dto "github.com/prometheus/client_model/go"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // reading returns a metric's value, or a histogram's count and sum.
@@ -50,11 +51,11 @@ func TestOrdersAreCounted(t *testing.T) {
 			n.must(place("shoe", "u", "0"))
 			n.setHot("shoe", !hot)
 			for range 2 {
-				n.must(&stock.Confirm{Order: ids[0], PaymentID: "p"})
-				n.must(&stock.Cancel{Order: ids[1]})
+				n.must(&ledger.Confirm{Order: ids[0], PaymentID: "p"})
+				n.must(&ledger.Cancel{Order: ids[1]})
 			}
 			n.setHot("shoe", hot)
-			n.must(&stock.Return{Meta: stock.Meta{Key: "r"}, Order: ids[0], Restock: true})
+			n.must(&ledger.Return{Meta: ledger.Meta{Key: "r"}, Order: ids[0], Restock: true})
 			n.counted([endOfEvents]float64{accepted: 10, confirmed: 1, cancelled: 1, returned: 1})
 			advance(time.Second + releaseLag)
 			n.counted([endOfEvents]float64{accepted: 10, confirmed: 1, cancelled: 1, returned: 1, expired: 8})
@@ -92,7 +93,7 @@ func TestEntriesAndSealedDrawsAreCounted(t *testing.T) {
 			expectSealed(0)
 			advance(5 * time.Second)
 			expectSealed(4 * time.Second)
-			n.must(&stock.SubmitDraw{SKU: "shoe", PublicValue: "7"})
+			n.must(&ledger.SubmitDraw{SKU: "shoe", PublicValue: "7"})
 			advance(time.Second)
 			expectSealed(0)
 			n.counted([endOfEvents]float64{accepted: 3, entered: 3, won: 1})

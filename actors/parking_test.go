@@ -8,10 +8,11 @@ import (
 	"time"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // inOrder sends requests one by one, each after the one before has reached its actor.
-func (n *node) inOrder(ctx context.Context, reqs ...stock.Request) (answers []<-chan stock.Outcome) {
+func (n *node) inOrder(ctx context.Context, reqs ...ledger.Request) (answers []<-chan stock.Outcome) {
 	for _, r := range reqs {
 		answers = append(answers, n.begin(ctx, r))
 		synctest.Wait()
@@ -83,7 +84,7 @@ func TestLargeOrderIsNotStarved(t *testing.T) {
 			release, _ := n.log.hold()
 			claim, large := place("shoe", "a", "claim"), place("shoe", "b", "large")
 			claim.Qty, large.Qty = 4, 7
-			reqs := []stock.Request{claim, large}
+			reqs := []ledger.Request{claim, large}
 			for i := range 20 {
 				reqs = append(reqs, place("shoe", "c", fmt.Sprint("small", i)))
 			}
@@ -138,7 +139,7 @@ func TestParkedOrdersAreBounded(t *testing.T) {
 			defer n.close()
 			n.must(spec("shoe", 1, hot))
 			release, _ := n.log.hold()
-			var reqs []stock.Request
+			var reqs []ledger.Request
 			for i := range 10 {
 				reqs = append(reqs, place("shoe", fmt.Sprint(i), fmt.Sprint(i)))
 			}
@@ -230,7 +231,7 @@ func TestKeyInFlight(t *testing.T) {
 						first = false
 						return !lost, fateOf(lost, fate.lost)
 					})
-					question := &stock.GetOutcome{SKU: "shoe", Key: "k"}
+					question := &ledger.GetOutcome{SKU: "shoe", Key: "k"}
 					answers := n.inOrder(context.Background(), place("shoe", "a", "k"), place("shoe", "b", "k"), question)
 					want(t, "another body under the key", <-answers[1], stock.IdempotencyKeyReused)
 					for _, i := range []int{0, 2} {
@@ -259,8 +260,8 @@ func TestConfirmsAndAdjustmentsCountInFlight(t *testing.T) {
 			n.must(spec("shoe", 1, hot))
 			open := n.must(place("paid", "a", "1")).Order.ID
 			release, _ := n.log.hold()
-			take := n.inOrder(context.Background(), &stock.Confirm{Order: open, PaymentID: "p"},
-				&stock.Adjust{Meta: stock.Meta{Key: "adjust"}, SKU: "shoe", Delta: -1})
+			take := n.inOrder(context.Background(), &ledger.Confirm{Order: open, PaymentID: "p"},
+				&ledger.Adjust{Meta: ledger.Meta{Key: "adjust"}, SKU: "shoe", Delta: -1})
 			later := n.inOrder(context.Background(), place("shoe", "c", "2"))
 			if n.parked() != 1 {
 				t.Errorf("%d parked behind the adjustment", n.parked())
@@ -362,13 +363,13 @@ func TestMemoryPressureRefusesNewRecords(t *testing.T) {
 			n.must(spec("shoe", 3, hot))
 			n.must(spec("gone", 1, hot))
 			n.must(place("gone", "a", "last"))
-			fence := func(key string) *stock.Fence { return &stock.Fence{Meta: stock.Meta{Key: key}, SKU: "shoe"} }
+			fence := func(key string) *ledger.Fence { return &ledger.Fence{Meta: ledger.Meta{Key: key}, SKU: "shoe"} }
 			var orders []stock.OrderID
 			for _, key := range []string{"paid", "given up", "open"} {
 				orders = append(orders, n.must(place("shoe", "a", key)).Order.ID)
 			}
 			want(t, "a fence", n.do(fence("f1")), stock.OutcomeFenced)
-			refused := func(what string, r stock.Request) {
+			refused := func(what string, r ledger.Request) {
 				t.Helper()
 				out := n.do(r)
 				want(t, what, out, stock.Overloaded)
@@ -377,27 +378,27 @@ func TestMemoryPressureRefusesNewRecords(t *testing.T) {
 				}
 			}
 
-			n.replica.SetMemoryPressure(stock.HighPressure)
-			want(t, "a payment", n.do(&stock.Confirm{Order: orders[0], PaymentID: "p"}), stock.OK)
-			want(t, "a cancellation", n.do(&stock.Cancel{Order: orders[1]}), stock.OK)
+			n.replica.SetMemoryPressure(ledger.HighPressure)
+			want(t, "a payment", n.do(&ledger.Confirm{Order: orders[0], PaymentID: "p"}), stock.OK)
+			want(t, "a cancellation", n.do(&ledger.Cancel{Order: orders[1]}), stock.OK)
 			refused("a new order", place("shoe", "b", "new"))
-			refused("a new order sent again", &stock.Place{Meta: stock.Meta{Key: "new", Retry: true}, SKU: "shoe", User: "b", Qty: 1})
+			refused("a new order sent again", &ledger.Place{Meta: ledger.Meta{Key: "new", Retry: true}, SKU: "shoe", User: "b", Qty: 1})
 			refused("a new fence", fence("f2"))
 			want(t, "a known order", n.do(place("shoe", "a", "open")), stock.OK)
 			want(t, "a known fence", n.do(fence("f1")), stock.OutcomeFenced)
 			want(t, "a sold out SKU", n.do(place("gone", "b", "none")), stock.SoldOutPending)
-			want(t, "a return", n.do(&stock.Return{Meta: stock.Meta{Key: "r1"}, Order: orders[0], Qty: 1, Restock: true}), stock.OK)
-			want(t, "an operator's change", n.do(&stock.Freeze{SKU: "gone", Frozen: true}), stock.OK)
+			want(t, "a return", n.do(&ledger.Return{Meta: ledger.Meta{Key: "r1"}, Order: orders[0], Qty: 1, Restock: true}), stock.OK)
+			want(t, "an operator's change", n.do(&ledger.Freeze{SKU: "gone", Frozen: true}), stock.OK)
 			want(t, "a new SKU", n.do(spec("hat", 1, hot)), stock.OK)
-			want(t, "a read", n.do(&stock.GetSKU{SKU: "shoe"}), stock.OK)
+			want(t, "a read", n.do(&ledger.GetSKU{SKU: "shoe"}), stock.OK)
 
-			n.replica.SetMemoryPressure(stock.CriticalPressure)
+			n.replica.SetMemoryPressure(ledger.CriticalPressure)
 			refused("a new SKU at the limit", spec("cap", 1, hot))
-			refused("a return at the limit", &stock.Return{Meta: stock.Meta{Key: "r2"}, Order: orders[0], Qty: 1})
-			want(t, "a cancellation at the limit", n.do(&stock.Cancel{Order: orders[2]}), stock.OK)
-			want(t, "a change at the limit", n.do(&stock.Freeze{SKU: "gone"}), stock.OK)
+			refused("a return at the limit", &ledger.Return{Meta: ledger.Meta{Key: "r2"}, Order: orders[0], Qty: 1})
+			want(t, "a cancellation at the limit", n.do(&ledger.Cancel{Order: orders[2]}), stock.OK)
+			want(t, "a change at the limit", n.do(&ledger.Freeze{SKU: "gone"}), stock.OK)
 
-			n.replica.SetMemoryPressure(stock.NoPressure)
+			n.replica.SetMemoryPressure(ledger.NoPressure)
 			want(t, "the refused order, with room again", n.do(place("shoe", "b", "new")), stock.OK)
 		})
 	})
@@ -415,7 +416,7 @@ func TestMemoryPressureRefusesParkedOrders(t *testing.T) {
 			return false, stock.ErrNotExecuted
 		})
 		answers := n.inOrder(context.Background(), place("shoe", "a", "first"), place("shoe", "b", "parked"), place("shoe", "b", "parked"))
-		n.replica.SetMemoryPressure(stock.HighPressure)
+		n.replica.SetMemoryPressure(ledger.HighPressure)
 		close(gate)
 		want(t, "the claim that was lost", <-answers[0], stock.NoLeader)
 		want(t, "the parked order", <-answers[1], stock.Overloaded)
@@ -431,20 +432,20 @@ func TestRaisedMemoryPressureLimitsEachCaller(t *testing.T) {
 			n := start(t, nil)
 			defer n.close()
 			n.must(spec("shoe", 1, hot))
-			fence := func(caller string, i int) stock.Request {
-				return &stock.Fence{Meta: stock.Meta{Caller: caller, Key: fmt.Sprint(i)}, SKU: "shoe"}
+			fence := func(caller string, i int) ledger.Request {
+				return &ledger.Fence{Meta: ledger.Meta{Caller: caller, Key: fmt.Sprint(i)}, SKU: "shoe"}
 			}
 			for i := range 10 {
 				want(t, "a fence", n.do(fence("partner", i)), stock.OutcomeFenced)
 			}
-			n.replica.SetMemoryPressure(stock.RaisedPressure)
+			n.replica.SetMemoryPressure(ledger.RaisedPressure)
 			out := n.do(fence("partner", 10))
 			want(t, "one fence too many", out, stock.Overloaded)
 			if out.Detail.Bound != "max-records-per-caller" {
 				t.Errorf("bound %s", out.Detail.Bound)
 			}
 			want(t, "a fence of another caller", n.do(fence("shop", 0)), stock.OutcomeFenced)
-			n.replica.SetMemoryPressure(stock.NoPressure)
+			n.replica.SetMemoryPressure(ledger.NoPressure)
 			want(t, "a fence, with room again", n.do(fence("partner", 10)), stock.OutcomeFenced)
 		})
 	})

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"sync"
 
-	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // poolIndex has the live SKUs of a replica by pool. Only the shard actor changes it: pools never
@@ -17,7 +17,7 @@ type poolIndex struct {
 	byPool map[string]map[string]struct{} // has no empty set
 }
 
-func (x *poolIndex) add(l *stock.Ledger) {
+func (x *poolIndex) add(l *ledger.Ledger) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	for _, pool := range l.Pools().Names() {
@@ -31,7 +31,7 @@ func (x *poolIndex) add(l *stock.Ledger) {
 	}
 }
 
-func (x *poolIndex) remove(l *stock.Ledger) {
+func (x *poolIndex) remove(l *ledger.Ledger) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	for _, pool := range l.Pools().Names() {

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 func TestListingByPoolFollowsCreationAndDeletion(t *testing.T) {
@@ -30,7 +31,7 @@ func TestListingByPoolFollowsCreationAndDeletion(t *testing.T) {
 		expect("venue", "", 2, "F12", "F13")
 		expect("venue", "F12", 9, "F13", "F14")
 		expect("cap", "", 9)
-		n.must(&stock.Delete{Meta: stock.Meta{Key: "delete"}, SKU: "F13"})
+		n.must(&ledger.Delete{Meta: ledger.Meta{Key: "delete"}, SKU: "F13"})
 		expect("stalls", "", 9)
 		create("F13", "circle")
 		expect("venue", "", 9, "F12", "F14")

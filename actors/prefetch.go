@@ -1,25 +1,25 @@
 package actors
 
-import "holdfast/stock"
+import "holdfast/stock/ledger"
 
 // coldPrefetcher loads the state of the cold SKUs that the next requests address into the CPU
-// cache; see stock.Prefetch. It only reads, and keeps no reference after fetch.
+// cache; see ledger.Prefetch. It only reads, and keeps no reference after fetch.
 type coldPrefetcher struct {
-	requests []stock.Request
-	ledgers  []*stock.Ledger
+	requests []ledger.Request
+	ledgers  []*ledger.Ledger
 	handlers []*skuHandler
 }
 
 // add queues a request, unless the previous request has the same SKU.
-func (p *coldPrefetcher) add(req stock.Request) {
+func (p *coldPrefetcher) add(req ledger.Request) {
 	if n := len(p.requests); n == 0 || !sameSKU(p.requests[n-1], req) {
 		p.requests = append(p.requests, req)
 	}
 }
 
-// prefetchRequests prepares the admission of up to stock.PrefetchOrders requests.
+// prefetchRequests prepares the admission of up to ledger.PrefetchOrders requests.
 func (s *shardActor) prefetchRequests(requests []*pending) {
-	for _, p := range requests[:min(len(requests), stock.PrefetchOrders)] {
+	for _, p := range requests[:min(len(requests), ledger.PrefetchOrders)] {
 		s.prefetcher.add(p.flight.Req)
 	}
 	s.prefetch(false)
@@ -27,7 +27,7 @@ func (s *shardActor) prefetchRequests(requests []*pending) {
 
 // prefetchItems prepares the application of the first items, and returns their number.
 func (s *shardActor) prefetchItems(items []item) int {
-	items = items[:min(len(items), stock.PrefetchOrders)]
+	items = items[:min(len(items), ledger.PrefetchOrders)]
 	for i := range items {
 		s.prefetcher.add(items[i].cmd)
 	}
@@ -48,7 +48,7 @@ func (s *shardActor) prefetch(writes bool) {
 			p.ledgers = append(p.ledgers, l)
 		}
 	}
-	stock.Prefetch(p.ledgers)
+	ledger.Prefetch(p.ledgers)
 	for _, l := range p.ledgers {
 		p.handlers = append(p.handlers, s.handlers[l.Number()])
 	}
@@ -58,7 +58,7 @@ func (s *shardActor) prefetch(writes bool) {
 			h.dirEntry.published.Load()
 		}
 	}
-	var slots stock.Prefetcher
+	var slots ledger.Prefetcher
 	for i, h := range p.handlers {
 		if h != nil {
 			slots.Add(h.ledger, &h.admission, p.requests[i])
@@ -66,7 +66,7 @@ func (s *shardActor) prefetch(writes bool) {
 	}
 	slots.Fetch()
 	if writes {
-		stock.PrefetchEnds(p.ledgers)
+		ledger.PrefetchEnds(p.ledgers)
 	}
 }
 

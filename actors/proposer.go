@@ -15,6 +15,7 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // Log is the Raft group of a shard, a *raftgroup.Group. No method blocks.
@@ -56,7 +57,7 @@ type proposer struct {
 	// waiting publishes len(queue) for metrics.
 	waiting  atomic.Int64
 	sequence uint64
-	writer   *stock.ProposalWriter
+	writer   *ledger.ProposalWriter
 	inFlight int
 	// lastSize is the number of commands in the term's latest proposal.
 	lastSize int
@@ -124,7 +125,7 @@ func (p *proposer) handle(msg any) {
 		p.lead(m.term)
 	case *reopen:
 		if m.term == p.term && p.r.log.Leads(p.term) {
-			p.backlog = append(p.backlog, item{cmd: &stock.OpenTerm{Term: p.term}, term: p.term})
+			p.backlog = append(p.backlog, item{cmd: &ledger.OpenTerm{Term: p.term}, term: p.term})
 		}
 	case *termClosed:
 		if m.term >= p.term {
@@ -161,7 +162,7 @@ func (p *proposer) lead(term uint64) {
 	}
 	p.close()
 	p.term = term
-	p.backlog = append(p.backlog, item{cmd: &stock.OpenTerm{Term: term}, term: term})
+	p.backlog = append(p.backlog, item{cmd: &ledger.OpenTerm{Term: term}, term: term})
 }
 
 func (p *proposer) close() {
@@ -207,7 +208,7 @@ const typicalMaxItems = 4096
 func (p *proposer) fill() (*batch, []byte) {
 	p.sequence++
 	p.r.issued.Store(p.sequence)
-	h := stock.Header{Term: p.term, Incarnation: p.r.incarnation, Sequence: p.sequence}
+	h := ledger.Header{Term: p.term, Incarnation: p.r.incarnation, Sequence: p.sequence}
 	p.writer.Reset(h)
 	limit := len(p.backlog)
 	if p.r.cfg.Unbatched {
@@ -218,7 +219,7 @@ func (p *proposer) fill() (*batch, []byte) {
 	opening, queued := false, p.backlog
 	for len(p.backlog) > 0 {
 		it := p.backlog[0]
-		_, opening = it.cmd.(*stock.OpenTerm)
+		_, opening = it.cmd.(*ledger.OpenTerm)
 		if opening && len(b.items) > 0 {
 			opening = false
 			break
@@ -252,7 +253,7 @@ func (p *proposer) fill() (*batch, []byte) {
 		clock = 0
 	}
 	data := p.writer.Seal(clock)
-	_, b.checksum, _ = stock.PeekHeader(data)
+	_, b.checksum, _ = ledger.PeekHeader(data)
 	return b, data
 }
 
@@ -285,7 +286,7 @@ const reopenAfter = 20 * time.Millisecond
 // openAgain retries a lost OpenTerm or Init. Otherwise admission would stay closed for the whole
 // term.
 func (p *proposer) openAgain(b *batch) {
-	if stock.TraitsOf(b.items[0].cmd).OpensTerm {
+	if ledger.TraitsOf(b.items[0].cmd).OpensTerm {
 		if p.retry != nil {
 			p.retry.Stop()
 		}

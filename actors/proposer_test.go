@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 func TestSecondProposalWaitsUntilAsLargeAsFirst(t *testing.T) {
@@ -22,7 +23,7 @@ func TestSecondProposalWaitsUntilAsLargeAsFirst(t *testing.T) {
 			var answers []<-chan stock.Outcome
 			buy := func(orders int, entries uint64) {
 				t.Helper()
-				rs := make([]stock.Request, orders)
+				rs := make([]ledger.Request, orders)
 				for i := range rs {
 					name := fmt.Sprintf("buyer-%d-%d", len(answers), i)
 					rs[i] = place("shoe", name, name)
@@ -62,7 +63,7 @@ func TestSecondProposalWaitsUntilAsLargeAsFirst(t *testing.T) {
 
 // outcome polls a key until it is decided.
 func (n *node) outcome(key string) stock.Code {
-	return n.do(&stock.GetOutcome{SKU: "shoe", Key: key}).Code
+	return n.do(&ledger.GetOutcome{SKU: "shoe", Key: key}).Code
 }
 
 func TestCallerLeavesBeforeTheProposal(t *testing.T) {
@@ -74,7 +75,7 @@ func TestCallerLeavesBeforeTheProposal(t *testing.T) {
 			release, _ := n.log.hold()
 			first := n.inOrder(context.Background(), place("shoe", "a", "first"))[0]
 			want(t, "queued behind the only slot", n.within(time.Second, place("shoe", "a", "left")), stock.DeadlineExceeded)
-			cancel := &stock.Cancel{Order: stock.OrderID{Partition: stock.PartitionOf("shoe"), SKU: 1, Counter: 1}}
+			cancel := &ledger.Cancel{Order: stock.OrderID{Partition: stock.PartitionOf("shoe"), SKU: 1, Counter: 1}}
 			want(t, "no such order yet", n.within(time.Second, cancel), stock.OrderNotFound)
 			release()
 			want(t, "first", <-first, stock.OK)
@@ -107,7 +108,7 @@ func TestCallerLeavesAfterTheProposal(t *testing.T) {
 					gate := make(chan struct{})
 					n.log.decide(func([]byte) (bool, error) { <-gate; return fate.commit, fate.err })
 					want(t, "left", n.within(time.Second, place("shoe", "a", "k")), stock.OutcomeUnknown)
-					asked := n.inOrder(context.Background(), &stock.GetOutcome{SKU: "shoe", Key: "k"})[0]
+					asked := n.inOrder(context.Background(), &ledger.GetOutcome{SKU: "shoe", Key: "k"})[0]
 					if decidedYet(t, asked) {
 						t.Errorf("the key is said to be %v while it is undecided", (<-asked).Code)
 					}

@@ -7,6 +7,7 @@ import (
 	"math"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // queueTimer schedules the evaluations of one queue.
@@ -14,7 +15,7 @@ type queueTimer struct {
 	// next is the time of the next evaluation.
 	next stock.Time
 	// step is the step in flight, or nil. The rule must see its result first.
-	step stock.Command
+	step ledger.Command
 	// idleSince is the SKU's entry in Replica.idleStock, or 0.
 	idleSince stock.Time
 }
@@ -61,7 +62,7 @@ func (r *Replica) idleStockSeconds() (longest float64) {
 }
 
 // watchQueue schedules the evaluation of a cold SKU's queue, if it has one.
-func (s *shardActor) watchQueue(l *stock.Ledger) {
+func (s *shardActor) watchQueue(l *ledger.Ledger) {
 	if s.term == 0 || !l.HasQueue() {
 		return
 	}
@@ -78,7 +79,7 @@ func (s *shardActor) serveQueues(clock stock.Time) (at stock.Time, ok bool) {
 	s.serveAt = math.MaxInt64
 	for number, name := range s.queues {
 		ok := false
-		if owner := s.book.Owner(&stock.GetSKU{SKU: name}); owner.Ledger != nil {
+		if owner := s.book.Owner(&ledger.GetSKU{SKU: name}); owner.Ledger != nil {
 			at, ok = s.handler(owner).serveQueue(clock)
 		}
 		if ok {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // crowd creates a SKU with a queue that opens in a second, and reports 1,000 users.
@@ -15,14 +16,14 @@ func (n *node) crowd(units int64, hot bool) (id uint64) {
 	c := spec("shoe", units, hot)
 	c.Spec.Queue, c.Spec.LimitPerUser, c.Spec.OpensAt = true, 1, n.replica.clock.now().Add(1010)
 	n.must(c)
-	join := &stock.SyncQueue{SKU: "shoe", Queue: n.queue().ID}
+	join := &ledger.SyncQueue{SKU: "shoe", Queue: n.queue().ID}
 	for i := range uint64(1000) {
 		join.Users.Add(i * (math.MaxUint64 / 1000))
 	}
 	return n.must(join).Queue.ID
 }
 
-func (n *node) queue() *stock.QueueState { return n.must(&stock.SyncQueue{SKU: "shoe"}).Queue }
+func (n *node) queue() *stock.QueueState { return n.must(&ledger.SyncQueue{SKU: "shoe"}).Queue }
 
 func (n *node) activeUsers() int64 {
 	synctest.Wait()
@@ -56,8 +57,8 @@ func TestQueueIsServedByTheLeader(t *testing.T) {
 				before := n.activeUsers()
 				c.event()
 				advance(5 * time.Second)
-				steps := n.log.count(t, isA[*stock.AdvanceQueue])
-				if n.activeUsers() <= before || n.log.count(t, isA[*stock.AdvanceQueue]) != steps {
+				steps := n.log.count(t, isA[*ledger.AdvanceQueue])
+				if n.activeUsers() <= before || n.log.count(t, isA[*ledger.AdvanceQueue]) != steps {
 					t.Errorf("the queue was not served after %s", c.name)
 				}
 			}
@@ -89,11 +90,11 @@ func TestQueueReportsIdleStock(t *testing.T) {
 			if idle := idleAfter(time.Second); idle != 0 {
 				t.Errorf("idle for %v s without stock", idle)
 			}
-			n.must(&stock.Cancel{Order: order.ID})
+			n.must(&ledger.Cancel{Order: order.ID})
 			if idleAfter(time.Second) == 0 {
 				t.Error("a returned unit is not idle")
 			}
-			n.must(&stock.Update{SKU: "shoe", Patch: stock.Patch{Queue: new(false)}})
+			n.must(&ledger.Update{SKU: "shoe", Patch: stock.Patch{Queue: new(false)}})
 			if idle := idleAfter(time.Second); idle != 0 || n.queue().ID != 0 {
 				t.Errorf("idle for %v s without a queue", idle)
 			}
@@ -107,7 +108,7 @@ func TestQueueCountsRefusalsBeyondItsBound(t *testing.T) {
 		defer n.close()
 		ticket := &stock.Ticket{Queue: n.crowd(1, true)}
 		advance(2 * time.Second)
-		reqs := make([]stock.Request, 1+65536+3)
+		reqs := make([]ledger.Request, 1+65536+3)
 		for i := range reqs {
 			c := place("shoe", fmt.Sprint(i), fmt.Sprint(i))
 			c.Ticket, reqs[i] = ticket, c

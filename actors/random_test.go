@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 var (
@@ -135,18 +136,18 @@ func (c *caller) act() {
 		c.settle(ctx, c.mine[c.dice.IntN(len(c.mine))])
 	case roll < 84:
 		hot := c.dice.IntN(2) == 0
-		c.n.gateway.Do(ctx, &stock.Update{SKU: sku, Patch: stock.Patch{Hot: &hot}})
+		c.n.gateway.Do(ctx, &ledger.Update{SKU: sku, Patch: stock.Patch{Hot: &hot}})
 	case roll < 88:
 		delta := int64(c.dice.IntN(11) - 4)
-		c.n.gateway.Do(ctx, &stock.Adjust{Meta: stock.Meta{Key: fmt.Sprint("a", c.w, "-", c.i)}, SKU: sku, Delta: delta})
+		c.n.gateway.Do(ctx, &ledger.Adjust{Meta: ledger.Meta{Key: fmt.Sprint("a", c.w, "-", c.i)}, SKU: sku, Delta: delta})
 	case roll < 90:
-		c.n.gateway.Do(ctx, &stock.Freeze{SKU: sku, Frozen: c.dice.IntN(3) == 0})
+		c.n.gateway.Do(ctx, &ledger.Freeze{SKU: sku, Frozen: c.dice.IntN(3) == 0})
 	case roll < 92:
-		c.n.gateway.Do(ctx, &stock.Fence{Meta: stock.Meta{Key: c.key()}, SKU: sku})
+		c.n.gateway.Do(ctx, &ledger.Fence{Meta: ledger.Meta{Key: c.key()}, SKU: sku})
 	case roll < 96:
-		c.n.gateway.Do(ctx, &stock.GetOutcome{SKU: sku, Key: c.key()})
+		c.n.gateway.Do(ctx, &ledger.GetOutcome{SKU: sku, Key: c.key()})
 	default:
-		c.n.gateway.Do(ctx, &stock.GetSKU{SKU: sku})
+		c.n.gateway.Do(ctx, &ledger.GetSKU{SKU: sku})
 	}
 	<-time.After(time.Duration(c.dice.IntN(2000)) * time.Microsecond)
 }
@@ -155,14 +156,14 @@ func (c *caller) act() {
 func (c *caller) key() string { return fmt.Sprint(c.w/(1+c.dice.IntN(3)), "-", c.i-c.dice.IntN(3)) }
 
 func (c *caller) place(ctx context.Context, sku string) {
-	var reqs []stock.Request
+	var reqs []ledger.Request
 	for range 1 + c.dice.IntN(3) {
 		p := place(sku, fmt.Sprint("u", c.dice.IntN(6)), c.key())
 		p.Qty, p.Retry = int64(1+c.dice.IntN(4)), c.dice.IntN(10) == 0
 		reqs = append(reqs, p)
 	}
 	for i, out := range c.n.gateway.DoAll(ctx, reqs) {
-		c.a.note(reqs[i].(*stock.Place), out)
+		c.a.note(reqs[i].(*ledger.Place), out)
 		if out.Code == stock.OK {
 			c.mine = append(c.mine, out.Order.ID)
 		}
@@ -172,12 +173,12 @@ func (c *caller) place(ctx context.Context, sku string) {
 func (c *caller) settle(ctx context.Context, id stock.OrderID) {
 	switch c.dice.IntN(4) {
 	case 0:
-		c.n.gateway.Do(ctx, &stock.Cancel{Order: id})
+		c.n.gateway.Do(ctx, &ledger.Cancel{Order: id})
 	case 1:
 		key := fmt.Sprint("r", c.w, "-", c.i)
-		c.n.gateway.Do(ctx, &stock.Return{Meta: stock.Meta{Key: key}, Order: id, Qty: int64(c.dice.IntN(2)), Restock: c.dice.IntN(2) == 0})
+		c.n.gateway.Do(ctx, &ledger.Return{Meta: ledger.Meta{Key: key}, Order: id, Qty: int64(c.dice.IntN(2)), Restock: c.dice.IntN(2) == 0})
 	default:
-		c.n.gateway.Do(ctx, &stock.Confirm{Order: id, PaymentID: fmt.Sprint("p", c.dice.IntN(2))})
+		c.n.gateway.Do(ctx, &ledger.Confirm{Order: id, PaymentID: fmt.Sprint("p", c.dice.IntN(2))})
 	}
 }
 
@@ -192,7 +193,7 @@ func newAudit() *audit {
 	return &audit{outcomes: make(map[string][]stock.Outcome), codes: make(map[stock.Code]int)}
 }
 
-func (a *audit) note(p *stock.Place, out stock.Outcome) {
+func (a *audit) note(p *ledger.Place, out stock.Outcome) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	key := p.SKU + " " + p.Key
@@ -213,8 +214,8 @@ func (a *audit) check(n *node) {
 	n.t.Helper()
 	placed := make(map[string]stock.Order)
 	units := make(map[string]int64)
-	book := n.log.replay(n.t, stock.NewBook(), 0)
-	book.Each(func(l *stock.Ledger) {
+	book := n.log.replay(n.t, ledger.NewBook(), 0)
+	book.Each(func(l *ledger.Ledger) {
 		for _, o := range l.Orders() {
 			placed[o.SKU+" "+o.Key] = o
 			if o.State == stock.StateHeld || o.State == stock.StateConfirmed {
@@ -240,7 +241,7 @@ func (a *audit) check(n *node) {
 			n.t.Errorf("%s is in the log, got %v", key, outs)
 		}
 	}
-	book.Each(func(l *stock.Ledger) {
+	book.Each(func(l *ledger.Ledger) {
 		v := l.View()
 		if v.Held+v.Sold != units[v.SKU] || v.Available+v.Held+v.Sold != v.Stock || v.Available < 0 {
 			n.t.Errorf("%s: %+v, %d units in orders", v.SKU, v, units[v.SKU])

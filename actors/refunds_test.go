@@ -5,23 +5,24 @@ import (
 	"testing/synctest"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // cancelledOrder creates a SKU with a cancelled order, whose payment is due for a refund.
 func (n *node) cancelledOrder(hot bool) stock.OrderID {
 	n.must(spec("shoe", 5, hot))
 	id := n.must(place("shoe", "ann", "1")).Order.ID
-	n.must(&stock.Cancel{Order: id})
+	n.must(&ledger.Cancel{Order: id})
 	return id
 }
 
 // wantRefunds runs both steps of a listing.
 func (n *node) wantRefunds(when string, want int) {
 	n.t.Helper()
-	skus, got := n.must(&stock.FindRefunds{}).Page.SKUs, 0
+	skus, got := n.must(&ledger.FindRefunds{}).Page.SKUs, 0
 	for _, k := range skus {
-		ledger := stock.OrderID{Partition: k.Partition, SKU: k.Number}
-		got += len(n.must(&stock.ListRefunds{Ledger: ledger, Limit: 9, Examine: int(k.Records)}).Page.Refunds)
+		l := stock.OrderID{Partition: k.Partition, SKU: k.Number}
+		got += len(n.must(&ledger.ListRefunds{Ledger: l, Limit: 9, Examine: int(k.Records)}).Page.Refunds)
 	}
 	if got != want || len(skus) != min(want, 1) {
 		n.t.Errorf("%s: %d refunds in %d SKUs, want %d", when, got, len(skus), want)
@@ -35,10 +36,10 @@ func TestDirectoryFollowsRefunds(t *testing.T) {
 			defer n.close()
 			id := n.cancelledOrder(hot)
 			n.wantRefunds("at first", 0)
-			n.must(&stock.Pay{Order: id, PaymentID: "a"})
+			n.must(&ledger.Pay{Order: id, PaymentID: "a"})
 			n.wantRefunds("after a payment", 1)
 			n.setHot("shoe", !hot)
-			n.must(&stock.Pay{Order: id, PaymentID: "b"})
+			n.must(&ledger.Pay{Order: id, PaymentID: "b"})
 			n.wantRefunds("in another actor", 2)
 
 			snapshot := n.snapshot()
@@ -48,13 +49,13 @@ func TestDirectoryFollowsRefunds(t *testing.T) {
 			synctest.Wait()
 			n.wantRefunds("after a restore", 2)
 
-			n.must(&stock.Freeze{SKU: "shoe", Frozen: true})
-			n.must(&stock.Delete{SKU: "shoe", Purge: true})
+			n.must(&ledger.Freeze{SKU: "shoe", Frozen: true})
+			n.must(&ledger.Delete{SKU: "shoe", Purge: true})
 			n.must(spec("shoe", 5, hot))
 			n.wantRefunds("after the deletion", 2)
-			n.must(&stock.MarkRefunded{Order: id, PaymentID: "a"})
+			n.must(&ledger.MarkRefunded{Order: id, PaymentID: "a"})
 			n.wantRefunds("after one is paid", 1)
-			n.must(&stock.MarkRefunded{Order: id, PaymentID: "b"})
+			n.must(&ledger.MarkRefunded{Order: id, PaymentID: "b"})
 			n.wantRefunds("after both are paid", 0)
 		})
 	})
@@ -67,17 +68,17 @@ func TestNewLeaderListsRefundsAfterAllActorsHaveCaughtUp(t *testing.T) {
 		defer n.close()
 		id := n.cancelledOrder(true)
 		commit, _ := n.log.hold()
-		n.begin(t.Context(), &stock.Pay{Order: id, PaymentID: "a"})
+		n.begin(t.Context(), &ledger.Pay{Order: id, PaymentID: "a"})
 		synctest.Wait()
 		resume := make(chan struct{})
-		go func() { _ = n.replica.visit(t.Context(), &visitor{ledger: func(*stock.Ledger, uint64) { <-resume }}) }()
+		go func() { _ = n.replica.visit(t.Context(), &visitor{ledger: func(*ledger.Ledger, uint64) { <-resume }}) }()
 		synctest.Wait()
 		commit()
 		synctest.Wait()
 		n.depose(2)
 		n.elect(3, true)
 		synctest.Wait()
-		if out := n.do(&stock.FindRefunds{}); n.replica.Term() != 3 || out.Code != stock.NoLeader {
+		if out := n.do(&ledger.FindRefunds{}); n.replica.Term() != 3 || out.Code != stock.NoLeader {
 			t.Errorf("in term %d, while the actor lags: %v", n.replica.Term(), out.Code)
 		}
 		close(resume)

@@ -14,6 +14,7 @@ import (
 
 	"holdfast/feed"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // Replica is the state machine of one shard on this node; it implements raftgroup.Machine. It is
@@ -43,14 +44,14 @@ type Replica struct {
 
 	term      atomic.Uint64 // for which admission is open; 0 while closed
 	tokens    atomic.Int64  // admission tokens in use
-	shares    sync.Map      // stock.Party -> *tokenShare; one for each key name that was used
+	shares    sync.Map      // ledger.Party -> *tokenShare; one for each key name that was used
 	pressure  atomic.Int32  // a MemoryPressure
 	issued    atomic.Uint64 // sequence number of the newest proposal
 	applying  atomic.Uint64 // last entry that the shard actor started
 	expiredAt atomic.Uint64 // last entry that expired a hold
 	flushed   atomic.Uint64 // the local sink has all rows up to this index
 	broken    sync.Map      // numbers of the SKUs that were reported as broken
-	idleStock sync.Map      // SKU number -> stock.Time; see stock.Admission.IdleStockSince
+	idleStock sync.Map      // SKU number -> stock.Time; see ledger.Admission.IdleStockSince
 
 	// changedAllAt is the last entry or snapshot that may have changed any ledger.
 	changedAllAt atomic.Uint64
@@ -58,7 +59,7 @@ type Replica struct {
 	shadowBudget   atomic.Pointer[ShadowBudget]
 	shadowReserved atomic.Int64 // bytes for the shadow commands in flight
 
-	completions atomic.Int64 // tokens in use by the class stock.Completion
+	completions atomic.Int64 // tokens in use by the class ledger.Completion
 	// leading ends with the newest term that was opened. It is nil before the first.
 	leading atomic.Pointer[context.Context]
 
@@ -83,14 +84,14 @@ type ReplicaConfig struct {
 	Feed *feed.Writer
 	// Init and FirstLevel are proposed by the shard's first leader. All members must support
 	// FirstLevel.
-	Init       stock.Init
+	Init       ledger.Init
 	FirstLevel uint16
 
 	// MaxTokens limits the requests in progress (--max-pending). One SKU may use half.
 	MaxTokens int
 	// HotRPS is the request rate above which the leader marks a SKU as hot. 0 disables detection.
 	HotRPS int
-	// MaxParked, MaxRemembered and MaxRecords are limits for each SKU; see stock.Admission.
+	// MaxParked, MaxRemembered and MaxRecords are limits for each SKU; see ledger.Admission.
 	MaxParked, MaxRemembered, MaxRecords int
 	// ApplyBacklog limits the committed entries that wait in mailboxes. At the limit, Apply blocks.
 	ApplyBacklog int
@@ -143,9 +144,9 @@ func (c *ReplicaConfig) defaults() {
 	// Tokens bound the memory of waiting requests. More would only lengthen the queue.
 	c.MaxTokens = cmp.Or(c.MaxTokens, 65536)
 	c.maxTokensPerSKU = cmp.Or(c.maxTokensPerSKU, max(1, c.MaxTokens/2))
-	c.MaxParked = cmp.Or(c.MaxParked, stock.DefaultMaxParked)
-	c.MaxRemembered = cmp.Or(c.MaxRemembered, stock.DefaultMaxRemembered)
-	c.MaxRecords = cmp.Or(c.MaxRecords, stock.DefaultMaxRecords)
+	c.MaxParked = cmp.Or(c.MaxParked, ledger.DefaultMaxParked)
+	c.MaxRemembered = cmp.Or(c.MaxRemembered, ledger.DefaultMaxRemembered)
+	c.MaxRecords = cmp.Or(c.MaxRecords, ledger.DefaultMaxRecords)
 	// The backlog lets Raft run ahead of the actors, and bounds the memory of decoded entries.
 	c.ApplyBacklog = cmp.Or(c.ApplyBacklog, 64)
 	// Each mark is a log entry. The interval bounds how long a divergence goes unnoticed.
@@ -160,8 +161,8 @@ func (c *ReplicaConfig) defaults() {
 	if c.Unbatched {
 		c.maxOutstanding = 60 // just below the limit of the Raft group
 	}
-	c.maxProposalBytes = cmp.Or(c.maxProposalBytes, stock.MaxProposalBytes)
-	c.maxJournalRows = cmp.Or(c.maxJournalRows, stock.DefaultJournalRows)
+	c.maxProposalBytes = cmp.Or(c.maxProposalBytes, ledger.MaxProposalBytes)
+	c.maxJournalRows = cmp.Or(c.maxJournalRows, ledger.DefaultJournalRows)
 }
 
 func (g *Gateway) startReplica(cfg ReplicaConfig) *Replica {
@@ -181,9 +182,9 @@ func (g *Gateway) startReplica(cfg ReplicaConfig) *Replica {
 	r.checker = &leadershipChecker{r: r, wake: make(chan struct{}, 1)}
 	r.indexer = &readIndexer{r: r, wake: make(chan struct{}, 1)}
 	r.gate = &termGate{r: r, wake: make(chan struct{}, 1), cancel: func() {}}
-	r.proposer = &proposer{r: r, box: newMailbox(undeliverable), writer: stock.NewProposalWriter(cfg.maxProposalBytes)}
+	r.proposer = &proposer{r: r, box: newMailbox(undeliverable), writer: ledger.NewProposalWriter(cfg.maxProposalBytes)}
 	shard := &shardActor{
-		r: r, box: r.shardBox, book: stock.NewBook(),
+		r: r, box: r.shardBox, book: ledger.NewBook(),
 		handlers: make(map[uint32]*skuHandler), hot: make(map[uint32]*hotSKU),
 		promoting: make(map[uint32]stock.Time), queues: make(map[uint32]string),
 	}
@@ -367,7 +368,7 @@ func (r *Replica) Close() {
 // Apply queues a committed entry for the actors, which apply it and respond later (R13). The caller
 // passes entries one at a time, in log order. data is nil for Raft's internal entries.
 func (r *Replica) Apply(index, term uint64, data []byte) error {
-	e := &entry{index: index, term: term, replica: r, header: stock.Header{Term: term}}
+	e := &entry{index: index, term: term, replica: r, header: ledger.Header{Term: term}}
 	e.holders.Store(1)
 	if data != nil {
 		if err := r.decode(e, data); err != nil {
@@ -392,7 +393,7 @@ func (r *Replica) Apply(index, term uint64, data []byte) error {
 // retained batch, it uses that batch, whose items link to the waiting requests. The match ensures
 // that the leader applies the same commands as its followers (R1).
 func (r *Replica) decode(e *entry, data []byte) error {
-	h, checksum, err := stock.PeekHeader(data)
+	h, checksum, err := ledger.PeekHeader(data)
 	if err != nil {
 		return err
 	}
@@ -405,7 +406,7 @@ func (r *Replica) decode(e *entry, data []byte) error {
 			r.fail(b.items, stock.Outcome{Code: stock.OutcomeUnknown})
 		}
 	}
-	p, err := stock.DecodeProposal(data)
+	p, err := ledger.DecodeProposal(data)
 	if err != nil {
 		return err
 	}

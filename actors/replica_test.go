@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 func TestConcurrentOrdersSellExactly(t *testing.T) {
@@ -84,9 +85,9 @@ func TestPromotionChangesNothing(t *testing.T) {
 				sku := []string{"shoe", "hat"}[i%2]
 				out := n.do(place(sku, fmt.Sprint("u", w), fmt.Sprint("k", w, "-", i)))
 				if out.Code == stock.OK && i%3 == 0 {
-					n.do(&stock.Cancel{Order: out.Order.ID})
+					n.do(&ledger.Cancel{Order: out.Order.ID})
 				} else if out.Code == stock.OK && i%3 == 1 {
-					n.do(&stock.Confirm{Order: out.Order.ID, PaymentID: "p"})
+					n.do(&ledger.Confirm{Order: out.Order.ID, PaymentID: "p"})
 				}
 			}
 		})
@@ -94,9 +95,9 @@ func TestPromotionChangesNothing(t *testing.T) {
 	wg.Go(func() {
 		for i := range 120 {
 			hot := i%2 == 0
-			n.must(&stock.Update{SKU: "shoe", Patch: stock.Patch{Hot: &hot}})
+			n.must(&ledger.Update{SKU: "shoe", Patch: stock.Patch{Hot: &hot}})
 			cold := !hot
-			n.must(&stock.Update{SKU: "hat", Patch: stock.Patch{Hot: &cold}})
+			n.must(&ledger.Update{SKU: "hat", Patch: stock.Patch{Hot: &cold}})
 			if i%10 == 0 {
 				if _, err := n.replica.Snapshot(); err != nil {
 					t.Error(err)
@@ -147,7 +148,7 @@ func TestSnapshotUnderLoad(t *testing.T) {
 		t.Fatal(err)
 	}
 	for i, s := range snapshots {
-		b, err := stock.ReadSnapshot(bytes.NewReader(s))
+		b, err := ledger.ReadSnapshot(bytes.NewReader(s))
 		if err != nil {
 			t.Fatalf("snapshot %d: %v", i, err)
 		}
@@ -162,33 +163,33 @@ func TestOwnBatchIsRecognized(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		// change alters the retained batch or the entry.
-		change  func(h *stock.Header, b *batch)
+		change  func(h *ledger.Header, b *batch)
 		own     bool
 		unknown bool
 	}{
-		{"the same", func(*stock.Header, *batch) {}, true, false},
-		{"another incarnation", func(h *stock.Header, _ *batch) { h.Incarnation++ }, false, false},
-		{"another sequence", func(h *stock.Header, _ *batch) { h.Sequence++ }, false, false},
-		{"another checksum", func(_ *stock.Header, b *batch) { b.checksum++ }, false, true},
-		{"another term", func(_ *stock.Header, b *batch) { b.term++ }, false, true},
+		{"the same", func(*ledger.Header, *batch) {}, true, false},
+		{"another incarnation", func(h *ledger.Header, _ *batch) { h.Incarnation++ }, false, false},
+		{"another sequence", func(h *ledger.Header, _ *batch) { h.Sequence++ }, false, false},
+		{"another checksum", func(_ *ledger.Header, b *batch) { b.checksum++ }, false, true},
+		{"another term", func(_ *ledger.Header, b *batch) { b.term++ }, false, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			n := start(t, nil)
 			defer n.close()
 			n.must(spec("shoe", 5, false))
 			r := n.replica
-			h := stock.Header{Term: 1, Incarnation: r.incarnation, Sequence: 1000}
+			h := ledger.Header{Term: 1, Incarnation: r.incarnation, Sequence: 1000}
 			b := &batch{sequence: 1000, term: 1}
 			c.change(&h, b)
 			data := sealed(t, h, place("shoe", "u", "k"))
-			_, checksum, err := stock.PeekHeader(data)
+			_, checksum, err := ledger.PeekHeader(data)
 			if err != nil {
 				t.Fatal(err)
 			}
 			b.checksum += checksum
-			r.acquire(1, &stock.Place{}, nil)
+			r.acquire(1, &ledger.Place{}, nil)
 			mine := place("shoe", "u", "k")
-			g := newRequestGroup(r, []stock.Request{mine})
+			g := newRequestGroup(r, []ledger.Request{mine})
 			p := &g.requests[0]
 			p.markProposed()
 			b.items = []item{{cmd: mine, p: p, term: 1}}
@@ -200,10 +201,10 @@ func TestOwnBatchIsRecognized(t *testing.T) {
 			if len(e.items) != 1 || e.header.Incarnation != h.Incarnation || e.header.Sequence != h.Sequence {
 				t.Fatalf("%+v", e)
 			}
-			if own := e.items[0].cmd == stock.Command(mine); own != c.own {
+			if own := e.items[0].cmd == ledger.Command(mine); own != c.own {
 				t.Errorf("undecoded: %v", own)
 			}
-			if got := e.items[0].cmd.(*stock.Place); got.Key != "k" || got.User != "u" || got.SKU != "shoe" || got.Qty != 1 {
+			if got := e.items[0].cmd.(*ledger.Place); got.Key != "k" || got.User != "u" || got.SKU != "shoe" || got.Qty != 1 {
 				t.Errorf("%+v", got)
 			}
 			if c.unknown {
@@ -235,7 +236,7 @@ func TestPing(t *testing.T) {
 				}
 				go func() {
 					visited <- n.replica.visit(t.Context(), &visitor{
-						book: func(*stock.Book) { hang("shard") }, ledger: func(*stock.Ledger, uint64) { hang("hot") },
+						book: func(*ledger.Book) { hang("shard") }, ledger: func(*ledger.Ledger, uint64) { hang("hot") },
 					})
 				}()
 				synctest.Wait()
@@ -294,8 +295,8 @@ func TestLeadsWhileItsActorsAreFarBehind(t *testing.T) {
 		n.must(slow)
 		n.must(spec("hat", 2, false))
 		n.depose(2)
-		ledger, shard := n.stallHot("slow"), n.stall()
-		n.commits(2, func(i int) stock.Command {
+		l, shard := n.stallHot("slow"), n.stall()
+		n.commits(2, func(i int) ledger.Command {
 			switch {
 			case i == behind-1:
 				return spec("late", 1, false)
@@ -313,7 +314,7 @@ func TestLeadsWhileItsActorsAreFarBehind(t *testing.T) {
 		ctx := context.Background()
 		again := place("slow", fmt.Sprint("user-", behind-2), fmt.Sprint("key-", behind-2))
 		again.Retry = true
-		a := n.inOrder(ctx, again, place("slow", "user-1", "a second one"), &stock.GetOutcome{SKU: "slow", Key: again.Key}, &stock.GetSKU{SKU: "slow"})
+		a := n.inOrder(ctx, again, place("slow", "user-1", "a second one"), &ledger.GetOutcome{SKU: "slow", Key: again.Key}, &ledger.GetSKU{SKU: "slow"})
 		for i := range a {
 			if decidedYet(t, a[i]) {
 				t.Errorf("question %d was answered by a ledger that lacks most of the log: %+v", i, <-a[i])
@@ -323,7 +324,7 @@ func TestLeadsWhileItsActorsAreFarBehind(t *testing.T) {
 		want(t, "a SKU of the last entry", n.do(place("late", "x", "x")), stock.OK)
 		want(t, "an unknown SKU", n.do(place("shoe", "x", "x")), stock.SKUNotFound)
 
-		ledger()
+		l()
 		if out := <-a[0]; out.Code != stock.OK || !out.Replayed || out.Order.User != again.User {
 			t.Errorf("an order that was acknowledged, again: %+v", out)
 		}
@@ -339,11 +340,11 @@ func TestLeadsWhileItsActorsAreFarBehind(t *testing.T) {
 }
 
 // commits appends one entry per command, as another leader would.
-func (n *node) commits(term uint64, command func(i int) stock.Command, count int) {
+func (n *node) commits(term uint64, command func(i int) ledger.Command, count int) {
 	n.t.Helper()
-	w := stock.NewProposalWriter(stock.MaxProposalBytes)
+	w := ledger.NewProposalWriter(ledger.MaxProposalBytes)
 	for i := range count {
-		w.Reset(stock.Header{Term: term, Incarnation: 99, Sequence: uint64(i + 1)})
+		w.Reset(ledger.Header{Term: term, Incarnation: 99, Sequence: uint64(i + 1)})
 		if err := w.Add(command(i)); err != nil {
 			n.t.Fatal(err)
 		}
@@ -356,7 +357,7 @@ func (n *node) commits(term uint64, command func(i int) stock.Command, count int
 // stallHot blocks a hot SKU's actor until the returned function is called.
 func (n *node) stallHot(sku string) (resume func()) {
 	gate, in := make(chan struct{}), make(chan struct{})
-	m := &visitor{done: make(chan struct{}), ledger: func(*stock.Ledger, uint64) {
+	m := &visitor{done: make(chan struct{}), ledger: func(*ledger.Ledger, uint64) {
 		close(in)
 		<-gate
 	}}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 func (n *node) snapshot() []byte {
@@ -80,16 +81,16 @@ func TestLedgerOfAReplacedStateIsNotTakenBack(t *testing.T) {
 			// arrives last.
 			resume, gate := n.stall(), make(chan struct{})
 			cold := false
-			e := &entry{index: 100, term: 2, header: stock.Header{Term: 2}, replica: n.replica}
+			e := &entry{index: 100, term: 2, header: ledger.Header{Term: 2}, replica: n.replica}
 			e.items = []item{
-				{cmd: &stock.Update{SKU: "shoe", Patch: stock.Patch{Hot: &cold}}},
-				{cmd: &stock.Place{Meta: stock.Meta{Key: "2"}, SKU: "shoe", User: "old", Qty: 1}},
+				{cmd: &ledger.Update{SKU: "shoe", Patch: stock.Patch{Hot: &cold}}},
+				{cmd: &ledger.Place{Meta: ledger.Meta{Key: "2"}, SKU: "shoe", User: "old", Qty: 1}},
 			}
 			e.holders.Store(1)
 			n.replica.progress.slots <- struct{}{}
 			shard := n.replica.shardPID
 			n.replica.system.Root.Send(shard, e)
-			m := &visitor{done: make(chan struct{}), book: func(*stock.Book) { <-gate }}
+			m := &visitor{done: make(chan struct{}), book: func(*ledger.Book) { <-gate }}
 			m.holders.Store(1)
 			n.replica.system.Root.Send(shard, m)
 			restored := make(chan error, 1)
@@ -108,7 +109,7 @@ func TestLedgerOfAReplacedStateIsNotTakenBack(t *testing.T) {
 			if a := n.available("shoe"); a.Held != 0 {
 				t.Errorf("the old ledger is back: %+v", a)
 			}
-			plain, err := stock.ReadSnapshot(bytes.NewReader(snapshot))
+			plain, err := ledger.ReadSnapshot(bytes.NewReader(snapshot))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -128,7 +129,7 @@ func TestRestoreFreesTheBacklog(t *testing.T) {
 	var visits atomic.Int64
 	for round := range 5 {
 		gate, in := make(chan struct{}), make(chan struct{})
-		m := &visitor{done: make(chan struct{}), ledger: func(*stock.Ledger, uint64) {
+		m := &visitor{done: make(chan struct{}), ledger: func(*ledger.Ledger, uint64) {
 			close(in)
 			<-gate
 		}}
@@ -137,8 +138,8 @@ func TestRestoreFreesTheBacklog(t *testing.T) {
 		<-in
 		for i := range 3 {
 			key := fmt.Sprint(round, "-", i)
-			c := &stock.Place{Meta: stock.Meta{Key: key}, SKU: "shoe", User: "u", Qty: 1}
-			if err := n.log.commit(sealed(t, stock.Header{Term: 1, Incarnation: 7}, c)); err != nil {
+			c := &ledger.Place{Meta: ledger.Meta{Key: key}, SKU: "shoe", User: "u", Qty: 1}
+			if err := n.log.commit(sealed(t, ledger.Header{Term: 1, Incarnation: 7}, c)); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -146,7 +147,7 @@ func TestRestoreFreesTheBacklog(t *testing.T) {
 		visited := make(chan error, 1)
 		go func() {
 			visited <- n.replica.visit(context.Background(), &visitor{
-				book: func(*stock.Book) { visits.Add(1) },
+				book: func(*ledger.Book) { visits.Add(1) },
 			})
 		}()
 		n.eventually("the visit is in flight", func() bool { return visits.Load() == int64(round+1) })

@@ -11,6 +11,7 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // maxIdleHandlers limits the cached handlers of idle cold SKUs. Otherwise their memory would grow
@@ -22,7 +23,7 @@ const maxIdleHandlers = 65536
 type shardActor struct {
 	r    *Replica
 	box  *mailbox
-	book *stock.Book
+	book *ledger.Book
 
 	handlers map[uint32]*skuHandler // active cold SKUs, by number
 	hot      map[uint32]*hotSKU     // SKUs with their own actor
@@ -88,7 +89,7 @@ func (s *shardActor) handleBatch(ctx actor.Context, b *messageBatch) {
 	}
 	clock := s.r.clock.now() // Read after all requests of the batch have arrived.
 	for i, p := range b.requests {
-		if i%stock.PrefetchOrders == 0 {
+		if i%ledger.PrefetchOrders == 0 {
 			s.prefetchRequests(b.requests[i:])
 		}
 		s.request(ctx, p, clock)
@@ -136,13 +137,13 @@ func (s *shardActor) handlePriority(ctx actor.Context, msg any) {
 // request admits a request for a cold or unknown SKU, or passes it to the hot SKU's actor.
 func (s *shardActor) request(ctx actor.Context, p *pending, clock stock.Time) {
 	owner := s.book.Owner(p.flight.Req)
-	find, isFind := p.flight.Req.(*stock.FindRefunds)
+	find, isFind := p.flight.Req.(*ledger.FindRefunds)
 	switch {
 	case owner.Detached():
 		s.hot[owner.Number].forward(ctx, p)
 	case owner.Number != 0:
 		handler := s.handler(owner)
-		handler.inDemand = handler.inDemand || stock.TraitsOf(p.flight.Req).Class != stock.Catalogue
+		handler.inDemand = handler.inDemand || ledger.TraitsOf(p.flight.Req).Class != ledger.Catalogue
 		s.detectHot(handler, clock)
 		handler.admit(p, clock)
 		s.dropIdle(handler)
@@ -150,8 +151,8 @@ func (s *shardActor) request(ctx actor.Context, p *pending, clock stock.Time) {
 		p.finish(stock.Outcome{Code: stock.NoLeader})
 	case isFind:
 		s.output.reply(p, s.findRefunds(find), s.term)
-	case stock.TraitsOf(p.flight.Req).Broadcast():
-		s.output.propose(p.flight.Req.(stock.Command), p, s.term)
+	case ledger.TraitsOf(p.flight.Req).Broadcast():
+		s.output.propose(p.flight.Req.(ledger.Command), p, s.term)
 	default:
 		s.admitNew(p, clock)
 	}
@@ -159,7 +160,7 @@ func (s *shardActor) request(ctx actor.Context, p *pending, clock stock.Time) {
 
 // admitNew admits a request for an unknown SKU, which has no handler yet.
 func (s *shardActor) admitNew(p *pending, clock stock.Time) {
-	if action, out := s.book.AdmitNew(p.flight.Req, clock); action == stock.Reply {
+	if action, out := s.book.AdmitNew(p.flight.Req, clock); action == ledger.Reply {
 		s.output.reply(p, out, s.term)
 		return
 	}
@@ -168,11 +169,11 @@ func (s *shardActor) admitNew(p *pending, clock stock.Time) {
 		s.output.reply(p, overloaded(bound), s.term)
 		return
 	}
-	s.output.propose(p.flight.Req.(stock.Command), p, s.term)
+	s.output.propose(p.flight.Req.(ledger.Command), p, s.term)
 }
 
 // handler returns the handler of a cold SKU and creates it if necessary.
-func (s *shardActor) handler(o stock.Owner) *skuHandler {
+func (s *shardActor) handler(o ledger.Owner) *skuHandler {
 	handler := s.handlers[o.Number]
 	if handler == nil {
 		handler = newSKUHandler(s.r, o.Ledger, s.r.directory.add(o.Ledger), s.term, &s.output)
@@ -272,7 +273,7 @@ func (s *shardActor) dropEntry(ctx actor.Context, e *entry) {
 // applyCommand applies command i, or adds it to a hot SKU's part and returns that SKU.
 func (s *shardActor) applyCommand(ctx actor.Context, at stock.Position, e *entry, i int) *hotSKU {
 	it := e.items[i]
-	if stock.TraitsOf(it.cmd).ForShard() {
+	if ledger.TraitsOf(it.cmd).ForShard() {
 		s.applyToShard(ctx, at, e, it)
 		return nil
 	}
@@ -345,13 +346,13 @@ func (s *shardActor) applyToShard(ctx actor.Context, at stock.Position, e *entry
 	if it.p != nil {
 		s.replies = append(s.replies, reply{it.p, out})
 	}
-	if stock.TraitsOf(it.cmd).Broadcast() {
+	if ledger.TraitsOf(it.cmd).Broadcast() {
 		s.measureShadowSKUs(reach)
 	}
-	if stock.TraitsOf(it.cmd).OpensTerm {
+	if ledger.TraitsOf(it.cmd).OpensTerm {
 		s.open(ctx, e.term)
 	}
-	if mark, ok := it.cmd.(*stock.HashMark); ok {
+	if mark, ok := it.cmd.(*ledger.HashMark); ok {
 		s.applyHashMark(ctx, e, mark)
 	}
 }
@@ -359,7 +360,7 @@ func (s *shardActor) applyToShard(ctx actor.Context, at stock.Position, e *entry
 // routeToHot adds a command to a hot SKU's part. A command that makes the SKU cold demotes it first
 // and is applied after the ledger has returned.
 func (s *shardActor) routeToHot(ctx actor.Context, at stock.Position, e *entry, i int, h *hotSKU) {
-	if stock.Demotes(e.items[i].cmd) && !h.handoffPending {
+	if ledger.Demotes(e.items[i].cmd) && !h.handoffPending {
 		e.collect(s.book.TakeEvents()) // The SKU may have been cold earlier in this entry.
 		h.flush(ctx)
 		s.demote(ctx, h)

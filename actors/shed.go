@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 const (
@@ -75,7 +76,7 @@ func (s *shadowSet) add(e *directoryEntry) {
 }
 
 // update ignores an unknown entry, because an actor may still publish after a restore.
-func (s *shadowSet) update(e *directoryEntry, l *stock.Ledger) {
+func (s *shadowSet) update(e *directoryEntry, l *ledger.Ledger) {
 	use := ShadowUse{Bytes: l.MemoryBytes()}
 	if !l.Deleted() {
 		use.SKUs = 1
@@ -125,12 +126,12 @@ func (s *shadowSet) names(limit int) (names []string) {
 
 // reserveMemory returns the bound that refuses a request which would be proposed, or "". l is nil
 // if the SKU does not exist. A shadow command counts against the budget while it is in flight.
-func (r *Replica) reserveMemory(p *pending, l *stock.Ledger) (bound string) {
+func (r *Replica) reserveMemory(p *pending, l *ledger.Ledger) (bound string) {
 	req := p.flight.Req
 	if p.group.shedFirst && addsShadowRecord(req, l) {
 		used := r.shadowReserved.Load() + r.directory.shadow.bytes.Load()
 		if budget := r.shadowBudget.Load(); budget != nil && used >= budget.Bytes {
-			return stock.BoundShadowMemory
+			return ledger.BoundShadowMemory
 		}
 		bytes := int32(shadowRecordBytes)
 		if l == nil || l.Deleted() {
@@ -146,14 +147,14 @@ func (r *Replica) reserveMemory(p *pending, l *stock.Ledger) (bound string) {
 }
 
 // addsShadowRecord includes an operator's commands, because the ledger remembers their outcomes.
-func addsShadowRecord(req stock.Request, l *stock.Ledger) bool {
-	return stock.TraitsOf(req).Class == stock.Operator || stock.CriticalPressure.Refuses(req, l)
+func addsShadowRecord(req ledger.Request, l *ledger.Ledger) bool {
+	return ledger.TraitsOf(req).Class == ledger.Operator || ledger.CriticalPressure.Refuses(req, l)
 }
 
 // measureShadowSKUs updates the sizes of the cold shadow SKUs after an eviction or an erasure.
-func (s *shardActor) measureShadowSKUs(reach stock.Reach) {
+func (s *shardActor) measureShadowSKUs(reach ledger.Reach) {
 	d := &s.r.directory
-	s.book.EachShadow(func(l *stock.Ledger) {
+	s.book.EachShadow(func(l *ledger.Ledger) {
 		if reach.Contains(l.Number()) {
 			d.shadow.update(d.add(l), l)
 		}
@@ -167,8 +168,8 @@ func (s *shardActor) shedShadowSKUs(now stock.Time) {
 	}
 	names := s.r.directory.shadow.names(maxShadowDeletes)
 	for i, name := range names {
-		meta := stock.Meta{Key: fmt.Sprintf("shed-%d-%d-%d", s.term, now, i), Deadline: now.Add(shadowDeleteTimeoutMS)}
-		s.output.propose(&stock.Delete{Meta: meta, SKU: name}, nil, s.term)
+		meta := ledger.Meta{Key: fmt.Sprintf("shed-%d-%d-%d", s.term, now, i), Deadline: now.Add(shadowDeleteTimeoutMS)}
+		s.output.propose(&ledger.Delete{Meta: meta, SKU: name}, nil, s.term)
 	}
 	if len(names) > 0 {
 		s.r.logger.Warn("deleting shadow SKUs, because a voter is short of memory", "shard", s.r.shard, "skus", len(names))
@@ -176,7 +177,7 @@ func (s *shardActor) shedShadowSKUs(now stock.Time) {
 }
 
 // hasActorFor reports whether maxHotShadow allows an actor for a ledger.
-func (s *shardActor) hasActorFor(l *stock.Ledger) bool {
+func (s *shardActor) hasActorFor(l *ledger.Ledger) bool {
 	return !l.Shadow() || s.hotShadow < maxHotShadow
 }
 
@@ -200,5 +201,5 @@ func (m *metrics) of(shadow bool) *metrics {
 func (h *skuHandler) metrics() *metrics { return h.r.metrics.of(h.shadow) }
 
 func (p *pending) metrics() *metrics {
-	return p.group.replica.metrics.of(stock.IsShadowRequest(p.flight.Req))
+	return p.group.replica.metrics.of(ledger.IsShadowRequest(p.flight.Req))
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 var shedShoe = stock.ShadowName("shoe")
@@ -38,7 +39,7 @@ func TestShadowGetsAQuarterOfTheTokens(t *testing.T) {
 		n.must(spec("shoe", 100, false))
 		n.must(spec(shedShoe, 100, false))
 		release, _ := n.log.hold()
-		send := func(reqs ...stock.Request) <-chan []stock.Outcome {
+		send := func(reqs ...ledger.Request) <-chan []stock.Outcome {
 			answers := make(chan []stock.Outcome, 1)
 			go func() { answers <- n.gateway.DoAll(t.Context(), reqs) }()
 			synctest.Wait()
@@ -47,8 +48,8 @@ func TestShadowGetsAQuarterOfTheTokens(t *testing.T) {
 		early := send(orders("shoe", "early", 3)...)
 		flood := send(orders(shedShoe, "", 50)...)
 		late := send(orders("shoe", "late", 17)...)
-		freeze := send(&stock.Freeze{SKU: shedShoe, Frozen: true})
-		deletion := send(&stock.Delete{SKU: shedShoe})
+		freeze := send(&ledger.Freeze{SKU: shedShoe, Frozen: true})
+		deletion := send(&ledger.Delete{SKU: shedShoe})
 		release()
 		wantTally(t, "ok:7 shadow_pending:43", <-flood...)
 		wantTally(t, "ok:20", append(<-early, <-late...)...)
@@ -61,10 +62,10 @@ func TestShadowGetsHalfOfTheLog(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, n *node, hot bool) {
 		n.must(spec(shedShoe, 1, hot))
 		n.gateway.cfg.LogHalfFull = func() bool { return true }
-		wantTally(t, "shadow_pending:2", n.do(place(shedShoe, "ann", "a")), n.do(&stock.Freeze{SKU: shedShoe}))
+		wantTally(t, "shadow_pending:2", n.do(place(shedShoe, "ann", "a")), n.do(&ledger.Freeze{SKU: shedShoe}))
 		n.must(spec("shoe", 1, hot))
-		n.must(&stock.GetSKU{SKU: shedShoe})
-		n.must(&stock.Delete{SKU: shedShoe})
+		n.must(&ledger.GetSKU{SKU: shedShoe})
+		n.must(&ledger.Delete{SKU: shedShoe})
 	})
 }
 
@@ -78,10 +79,10 @@ func TestShadowBudgetCountsCommandsInFlight(t *testing.T) {
 
 		n.replica.SetShadowBudget(ShadowBudget{})
 		wantTally(t, "shadow_memory:3", n.do(place(shedShoe, "cy", "c")),
-			n.do(spec(stock.ShadowName("hat"), 1, hot)), n.do(&stock.Freeze{SKU: shedShoe, Frozen: true}))
+			n.do(spec(stock.ShadowName("hat"), 1, hot)), n.do(&ledger.Freeze{SKU: shedShoe, Frozen: true}))
 		n.must(spec("shoe", 1, hot))
-		n.must(&stock.Confirm{Order: held, PaymentID: "p"})
-		n.must(&stock.Delete{SKU: shedShoe})
+		n.must(&ledger.Confirm{Order: held, PaymentID: "p"})
+		n.must(&ledger.Delete{SKU: shedShoe})
 	})
 }
 
@@ -93,8 +94,8 @@ func TestLeaderDeletesShadowSKUsForMemory(t *testing.T) {
 		}
 		n.replica.SetShadowBudget(ShadowBudget{DeleteAll: true})
 		n.flushFor(15 * time.Second)
-		want(t, "the shadow SKU", n.do(&stock.GetSKU{SKU: shedShoe}), stock.SKUNotFound)
-		n.must(&stock.GetSKU{SKU: "shoe"})
+		want(t, "the shadow SKU", n.do(&ledger.GetSKU{SKU: shedShoe}), stock.SKUNotFound)
+		n.must(&ledger.GetSKU{SKU: "shoe"})
 		if use := n.replica.ShadowUse(); use != (ShadowUse{}) || n.deletions() != 1 {
 			t.Errorf("%+v remain after %d deletions", use, n.deletions())
 		}
@@ -107,7 +108,7 @@ func TestHotShadowSKUsAreBounded(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			n := start(t, func(c *ReplicaConfig) { c.HotRPS = 4 })
 			defer n.close()
-			var reqs []stock.Request
+			var reqs []ledger.Request
 			for i := range maxHotDetected {
 				n.must(spec(fmt.Sprint(shedShoe, i), 10, hot))
 				reqs = append(reqs, orders(fmt.Sprint(shedShoe, i), "", 2)...)

@@ -11,23 +11,25 @@ import (
 	"cmp"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // skuHandler admits, applies and replies for one SKU. One actor owns it at a time.
 type skuHandler struct {
 	r         *Replica
-	ledger    *stock.Ledger
-	admission stock.Admission
+	ledger    *ledger.Ledger
+	admission ledger.Admission
 	dirEntry  *directoryEntry
 	// term is the term for which admission is open, or 0.
 	term uint64
 	// expiry is the Expire in flight, or nil. A lost Expire is proposed again at retryAt.
-	expiry  stock.Command
+	expiry  ledger.Command
 	retryAt stock.Time
 	replies []reply
 	shadow  bool
 	touched bool // listed in shardActor.touched
-	// inDemand is set by the first request for a cold SKU that is not of the class stock.Catalogue.
+	// inDemand is set by the first request for a cold SKU that is not of the class
+	// ledger.Catalogue.
 	inDemand bool
 	// requests counts the requests of a cold SKU in the window that ends at windowEnd.
 	requests  int32
@@ -45,7 +47,7 @@ type reply struct {
 	out stock.Outcome
 }
 
-func newSKUHandler(r *Replica, l *stock.Ledger, dirEntry *directoryEntry, term uint64, t *outputBuffer) *skuHandler {
+func newSKUHandler(r *Replica, l *ledger.Ledger, dirEntry *directoryEntry, term uint64, t *outputBuffer) *skuHandler {
 	h := &skuHandler{r: r, ledger: l, dirEntry: dirEntry, term: term, output: t, refunds: r.directory.refundSet()}
 	h.shadow = l.Shadow()
 	h.admission.MaxParked = r.cfg.MaxParked
@@ -55,10 +57,10 @@ func newSKUHandler(r *Replica, l *stock.Ledger, dirEntry *directoryEntry, term u
 }
 
 func (h *skuHandler) admitAll(requests []*pending, clock stock.Time) {
-	var prefetcher stock.Prefetcher
+	var prefetcher ledger.Prefetcher
 	for i, p := range requests {
-		if i%stock.PrefetchOrders == 0 {
-			for _, next := range requests[i:min(i+stock.PrefetchOrders, len(requests))] {
+		if i%ledger.PrefetchOrders == 0 {
+			for _, next := range requests[i:min(i+ledger.PrefetchOrders, len(requests))] {
 				prefetcher.Add(h.ledger, &h.admission, next.flight.Req)
 			}
 			prefetcher.Fetch()
@@ -80,21 +82,21 @@ func (h *skuHandler) admit(p *pending, clock stock.Time) {
 		p.finish(stock.Outcome{Code: stock.NoLeader})
 		return
 	}
-	h.admission.MemoryShort = h.r.memoryPressure() >= stock.RaisedPressure
+	h.admission.MemoryShort = h.r.memoryPressure() >= ledger.RaisedPressure
 	action, out := h.admission.Admit(h.ledger, clock, &p.flight)
 	h.dispatch(&p.flight, action, out)
 }
 
-func (h *skuHandler) dispatch(f *stock.Flight, action stock.Action, out stock.Outcome) {
+func (h *skuHandler) dispatch(f *ledger.Flight, action ledger.Action, out stock.Outcome) {
 	p := f.Owner.(*pending)
 	switch action {
-	case stock.Reply:
-		if out.Code == stock.OK && stock.TraitsOf(f.Req).Forecast {
+	case ledger.Reply:
+		if out.Code == stock.OK && ledger.TraitsOf(f.Req).Forecast {
 			h.passCheck(p, out)
 			return
 		}
 		h.output.reply(p, out, h.term)
-	case stock.Propose:
+	case ledger.Propose:
 		bound := h.r.reserveMemory(p, h.ledger)
 		if bound != "" {
 			joined, out := h.admission.Finish(f), overloaded(bound)
@@ -102,12 +104,12 @@ func (h *skuHandler) dispatch(f *stock.Flight, action stock.Action, out stock.Ou
 			h.replyToDuplicates(joined, out)
 			return
 		}
-		h.output.propose(f.Req.(stock.Command), p, h.term)
-	case stock.Park:
+		h.output.propose(f.Req.(ledger.Command), p, h.term)
+	case ledger.Park:
 		h.metrics().parked.Inc()
-	case stock.Join:
+	case ledger.Join:
 		// The original may be in the log, so this duplicate must not time out as "not executed".
-		if _, order := f.Req.(*stock.Place); order {
+		if _, order := f.Req.(*ledger.Place); order {
 			p.markProposed()
 		}
 	}
@@ -144,7 +146,7 @@ func (h *skuHandler) handle(msg any, box *mailbox) {
 	case *sweep:
 		to, n, early := h.r.evictTo(), h.ledger.Number(), h.r.evictsEarly()
 		if h.term != 0 && h.ledger.Evictable(h.r.clock.now(), to, early) {
-			h.output.propose(&stock.FlushSpan{Index: to, First: n, Last: n, Early: early}, nil, h.term)
+			h.output.propose(&ledger.FlushSpan{Index: to, First: n, Last: n, Early: early}, nil, h.term)
 		}
 	case *termOpened:
 		h.open(m.term)
@@ -156,10 +158,10 @@ func (h *skuHandler) handle(msg any, box *mailbox) {
 
 // apply executes a hot SKU's commands of one entry and replies.
 func (h *skuHandler) apply(m *skuEntry) {
-	var prefetcher stock.Prefetcher
+	var prefetcher ledger.Prefetcher
 	for i, it := range m.items {
-		if i%stock.PrefetchOrders == 0 {
-			h.prefetch(&prefetcher, m.items[i:min(i+stock.PrefetchOrders, len(m.items))])
+		if i%ledger.PrefetchOrders == 0 {
+			h.prefetch(&prefetcher, m.items[i:min(i+ledger.PrefetchOrders, len(m.items))])
 		}
 		if it.p == nil {
 			h.ledger.ApplyNoReply(m.at, it.cmd)
@@ -176,11 +178,11 @@ func (h *skuHandler) apply(m *skuEntry) {
 }
 
 // prefetch warms the CPU cache for the next commands and preallocates their replies.
-func (h *skuHandler) prefetch(prefetcher *stock.Prefetcher, items []item) {
+func (h *skuHandler) prefetch(prefetcher *ledger.Prefetcher, items []item) {
 	answers := 0
 	for _, it := range items {
 		prefetcher.Add(h.ledger, &h.admission, it.cmd)
-		if _, order := it.cmd.(*stock.Place); order && it.p != nil {
+		if _, order := it.cmd.(*ledger.Place); order && it.p != nil {
 			answers++
 		}
 	}
@@ -253,10 +255,10 @@ func (h *skuHandler) publish() {
 }
 
 // replyToDuplicates handles requests that waited for another request with the same key.
-func (h *skuHandler) replyToDuplicates(joined []*stock.Flight, out stock.Outcome) {
+func (h *skuHandler) replyToDuplicates(joined []*ledger.Flight, out stock.Outcome) {
 	for _, f := range joined {
 		p := f.Owner.(*pending)
-		c, place := f.Req.(*stock.Place)
+		c, place := f.Req.(*ledger.Place)
 		switch {
 		case !place, out.Code == stock.DeadlineExceeded:
 			h.admit(p, h.r.clock.now())
@@ -280,12 +282,12 @@ func (h *skuHandler) retryParked() {
 		return
 	}
 	now := h.r.clock.now()
-	h.admission.Reconsider(h.ledger, now, h.abandoned, func(f *stock.Flight, action stock.Action, out stock.Outcome) {
+	h.admission.Reconsider(h.ledger, now, h.abandoned, func(f *ledger.Flight, action ledger.Action, out stock.Outcome) {
 		h.metrics().parked.Dec()
 		if action == 0 {
-			action, out = stock.Reply, stock.Outcome{Code: stock.DeadlineExceeded}
+			action, out = ledger.Reply, stock.Outcome{Code: stock.DeadlineExceeded}
 		}
-		if action != stock.Reply {
+		if action != ledger.Reply {
 			h.dispatch(f, action, out)
 			return
 		}
@@ -295,7 +297,7 @@ func (h *skuHandler) retryParked() {
 	})
 }
 
-func (h *skuHandler) abandoned(f *stock.Flight) bool { return f.Owner.(*pending).abandoned() }
+func (h *skuHandler) abandoned(f *ledger.Flight) bool { return f.Owner.(*pending).abandoned() }
 
 func (h *skuHandler) failed(m *failed) {
 	for _, it := range m.items {
@@ -328,15 +330,15 @@ func (h *skuHandler) close() {
 }
 
 // SetMemoryPressure selects the commands that the replica refuses at admission.
-func (r *Replica) SetMemoryPressure(p stock.MemoryPressure) { r.pressure.Store(int32(p)) }
+func (r *Replica) SetMemoryPressure(p ledger.MemoryPressure) { r.pressure.Store(int32(p)) }
 
-func (r *Replica) memoryPressure() stock.MemoryPressure {
-	return stock.MemoryPressure(r.pressure.Load())
+func (r *Replica) memoryPressure() ledger.MemoryPressure {
+	return ledger.MemoryPressure(r.pressure.Load())
 }
 
 // evictsEarly returns FlushSpan.Early.
 func (r *Replica) evictsEarly() bool {
-	return r.memoryPressure() >= stock.RaisedPressure
+	return r.memoryPressure() >= ledger.RaisedPressure
 }
 
 // outputBuffer collects an actor's commands and replies during one message batch.
@@ -346,7 +348,7 @@ type outputBuffer struct {
 }
 
 // propose buffers a command. p is nil if no caller waits for it.
-func (b *outputBuffer) propose(cmd stock.Command, p *pending, term uint64) {
+func (b *outputBuffer) propose(cmd ledger.Command, p *pending, term uint64) {
 	b.items = append(b.items, item{cmd, p, term})
 }
 

@@ -10,13 +10,14 @@ import (
 	"time"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // visitor reads the whole state of a replica at one log position. The shard actor calls book. Then
 // the actors of hot SKUs call ledger, concurrently. All callbacks are optional.
 type visitor struct {
-	book    func(*stock.Book)
-	ledger  func(l *stock.Ledger, applied uint64)
+	book    func(*ledger.Book)
+	ledger  func(l *ledger.Ledger, applied uint64)
 	handler func(*skuHandler)
 	then    func() // called after a complete visit
 
@@ -68,10 +69,10 @@ const snapshotPause = 3
 // continue while it is written (R23).
 func (r *Replica) Snapshot() (io.WriterTo, error) {
 	var mu sync.Mutex
-	var cut *stock.Cut
+	var cut *ledger.Cut
 	err := r.visit(context.Background(), &visitor{
-		book: func(b *stock.Book) { cut = b.Cut() },
-		ledger: func(l *stock.Ledger, _ uint64) {
+		book: func(b *ledger.Book) { cut = b.Cut() },
+		ledger: func(l *ledger.Ledger, _ uint64) {
 			part := l.Cut()
 			mu.Lock()
 			defer mu.Unlock()
@@ -97,7 +98,7 @@ func (r *Replica) Snapshot() (io.WriterTo, error) {
 
 // Restore replaces the state with a snapshot and waits until the actors use it.
 func (r *Replica) Restore(src io.Reader) error {
-	book, err := stock.ReadSnapshot(src)
+	book, err := ledger.ReadSnapshot(src)
 	if err != nil {
 		return err
 	}
@@ -117,31 +118,31 @@ func (r *Replica) Restore(src io.Reader) error {
 func (r *Replica) Hash(ctx context.Context) (hash, index uint64, err error) {
 	var sum, at atomic.Uint64
 	err = r.visit(ctx, &visitor{
-		book: func(b *stock.Book) {
+		book: func(b *ledger.Book) {
 			at.Store(b.Index())
 			sum.Add(b.Hash())
 		},
-		ledger: func(l *stock.Ledger, _ uint64) { sum.Add(l.Hash()) },
+		ledger: func(l *ledger.Ledger, _ uint64) { sum.Add(l.Hash()) },
 	})
 	return sum.Load(), at.Load(), err
 }
 
-// Changes returns changed rows; see stock.Journal.Changes. UpTo is the lowest index that any actor
+// Changes returns changed rows; see ledger.Journal.Changes. UpTo is the lowest index that any actor
 // reached. With limit 0 it returns no rows, only the applied index.
 func (r *Replica) Changes(ctx context.Context, since uint64, limit int) (stock.Changes, error) {
 	var mu sync.Mutex
 	var all stock.Changes
 	durable := r.flushed.Load()
-	span := func(applied uint64) stock.Span {
-		s := stock.Span{Since: since, Limit: limit, Durable: durable, Applied: applied}
+	span := func(applied uint64) ledger.Span {
+		s := ledger.Span{Since: since, Limit: limit, Durable: durable, Applied: applied}
 		if limit == 0 {
 			s.Since = max(since, applied)
 		}
 		return s
 	}
 	err := r.visit(ctx, &visitor{
-		book: func(b *stock.Book) { all = b.Changes(span(b.Index())) },
-		ledger: func(l *stock.Ledger, applied uint64) {
+		book: func(b *ledger.Book) { all = b.Changes(span(b.Index())) },
+		ledger: func(l *ledger.Ledger, applied uint64) {
 			part := l.Changes(span(applied))
 			mu.Lock()
 			defer mu.Unlock()
@@ -230,11 +231,11 @@ func (s *Slot) FlushMark(ctx context.Context) (uint64, error) {
 		return 0, ErrClosed
 	}
 	var index atomic.Uint64
-	err := r.visit(ctx, &visitor{book: func(b *stock.Book) { index.Store(b.Flushed()) }})
+	err := r.visit(ctx, &visitor{book: func(b *ledger.Book) { index.Store(b.Flushed()) }})
 	return index.Load(), err
 }
 
-// Evicted returns the highest version that has left memory; see stock.Book.Evicted.
+// Evicted returns the highest version that has left memory; see ledger.Book.Evicted.
 func (s *Slot) Evicted(ctx context.Context) (uint64, error) {
 	r := s.replica.Load()
 	if r == nil {
@@ -243,8 +244,8 @@ func (s *Slot) Evicted(ctx context.Context) (uint64, error) {
 	var mu sync.Mutex
 	var highest uint64
 	err := r.visit(ctx, &visitor{
-		book: func(b *stock.Book) { highest = b.Evicted() },
-		ledger: func(l *stock.Ledger, _ uint64) {
+		book: func(b *ledger.Book) { highest = b.Evicted() },
+		ledger: func(l *ledger.Ledger, _ uint64) {
 			mu.Lock()
 			defer mu.Unlock()
 			highest = max(highest, l.Evicted())

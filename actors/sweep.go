@@ -9,6 +9,7 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 const (
@@ -72,7 +73,7 @@ func (s *shardActor) advanceIdleTime(now stock.Time) {
 		idleMS = min(idleMS, sweepEveryMS/2)
 	}
 	if now > s.book.Now().Add(idleMS) {
-		s.output.propose(&stock.RaiseLevel{Level: s.book.Level()}, nil, s.term)
+		s.output.propose(&ledger.RaiseLevel{Level: s.book.Level()}, nil, s.term)
 	}
 }
 
@@ -85,15 +86,15 @@ func (s *shardActor) reconcileSettings(now stock.Time) {
 	cfg := &s.r.cfg
 	if cfg.Level != nil {
 		if to := cfg.Level(); to > s.book.Level() && to <= stock.Level {
-			s.output.propose(&stock.RaiseLevel{Level: to}, nil, s.term)
+			s.output.propose(&ledger.RaiseLevel{Level: to}, nil, s.term)
 		}
 	}
 	if cfg.Settings == nil {
 		return
 	}
 	if to, version := cfg.Settings(s.book.Settings()); version != 0 && to != s.book.Settings() {
-		meta := stock.Meta{Key: "table-" + strconv.FormatUint(version, 10), Deadline: now.Add(timeoutMS)}
-		s.output.propose(&stock.SetSettings{Meta: meta, Settings: to}, nil, s.term)
+		meta := ledger.Meta{Key: "table-" + strconv.FormatUint(version, 10), Deadline: now.Add(timeoutMS)}
+		s.output.propose(&ledger.SetSettings{Meta: meta, Settings: to}, nil, s.term)
 	}
 }
 

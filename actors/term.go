@@ -9,6 +9,7 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // open opens admission after the term's opening entry is applied, unless the term has ended (rule
@@ -24,7 +25,7 @@ func (s *shardActor) open(ctx actor.Context, term uint64) {
 	if !s.book.Initialized() {
 		s.output.propose(&s.r.cfg.Init, nil, term)
 		if level := s.r.cfg.FirstLevel; level > 0 {
-			s.output.propose(&stock.RaiseLevel{Level: level}, nil, term)
+			s.output.propose(&ledger.RaiseLevel{Level: level}, nil, term)
 		}
 		return
 	}
@@ -56,11 +57,11 @@ func (s *shardActor) startReports() {
 	leading, end := context.WithCancel(s.r.ctx)
 	s.r.leading.Store(&leading)
 	s.endTerm = end
-	s.book.Each(func(l *stock.Ledger) { s.r.reportDecisions(l, l.InProgress()) })
+	s.book.Each(func(l *ledger.Ledger) { s.r.reportDecisions(l, l.InProgress()) })
 }
 
 // reportDecisions passes the current decisions of some orders to the resolver (R34).
-func (r *Replica) reportDecisions(l *stock.Ledger, orders []stock.OrderID) {
+func (r *Replica) reportDecisions(l *ledger.Ledger, orders []stock.OrderID) {
 	if r.cfg.OnDecision == nil {
 		return
 	}

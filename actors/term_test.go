@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // Rule R14: when a term ends, all requests that it admitted are resolved.
@@ -22,7 +23,7 @@ func TestTermCloses(t *testing.T) {
 			release, _ := n.log.hold()
 			a := n.inOrder(context.Background(),
 				place("shoe", "a", "proposed"), place("shoe", "b", "queued"), place("shoe", "c", "parked"),
-				place("shoe", "a", "proposed"), place("shoe", "c", "parked"), &stock.GetOutcome{SKU: "shoe", Key: "queued"})
+				place("shoe", "a", "proposed"), place("shoe", "c", "parked"), &ledger.GetOutcome{SKU: "shoe", Key: "queued"})
 			n.replica.Follow(1)
 			want(t, "queued", <-a[1], stock.NoLeader)
 			want(t, "parked", <-a[2], stock.NoLeader)
@@ -70,7 +71,7 @@ func TestBatchOfAnotherTermIsVoid(t *testing.T) {
 			want(t, "new SKU", <-a[1], stock.NoLeader)
 			n.eventually("the next term opens", func() bool { return n.replica.Term() == 3 })
 			void := 0
-			n.log.each(t, func(_ uint64, _ stock.Header, _ stock.Command, v bool) {
+			n.log.each(t, func(_ uint64, _ ledger.Header, _ ledger.Command, v bool) {
 				if v {
 					void++
 				}
@@ -78,7 +79,7 @@ func TestBatchOfAnotherTermIsVoid(t *testing.T) {
 			if void == 0 {
 				t.Fatal("vacuous: no entry was void")
 			}
-			want(t, "the key", n.do(&stock.GetOutcome{SKU: "shoe", Key: "k"}), stock.OutcomeNotSeen)
+			want(t, "the key", n.do(&ledger.GetOutcome{SKU: "shoe", Key: "k"}), stock.OutcomeNotSeen)
 			if a := n.available("shoe"); a.Held != 0 {
 				t.Errorf("%+v", a)
 			}
@@ -162,7 +163,7 @@ func TestTermEndsInTheBatchThatAdmits(t *testing.T) {
 				release, _ := n.log.hold()
 				first, parked := place("shoe", "a", "1"), place("shoe", "b", "2")
 				first.Qty, parked.Qty = 2, 2
-				more := &stock.Adjust{Meta: stock.Meta{Key: "more"}, SKU: "shoe", Delta: 1}
+				more := &ledger.Adjust{Meta: ledger.Meta{Key: "more"}, SKU: "shoe", Delta: 1}
 				a := n.inOrder(context.Background(), more, first, parked)
 				if n.parked() != 1 {
 					t.Fatalf("%d parked", n.parked())
@@ -187,7 +188,7 @@ func TestTermEndsInTheBatchThatAdmits(t *testing.T) {
 // stall blocks the shard actor until the returned function is called.
 func (n *node) stall() (resume func()) {
 	gate, in := make(chan struct{}), make(chan struct{})
-	m := &visitor{done: make(chan struct{}), book: func(*stock.Book) {
+	m := &visitor{done: make(chan struct{}), book: func(*ledger.Book) {
 		close(in)
 		<-gate
 	}}
@@ -202,8 +203,8 @@ func (n *node) stall() (resume func()) {
 func (n *node) termsOfCommands() {
 	n.t.Helper()
 	seen := make(map[string]uint64)
-	n.log.each(n.t, func(_ uint64, h stock.Header, c stock.Command, void bool) {
-		p, ok := c.(*stock.Place)
+	n.log.each(n.t, func(_ uint64, h ledger.Header, c ledger.Command, void bool) {
+		p, ok := c.(*ledger.Place)
 		if !ok {
 			return
 		}
@@ -224,9 +225,9 @@ func TestEntryOfAnotherTermClosesAdmission(t *testing.T) {
 		defer n.close()
 		n.must(spec("shoe", 2, hot))
 		n.log.enter(2, false)
-		w := stock.NewProposalWriter(stock.MaxProposalBytes)
-		w.Reset(stock.Header{Term: 2, Incarnation: 99, Sequence: 1})
-		if err := w.Add(&stock.OpenTerm{Term: 2}); err != nil {
+		w := ledger.NewProposalWriter(ledger.MaxProposalBytes)
+		w.Reset(ledger.Header{Term: 2, Incarnation: 99, Sequence: 1})
+		if err := w.Add(&ledger.OpenTerm{Term: 2}); err != nil {
 			t.Fatal(err)
 		}
 		if err := n.log.commit(w.Seal(0)); err != nil {
@@ -236,7 +237,7 @@ func TestEntryOfAnotherTermClosesAdmission(t *testing.T) {
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 		defer cancel()
 		out := []stock.Outcome{{}}
-		n.gateway.launch(ctx, n.replica, []stock.Request{place("shoe", "a", "1")}).wait(ctx, out)
+		n.gateway.launch(ctx, n.replica, []ledger.Request{place("shoe", "a", "1")}).wait(ctx, out)
 		want(t, "an order that was routed before", out[0], stock.NoLeader)
 	})
 }

@@ -7,26 +7,26 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // operatorTokens is the number of extra admission tokens for changes of a SKU and for queue state.
 // With them, an operator can still freeze a SKU when orders have taken all other tokens.
 const operatorTokens = 64
 
-// tokenShare counts one party's part of Replica.tokens. It is nil for stock.Unlimited.
+// tokenShare counts one party's part of Replica.tokens. It is nil for ledger.Unlimited.
 type tokenShare struct {
-	party stock.Party
+	party ledger.Party
 	held  atomic.Int64
 }
 
-func (r *Replica) shareOf(party stock.Party) *tokenShare {
-	if party == stock.Unlimited {
+func (r *Replica) shareOf(party ledger.Party) *tokenShare {
+	if party == ledger.Unlimited {
 		return nil
 	}
 	share, ok := r.shares.Load(party)
 	if !ok {
-		name := stock.Party(strings.Clone(string(party))) // party may be part of a large frame
+		name := ledger.Party(strings.Clone(string(party))) // party may be part of a large frame
 		share, _ = r.shares.LoadOrStore(name, &tokenShare{party: name})
 	}
 	return share.(*tokenShare)
@@ -80,7 +80,7 @@ func (r *Replica) acquirePerSKU(requests []pending, share *tokenShare) (remainin
 }
 
 // acquire takes up to n admission tokens for a batch that starts with first.
-func (r *Replica) acquire(n int, first stock.Request, share *tokenShare) int {
+func (r *Replica) acquire(n int, first ledger.Request, share *tokenShare) int {
 	tokens, limit := r.tokensFor(first)
 	taken := share.take(tokens, n, limit, 0)
 	share.add(int64(taken))
@@ -89,13 +89,13 @@ func (r *Replica) acquire(n int, first stock.Request, share *tokenShare) int {
 
 // tokensFor returns the counter that a request is charged to. The last steps of carts have a
 // separate one, so that orders cannot hold them up, and they cannot lock out an operator (R34).
-func (r *Replica) tokensFor(req stock.Request) (tokens *atomic.Int64, limit int) {
-	class := stock.TraitsOf(req).Class
-	if class == stock.Completion {
-		return &r.completions, stock.CompletionLimit(r.cfg.MaxTokens)
+func (r *Replica) tokensFor(req ledger.Request) (tokens *atomic.Int64, limit int) {
+	class := ledger.TraitsOf(req).Class
+	if class == ledger.Completion {
+		return &r.completions, ledger.CompletionLimit(r.cfg.MaxTokens)
 	}
-	if stock.ShedFirst(req) {
-		return &r.tokens, stock.ShadowLimit(r.cfg.MaxTokens)
+	if ledger.ShedFirst(req) {
+		return &r.tokens, ledger.ShadowLimit(r.cfg.MaxTokens)
 	}
 	return &r.tokens, r.cfg.MaxTokens + class.Reserved(operatorTokens)
 }

@@ -21,6 +21,7 @@ import (
 	"holdfast/api/access"
 	"holdfast/monitor/audit"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // entryOf returns a line of a key file.
@@ -498,7 +499,7 @@ type hookedCore struct {
 	then func()
 }
 
-func (a hookedCore) Do(ctx context.Context, r stock.Request) stock.Outcome {
+func (a hookedCore) Do(ctx context.Context, r ledger.Request) stock.Outcome {
 	out := a.Core.Do(ctx, r)
 	a.then()
 	return out

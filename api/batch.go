@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // typicalResultBytes is the estimated response size per order, used to preallocate.
@@ -55,9 +56,9 @@ func (req *request) placeBatch() *problem {
 }
 
 // admitItems returns the valid orders that the limits admit. All other items have a rejection.
-func (req *request) admitItems(items []orderBody, retry bool) []stock.Request {
+func (req *request) admitItems(items []orderBody, retry bool) []ledger.Request {
 	l := req.server.limiter.Load()
-	orders := make([]stock.Request, 0, len(items))
+	orders := make([]ledger.Request, 0, len(items))
 	for i := range items {
 		o := &items[i]
 		o.Caller, o.Retry = req.caller.Name, retry
@@ -74,7 +75,7 @@ func (req *request) admitItems(items []orderBody, retry bool) []stock.Request {
 	return orders
 }
 
-func (req *request) doAll(items []orderBody, orders []stock.Request) (outcomes []stock.Outcome) {
+func (req *request) doAll(items []orderBody, orders []ledger.Request) (outcomes []stock.Outcome) {
 	s := req.server
 	ctx, cancel := req.context()
 	defer cancel()

@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // Items are executed independently and in order. An invalid value fails only its item.
@@ -125,7 +126,7 @@ func TestIdempotencyRetry(t *testing.T) {
 	s := newFixture(t)
 	s.sku("shoe", `{"stock":5}`)
 	for _, value := range []string{"true", "false", ""} {
-		var got []*stock.Meta
+		var got []*ledger.Meta
 		s.core.Before = recordMeta(&got)
 		headers := []string{"Idempotency-Key: k" + value, "Idempotency-Retry: " + value}
 		id := s.public(postOrder, `{"sku":"shoe","user":"u"}`, headers...).json(t)["id"].(string)
@@ -225,7 +226,7 @@ func TestBatchWaitCountsAgainstTimeout(t *testing.T) {
 			t.Errorf("%v after %v", m, time.Since(began))
 		}
 		time.AfterFunc(time.Second, func() { s.server.real.batches.leave(5) })
-		s.core.Before = func(ctx context.Context, _ stock.Request) stock.Outcome {
+		s.core.Before = func(ctx context.Context, _ ledger.Request) stock.Outcome {
 			if deadline, _ := ctx.Deadline(); time.Until(deadline) != 2*time.Second {
 				t.Errorf("the core has %v", time.Until(deadline))
 			}

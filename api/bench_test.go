@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 type discardWriter struct{ header http.Header }
@@ -23,8 +24,8 @@ type reusableBody struct{ bytes.Reader }
 
 func (*reusableBody) Close() error { return nil }
 
-func fixedOutcome(out stock.Outcome) func(context.Context, stock.Request) stock.Outcome {
-	return func(context.Context, stock.Request) stock.Outcome { return out }
+func fixedOutcome(out stock.Outcome) func(context.Context, ledger.Request) stock.Outcome {
+	return func(context.Context, ledger.Request) stock.Outcome { return out }
 }
 
 // BenchmarkHandler measures one order, excluding the connection and the Core.

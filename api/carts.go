@@ -16,6 +16,7 @@ import (
 	"holdfast/api/waitingroom"
 	"holdfast/cluster/cart"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // maxBatchPlacements bounds the calls of Core.Place that one batch runs at once.
@@ -119,7 +120,7 @@ func (req *request) place(ctx context.Context, o *orderBody) stock.Outcome {
 // placeAll is Core.DoAll for the admitted items of a batch, some of which need a placement.
 func (req *request) placeAll(ctx context.Context, items []orderBody, admitted int) []stock.Outcome {
 	outcomes := make([]stock.Outcome, admitted)
-	var plain []stock.Request
+	var plain []ledger.Request
 	var plainAt []int
 	var placements []func() error
 	for i := range items {
@@ -151,7 +152,7 @@ func (req *request) placeAll(ctx context.Context, items []orderBody, admitted in
 
 // updateOrder sends a change of the lines to package cart. A new deadline alone is one command.
 func (req *request) updateOrder() *problem {
-	extend := &stock.Amend{Meta: req.commandMeta()}
+	extend := &ledger.Amend{Meta: req.commandMeta()}
 	var lines []cart.Line
 	var qty, amount, revision *int64
 	if p := req.decode(requiredBody,
@@ -216,7 +217,7 @@ func withinLine(p *problem, lines []cart.Line, sku string) *problem {
 // limitChange counts each rising line as an order. A change that only gives units back, or that
 // repeats an accepted change, passes at every rate and degradation level.
 func (req *request) limitChange(l *limiter, c *cart.Change) *problem {
-	found := req.do(&stock.GetOrder{Order: c.Order, Caller: c.Caller})
+	found := req.do(&ledger.GetOrder{Order: c.Order, Caller: c.Caller})
 	req.timeout -= req.coreEnd.Sub(req.coreStart)
 	if p := outcomeProblem(&found, found.Order != nil); p != nil {
 		return p
@@ -240,7 +241,7 @@ func (req *request) limitChange(l *limiter, c *cart.Change) *problem {
 	if len(rising) == 0 {
 		return nil
 	}
-	return req.limitOrder(l, &orderBody{Place: stock.Place{Meta: c.Meta, SKU: rising[0].SKU, User: order.User}, lines: rising})
+	return req.limitOrder(l, &orderBody{Place: ledger.Place{Meta: c.Meta, SKU: rising[0].SKU, User: order.User}, lines: rising})
 }
 
 // risingLines returns one line for each SKU whose wanted lines add up to more than it holds.

@@ -15,6 +15,7 @@ import (
 
 	"holdfast/cluster/meta"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // cartOf returns a placement with the SKUs s000, s001 and so on.
@@ -211,8 +212,8 @@ func TestTicketsOfLinesAndPools(t *testing.T) {
 	s.sku("venue", `{"stock":9}`)
 	s.sku("seat", `{"stock":9,"pools":["venue"]}`)
 	var got []string
-	s.core.Before = func(_ context.Context, r stock.Request) stock.Outcome {
-		if check, ok := r.(*stock.Check); ok && check.Ticket != nil {
+	s.core.Before = func(_ context.Context, r ledger.Request) stock.Outcome {
+		if check, ok := r.(*ledger.Check); ok && check.Ticket != nil {
 			got = append(got, check.SKU)
 		}
 		return stock.Outcome{}
@@ -251,7 +252,7 @@ func TestBatchBoundsItsPlacements(t *testing.T) {
 		s := newFixture(t)
 		var started atomic.Int64
 		release := make(chan struct{})
-		s.core.Before = func(context.Context, stock.Request) stock.Outcome {
+		s.core.Before = func(context.Context, ledger.Request) stock.Outcome {
 			started.Add(1)
 			<-release
 			return stock.Outcome{Code: stock.SoldOut}

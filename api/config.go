@@ -20,6 +20,7 @@ import (
 	"holdfast/cluster/cart"
 	"holdfast/monitor/audit"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // Configuration errors.
@@ -35,9 +36,9 @@ type Core interface {
 	// nothing entered the log, and OutcomeUnknown otherwise. Do sets Meta.Deadline, after which no
 	// copy of the command executes (R4), and Meta.Key if it is empty, because every mutation needs
 	// a key (R5).
-	Do(ctx context.Context, r stock.Request) stock.Outcome
+	Do(ctx context.Context, r ledger.Request) stock.Outcome
 	// DoAll executes independent requests and returns their outcomes in the same order.
-	DoAll(ctx context.Context, rs []stock.Request) []stock.Outcome
+	DoAll(ctx context.Context, rs []ledger.Request) []stock.Outcome
 	// Place and Change are those of cart.Entry.
 	Place(ctx context.Context, p *cart.Placement) stock.Outcome
 	Change(ctx context.Context, c *cart.Change) stock.Outcome
@@ -217,8 +218,8 @@ const (
 	boundQuotes     = "quotes"
 
 	boundShadowRate    = "shadow_rate"
-	boundShadowPending = stock.BoundShadowPending
-	boundShadowMemory  = stock.BoundShadowMemory
+	boundShadowPending = ledger.BoundShadowPending
+	boundShadowMemory  = ledger.BoundShadowMemory
 
 	boundWaitingRoomConns = "max-waiting-room-conns"
 	boundWaitingRoom      = "waiting-room-requests"

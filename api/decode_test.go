@@ -11,6 +11,7 @@ import (
 	"unicode/utf8"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 func TestValidOrdersDecode(t *testing.T) {
@@ -18,13 +19,13 @@ func TestValidOrdersDecode(t *testing.T) {
 		body string
 		want orderBody
 	}{
-		{`{"sku":"shoe","user":"ann"}`, orderBody{Place: stock.Place{SKU: "shoe", User: "ann", Qty: 1}}},
-		{" \t\r\n{ \"user\" : \"ann\" ,\n\"sku\":\"shoe\" } \n", orderBody{Place: stock.Place{SKU: "shoe", User: "ann", Qty: 1}}},
-		{`{"sku":"shoe","user":"ann","qty":7,"client_ref":"x"}`, orderBody{Place: stock.Place{SKU: "shoe", User: "ann", Qty: 7, ClientRef: "x"}}},
-		{`{"sku":"shoe","user":"ann","qty":9223372036854775807,"client_ref":""}`, orderBody{Place: stock.Place{SKU: "shoe", User: "ann", Qty: math.MaxInt64}}},
-		{`{"\u0073ku":"\"\\\/ \u00e9\ud83d\ude00","user":"é😀"}`, orderBody{Place: stock.Place{SKU: `"\/ é😀`, User: "é😀", Qty: 1}}},
-		{`{"sku":" ","user":"` + long(255) + `"}`, orderBody{Place: stock.Place{SKU: " ", User: long(255), Qty: 1}}},
-		{`{"sku":"\uFFFD","user":"...", "client_ref":"a/b"}`, orderBody{Place: stock.Place{SKU: "\uFFFD", User: "...", Qty: 1, ClientRef: "a/b"}}},
+		{`{"sku":"shoe","user":"ann"}`, orderBody{Place: ledger.Place{SKU: "shoe", User: "ann", Qty: 1}}},
+		{" \t\r\n{ \"user\" : \"ann\" ,\n\"sku\":\"shoe\" } \n", orderBody{Place: ledger.Place{SKU: "shoe", User: "ann", Qty: 1}}},
+		{`{"sku":"shoe","user":"ann","qty":7,"client_ref":"x"}`, orderBody{Place: ledger.Place{SKU: "shoe", User: "ann", Qty: 7, ClientRef: "x"}}},
+		{`{"sku":"shoe","user":"ann","qty":9223372036854775807,"client_ref":""}`, orderBody{Place: ledger.Place{SKU: "shoe", User: "ann", Qty: math.MaxInt64}}},
+		{`{"\u0073ku":"\"\\\/ \u00e9\ud83d\ude00","user":"é😀"}`, orderBody{Place: ledger.Place{SKU: `"\/ é😀`, User: "é😀", Qty: 1}}},
+		{`{"sku":" ","user":"` + long(255) + `"}`, orderBody{Place: ledger.Place{SKU: " ", User: long(255), Qty: 1}}},
+		{`{"sku":"\uFFFD","user":"...", "client_ref":"a/b"}`, orderBody{Place: ledger.Place{SKU: "\uFFFD", User: "...", Qty: 1, ClientRef: "a/b"}}},
 	} {
 		var got orderBody
 		if p := decodeOrder([]byte(row.body), &got); p != nil || !reflect.DeepEqual(got, row.want) {
@@ -305,17 +306,17 @@ func decodeOther(s *fixture, call string, b []byte) (any, *problem) {
 		"adjust": "POST /v1/skus/{sku}/adjustments", "freeze": "POST /v1/skus/{sku}/freeze",
 	}[call], b)
 	switch c := decoded.(type) {
-	case *stock.Confirm:
+	case *ledger.Confirm:
 		return confirmBody{c.PaymentID, c.Revision}, p
-	case *stock.Cancel:
+	case *ledger.Cancel:
 		return c.Reason, p
-	case *stock.Return:
+	case *ledger.Return:
 		return returnBody{c.SKU, c.Qty, c.Restock}, p
-	case *stock.Create:
+	case *ledger.Create:
 		return c.Spec, p
-	case *stock.Update:
+	case *ledger.Update:
 		return c.Patch, p
-	case *stock.Adjust:
+	case *ledger.Adjust:
 		return adjustment{c.Delta, c.Reason}, p
 	}
 	return nil, p
@@ -373,7 +374,7 @@ func TestReferenceAccepts(t *testing.T) {
 			t.Errorf("%s: %s, %+v", c.name, problemText(p), v)
 		}
 	}
-	if o, v := refOrder([]byte(orderText)); v != nil || !reflect.DeepEqual(o, orderBody{Place: stock.Place{SKU: "shoe", User: "ann", Qty: 1}}) {
+	if o, v := refOrder([]byte(orderText)); v != nil || !reflect.DeepEqual(o, orderBody{Place: ledger.Place{SKU: "shoe", User: "ann", Qty: 1}}) {
 		t.Errorf("%+v %+v", o, v)
 	}
 }

@@ -12,6 +12,7 @@ import (
 
 	"holdfast/api/access"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // defaultDrawPageSize is above defaultPageSize, because a draw is read whole.
@@ -42,14 +43,14 @@ func (req *request) getDraw(sku string) *problem {
 	if p != nil {
 		return p
 	}
-	q := &stock.GetDraw{SKU: sku, Limit: limit}
+	q := &ledger.GetDraw{SKU: sku, Limit: limit}
 	if from != nil {
 		if from.Shard != drawCursor {
 			return foreignCursor()
 		}
 		q.After = uint64(from.From)
 	}
-	if !req.reserve(int64(stock.MaxPageBytes(q))) {
+	if !req.reserve(int64(ledger.MaxPageBytes(q))) {
 		return req.outOfMemory()
 	}
 	ctx, cancel := req.context()
@@ -78,7 +79,7 @@ func (req *request) getDraw(sku string) *problem {
 }
 
 func (req *request) submitDraw(sku string) *problem {
-	c := &stock.SubmitDraw{Meta: req.commandMeta(), SKU: sku}
+	c := &ledger.SubmitDraw{Meta: req.commandMeta(), SKU: sku}
 	value := field{name: "public_value", dst: &c.PublicValue, min: 1, max: stock.MaxPublicValueBytes, required: true}
 	if p := req.decode(requiredBody, value); p != nil {
 		return p

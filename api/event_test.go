@@ -14,6 +14,7 @@ import (
 
 	"holdfast/client"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 	"holdfast/stock/stocktest"
 )
 
@@ -104,10 +105,10 @@ var recordedEvents = sync.OnceValue(func() map[stock.EventType][]string {
 		stocktest.RandomAllocations,
 	} {
 		for seed := range uint64(25) {
-			book := stock.NewBook()
+			book := ledger.NewBook()
 			book.RecordEvents()
 			for _, step := range random(seed, 100) {
-				at := book.Begin(stock.Header{Clock: step.At.Now}, step.At.Index)
+				at := book.Begin(ledger.Header{Clock: step.At.Now}, step.At.Index)
 				book.Apply(at, step.Command)
 				if err := stock.ReadEvents(book.TakeEvents(), at, 0, keep); err != nil {
 					panic(err)

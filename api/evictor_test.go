@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 type inertHolder struct{}
@@ -287,7 +288,7 @@ func (c *stalled) SetReadDeadline(t time.Time) error {
 func TestEvictedWhileARequestArrives(t *testing.T) {
 	s := newFixture(t, func(c *Config) { c.Now = time.Now })
 	working, gone := make(chan struct{}), errors.New("the request was cancelled")
-	s.core.Before = func(ctx context.Context, _ stock.Request) stock.Outcome {
+	s.core.Before = func(ctx context.Context, _ ledger.Request) stock.Outcome {
 		close(working)
 		select {
 		case <-ctx.Done():

@@ -8,6 +8,7 @@ import (
 
 	"holdfast/monitor/explain"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // maxExplains limits the queries that clients run through this node. It is small because each query
@@ -31,7 +32,7 @@ func (req *request) getExplain() *problem {
 		// The search also works without the user, so it does not wait long for a leader.
 		lookup, cancel := context.WithTimeout(ctx, req.timeout/10)
 		defer cancel()
-		if out := req.scope.core.Do(lookup, &stock.GetOrder{Order: id, Caller: req.caller.Name}); out.Order != nil {
+		if out := req.scope.core.Do(lookup, &ledger.GetOrder{Order: id, Caller: req.caller.Name}); out.Order != nil {
 			q.User = out.Order.User
 		}
 	}
@@ -39,7 +40,7 @@ func (req *request) getExplain() *problem {
 	if x.Verdict == explain.NotSeen && q.SKU != "" {
 		lookup, cancel := context.WithTimeout(ctx, req.timeout/10)
 		defer cancel()
-		if req.scope.core.Do(lookup, &stock.GetSKU{SKU: q.SKU}).Code == stock.SKUNotFound {
+		if req.scope.core.Do(lookup, &ledger.GetSKU{SKU: q.SKU}).Code == stock.SKUNotFound {
 			x.Warnings = append(x.Warnings, "The SKU does not exist.")
 		}
 	}

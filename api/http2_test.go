@@ -20,6 +20,7 @@ import (
 	"golang.org/x/net/http2/hpack"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // standardClient returns a net/http client that speaks only HTTP/2, and the server's base URL.
@@ -50,8 +51,8 @@ func (w *wire) expectNothingOpen(t *testing.T) {
 // blockOrders makes orders wait in the Core until release is called, even if they are cancelled.
 func (w *wire) blockOrders() (waiting *atomic.Int64, release func()) {
 	waiting, released := new(atomic.Int64), make(chan struct{})
-	w.core.Before = func(_ context.Context, r stock.Request) stock.Outcome {
-		if _, ok := r.(*stock.Place); ok {
+	w.core.Before = func(_ context.Context, r ledger.Request) stock.Outcome {
+		if _, ok := r.(*ledger.Place); ok {
 			waiting.Add(1)
 			<-released
 		}
@@ -301,7 +302,7 @@ func TestClosedConnectionIsForgotten(t *testing.T) {
 func TestResetCancelsStream(t *testing.T) {
 	onWire(t, func(w *wire) {
 		gone := make(chan error, 1)
-		w.core.Before = func(ctx context.Context, _ stock.Request) stock.Outcome {
+		w.core.Before = func(ctx context.Context, _ ledger.Request) stock.Outcome {
 			<-ctx.Done()
 			gone <- ctx.Err()
 			return stock.Outcome{Code: stock.OutcomeUnknown}

@@ -16,6 +16,7 @@ import (
 	"github.com/google/uuid"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 const (
@@ -130,7 +131,7 @@ func (req *request) isRetry() (bool, *problem) {
 
 // readIdempotencyHeaders sets Key and Retry. Every mutation needs a key (R5); other commands get
 // theirs from the Core.
-func (req *request) readIdempotencyHeaders(m *stock.Meta) (p *problem) {
+func (req *request) readIdempotencyHeaders(m *ledger.Meta) (p *problem) {
 	m.Key, p = idempotencyKey(req.r.Header)
 	if p == nil {
 		m.Retry, p = req.isRetry()

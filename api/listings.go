@@ -14,6 +14,7 @@ import (
 	"sync"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 const (
@@ -79,8 +80,8 @@ func (req *request) writeList(b []byte, next *listCursor) *problem {
 	return req.writePage(append(b, '}'))
 }
 
-func (req *request) reader() stock.Reader {
-	return stock.Reader{Caller: req.caller.Name, Admin: req.isAdmin()}
+func (req *request) reader() ledger.Reader {
+	return ledger.Reader{Caller: req.caller.Name, Admin: req.isAdmin()}
 }
 
 // requiredText returns a query parameter, or the problem that check finds.
@@ -93,7 +94,7 @@ func (req *request) requiredText(name string, check func(string) string) (string
 }
 
 func (req *request) listOrders() *problem {
-	q := &stock.ListOrders{Reader: req.reader()}
+	q := &ledger.ListOrders{Reader: req.reader()}
 	var from *listCursor
 	var problems [3]*problem
 	q.SKU, problems[0] = req.requiredText("sku", stock.CheckSKU)
@@ -109,7 +110,7 @@ func (req *request) listOrders() *problem {
 		q.Number, q.From = from.Number, uint64(from.From)
 	}
 	// The leader holds the page before this node has it, so the memory is reserved first.
-	if !req.reserve(int64(stock.MaxPageBytes(q))) {
+	if !req.reserve(int64(ledger.MaxPageBytes(q))) {
 		return req.outOfMemory()
 	}
 	out := req.do(q)
@@ -153,11 +154,11 @@ func (req *request) listRefunds() *problem {
 
 // refundsPlan divides the records that one page may examine among SKUs.
 type refundsPlan struct {
-	reader   stock.Reader
+	reader   ledger.Reader
 	limit    int
 	examined int
 	// queries and starts are parallel.
-	queries []stock.Request
+	queries []ledger.Request
 	starts  []listCursor
 	// rest is the first SKU that has no query, or nil.
 	rest *listCursor
@@ -165,9 +166,9 @@ type refundsPlan struct {
 
 // find plans the queries for the SKUs at and after from.
 func (r *refundsPlan) find(ctx context.Context, core Core, shards []stock.Partition, from listCursor) *problem {
-	finds := []stock.Request{&stock.FindRefunds{Caller: r.reader.Caller, Partition: shards[from.Shard], From: from.Number}}
+	finds := []ledger.Request{&ledger.FindRefunds{Caller: r.reader.Caller, Partition: shards[from.Shard], From: from.Number}}
 	for _, partition := range shards[from.Shard+1:] {
-		finds = append(finds, &stock.FindRefunds{Caller: r.reader.Caller, Partition: partition})
+		finds = append(finds, &ledger.FindRefunds{Caller: r.reader.Caller, Partition: partition})
 	}
 	for i, out := range core.DoAll(ctx, finds) {
 		if p := outcomeProblem(&out, out.Page != nil); p != nil {
@@ -201,7 +202,7 @@ func (r *refundsPlan) add(k stock.RefundSKU, start listCursor) {
 	examine := int(min(k.Records-from, uint64(stock.MaxExamined-r.examined)))
 	r.examined += examine
 	r.starts = append(r.starts, start)
-	r.queries = append(r.queries, &stock.ListRefunds{
+	r.queries = append(r.queries, &ledger.ListRefunds{
 		Reader: r.reader, Ledger: stock.OrderID{Partition: k.Partition, SKU: k.Number},
 		Limit: r.limit, From: from, Examine: examine,
 	})

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 const postAvailabilities = "POST /v1/availability:batch"
@@ -107,15 +108,15 @@ func TestListsRejectBadQueries(t *testing.T) {
 // refundsOf makes n refunds of a new SKU due, and returns their payment IDs.
 func (s *fixture) refundsOf(sku string, n int) (payments []string) {
 	ctx := s.t.Context()
-	s.core.Do(ctx, &stock.Create{Spec: stock.Spec{SKU: sku, Stock: 1, Mode: stock.ModeHold, HoldTTLMS: 1000, MaxQty: 1}})
+	s.core.Do(ctx, &ledger.Create{Spec: stock.Spec{SKU: sku, Stock: 1, Mode: stock.ModeHold, HoldTTLMS: 1000, MaxQty: 1}})
 	var id stock.OrderID
 	for i := range n {
 		payment := fmt.Sprint(sku, "-", i)
-		if i%stock.MaxOrderRefunds == 0 {
-			id = s.core.Do(ctx, &stock.Place{Meta: stock.Meta{Key: payment}, SKU: sku, User: "ann", Qty: 1}).Order.ID
-			s.core.Do(ctx, &stock.Cancel{Order: id})
+		if i%ledger.MaxOrderRefunds == 0 {
+			id = s.core.Do(ctx, &ledger.Place{Meta: ledger.Meta{Key: payment}, SKU: sku, User: "ann", Qty: 1}).Order.ID
+			s.core.Do(ctx, &ledger.Cancel{Order: id})
 		}
-		s.core.Do(ctx, &stock.Pay{Order: id, PaymentID: payment})
+		s.core.Do(ctx, &ledger.Pay{Order: id, PaymentID: payment})
 		payments = append(payments, payment)
 	}
 	return payments
@@ -141,8 +142,8 @@ func TestPageOfRefundsExaminesBoundedRecords(t *testing.T) {
 	s.refundsOf("second", 2)
 	s.refundsOf("third", 1)
 	examined := 0
-	s.core.Before = func(_ context.Context, r stock.Request) stock.Outcome {
-		if q, ok := r.(*stock.ListRefunds); ok {
+	s.core.Before = func(_ context.Context, r ledger.Request) stock.Outcome {
+		if q, ok := r.(*ledger.ListRefunds); ok {
 			examined += q.Examine
 		}
 		return stock.Outcome{}

@@ -13,6 +13,7 @@ import (
 	"holdfast/cluster/cart"
 	"holdfast/internal/share"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // metrics creates all known label values at startup, so that alerts see the first increment.
@@ -64,7 +65,7 @@ var overloadBounds = []string{
 	"max-forwarded", "max-forwarded-bytes", "cart-waits", cart.BoundCarts, cart.BoundAttempts, stock.BoundParticipants,
 	boundConns, boundAdminConns,
 	"max-leaderless", "max_open_orders_per_sku", "wal-soft-bytes", "memory-limit", "max_pending_erasures",
-	stock.BoundDeletedPerName,
+	ledger.BoundDeletedPerName,
 	boundMemory, boundBatchWait, boundAudit, boundBackup, boundExplain, boundLimited, boundReject, boundPayments,
 	boundWaitingRoom, boundQueuePolls, boundFeedWaits, boundAdminReads, boundSKUBatches, boundQuotes,
 	waitingroom.BoundQueues, "other",

@@ -21,11 +21,12 @@ import (
 
 	"holdfast/cluster/meta"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // decodeBody passes body to the named route without executing it. It returns the decoded command,
 // if the route has one, or the decoding problem.
-func (s *fixture) decodeBody(name string, body []byte) (decoded stock.Request, p *problem) {
+func (s *fixture) decodeBody(name string, body []byte) (decoded ledger.Request, p *problem) {
 	if name == postBatch {
 		items, p := decodeBatch(body, DefaultMaxBatchItems)
 		for _, item := range items {
@@ -53,7 +54,7 @@ func (s *fixture) decodeBody(name string, body []byte) (decoded stock.Request, p
 	if name == postQuote { // It checks some values only when it has the promotions.
 		s.cluster.Refuse = meta.Refusal{}
 	}
-	s.core.Before = func(_ context.Context, r stock.Request) stock.Outcome {
+	s.core.Before = func(_ context.Context, r ledger.Request) stock.Outcome {
 		decoded = r
 		return stock.Outcome{Code: stock.NoLeader}
 	}

@@ -20,6 +20,7 @@ import (
 	"holdfast/feed/reader"
 	"holdfast/internal/racetest"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // attempt is a valid request that a provoker modifies to cause a specific problem.
@@ -338,7 +339,7 @@ var provokers = map[stock.Code]func(t *testing.T, a *attempt){
 	stock.PaymentBoughtOrder: func(_ *testing.T, a *attempt) { a.confirm("p") },
 	stock.PaymentRefused:     func(_ *testing.T, a *attempt) { a.refund("p") },
 	stock.TooManyRefunds: func(_ *testing.T, a *attempt) {
-		for i := range stock.MaxOrderRefunds {
+		for i := range ledger.MaxOrderRefunds {
 			a.refund(strings.Repeat("q", i+1))
 		}
 	},

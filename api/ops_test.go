@@ -25,6 +25,7 @@ import (
 	"holdfast/internal/docstest"
 	"holdfast/internal/waittest"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 func TestAvailability(t *testing.T) {
@@ -191,7 +192,7 @@ func TestTimeoutHeaderSetsDeadline(t *testing.T) {
 	s.sku("shoe", `{"stock":5}`)
 	for header, want := range map[string]time.Duration{"": DefaultTimeout, "1": time.Millisecond, "60000": time.Minute} {
 		var deadline time.Time
-		s.core.Before = func(ctx context.Context, _ stock.Request) stock.Outcome {
+		s.core.Before = func(ctx context.Context, _ ledger.Request) stock.Outcome {
 			deadline, _ = ctx.Deadline()
 			return stock.Outcome{Code: stock.DeadlineExceeded}
 		}

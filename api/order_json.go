@@ -14,11 +14,12 @@ import (
 
 	"holdfast/cluster/cart"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // orderBody is a decoded order.
 type orderBody struct {
-	stock.Place
+	ledger.Place
 	ticket string // not yet verified
 	// lines is nil unless the body has lines. Place.SKU is then their coordinator.
 	lines []cart.Line
@@ -29,7 +30,7 @@ type orderBody struct {
 
 var (
 	orderFields = []string{"sku", "user", "qty", "client_ref", "hold_ttl_ms", "ticket"}
-	// optionFields are the members of stock.PlaceOptions. They come last, because they are rare.
+	// optionFields are the members of ledger.PlaceOptions. They come last, because they are rare.
 	optionFields = []string{"score", "wave", "waitlist"}
 	// A single order has its key in a header, and only a single order can be a cart.
 	singleOrderFields = slices.Concat(orderFields, []string{"lines", "amount", "coordinator"}, optionFields)
@@ -116,7 +117,7 @@ func (o *orderBody) scan(s *scanner, names []string) *problem {
 
 // scanOption reads one of optionFields. It leaves o.Options nil while all options are zero.
 func (o *orderBody) scanOption(s *scanner, name string) (p *problem) {
-	var options stock.PlaceOptions
+	var options ledger.PlaceOptions
 	if o.Options != nil {
 		options = *o.Options
 	}
@@ -135,7 +136,7 @@ func (o *orderBody) scanOption(s *scanner, name string) (p *problem) {
 	case "waitlist":
 		options.Waitlist, p = s.boolean(name)
 	}
-	if options != (stock.PlaceOptions{}) {
+	if options != (ledger.PlaceOptions{}) {
 		o.Options = new(options)
 	}
 	return p

@@ -12,6 +12,7 @@ import (
 
 	"holdfast/api/access"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 func orderRoutes() []*route {
@@ -32,7 +33,7 @@ func orderRoutes() []*route {
 }
 
 func (req *request) placeOrder() *problem {
-	o := &orderBody{Place: stock.Place{Meta: req.commandMeta()}}
+	o := &orderBody{Place: ledger.Place{Meta: req.commandMeta()}}
 	if p := req.readIdempotencyHeaders(&o.Meta); p != nil {
 		return p
 	}
@@ -65,7 +66,7 @@ func (req *request) placeOrder() *problem {
 	if len(o.lines) > 1 {
 		req.countCart(o.User, o.lines, &out)
 	} else {
-		req.countOrders([]stock.Request{&o.Place}, []stock.Outcome{out})
+		req.countOrders([]ledger.Request{&o.Place}, []stock.Outcome{out})
 	}
 	req.hintRoute(o.SKU, len(o.lines) <= 1 && out.Code.RefusesEveryone())
 	if out.Code == stock.OK && out.Order != nil {
@@ -76,7 +77,7 @@ func (req *request) placeOrder() *problem {
 }
 
 // do sends r to the Core and waits for the outcome, at most until the client's timeout.
-func (req *request) do(r stock.Request) stock.Outcome {
+func (req *request) do(r ledger.Request) stock.Outcome {
 	return req.call(func(ctx context.Context) stock.Outcome { return req.scope.core.Do(ctx, r) })
 }
 
@@ -110,14 +111,14 @@ func (req *request) hintRoute(sku string, withVoters bool) {
 }
 
 // commandMeta names the caller, which scopes idempotency keys and owns new orders.
-func (req *request) commandMeta() stock.Meta { return stock.Meta{Caller: req.caller.Name} }
+func (req *request) commandMeta() ledger.Meta { return ledger.Meta{Caller: req.caller.Name} }
 
 func (req *request) getOrder() *problem {
 	id, ok := req.scope.orderID(req.params[0])
 	if !ok {
 		return &problem{code: stock.OrderNotFound}
 	}
-	out := req.do(&stock.GetOrder{Order: id, Caller: req.caller.Name})
+	out := req.do(&ledger.GetOrder{Order: id, Caller: req.caller.Name})
 	if out.Order != nil && !req.isAdmin() && out.Order.Caller != req.caller.Name {
 		out = stock.Outcome{Code: stock.OrderNotFound}
 	}
@@ -125,7 +126,7 @@ func (req *request) getOrder() *problem {
 }
 
 func (req *request) confirmOrder() *problem {
-	c := &stock.Confirm{Meta: req.commandMeta()}
+	c := &ledger.Confirm{Meta: req.commandMeta()}
 	if p := req.decode(requiredBody, paymentField(&c.PaymentID), revisionField(&c.Revision)); p != nil {
 		return p
 	}
@@ -140,7 +141,7 @@ func (req *request) confirmOrder() *problem {
 }
 
 func (req *request) cancelOrder() *problem {
-	c := &stock.Cancel{Meta: req.commandMeta()}
+	c := &ledger.Cancel{Meta: req.commandMeta()}
 	if p := req.decode(optionalBody, field{name: "reason", dst: &c.Reason, max: stock.MaxReasonBytes}); p != nil {
 		return p
 	}
@@ -148,7 +149,7 @@ func (req *request) cancelOrder() *problem {
 }
 
 func (req *request) returnOrder() *problem {
-	c := &stock.Return{Meta: req.commandMeta(), Restock: true}
+	c := &ledger.Return{Meta: req.commandMeta(), Restock: true}
 	if p := req.readIdempotencyHeaders(&c.Meta); p != nil {
 		return p
 	}
@@ -166,7 +167,7 @@ func (req *request) returnOrder() *problem {
 }
 
 // changeOrder responds with the order after doOnOrder.
-func (req *request) changeOrder(c stock.Request, m *stock.Meta, id *stock.OrderID) *problem {
+func (req *request) changeOrder(c ledger.Request, m *ledger.Meta, id *stock.OrderID) *problem {
 	hasClientKey := m.Key != ""
 	out, p := req.doOnOrder(c, m, id)
 	if p == nil {
@@ -183,7 +184,7 @@ func (req *request) changeOrder(c stock.Request, m *stock.Meta, id *stock.OrderI
 }
 
 // doOnOrder executes a command after addressOrder.
-func (req *request) doOnOrder(c stock.Request, m *stock.Meta, id *stock.OrderID) (out stock.Outcome, p *problem) {
+func (req *request) doOnOrder(c ledger.Request, m *ledger.Meta, id *stock.OrderID) (out stock.Outcome, p *problem) {
 	p = req.addressOrder(c, m, id)
 	if p == nil {
 		out = req.do(c)
@@ -193,7 +194,7 @@ func (req *request) doOnOrder(c stock.Request, m *stock.Meta, id *stock.OrderID)
 }
 
 // addressOrder completes and audits a command for the order in the path. m and id point into c.
-func (req *request) addressOrder(c stock.Request, m *stock.Meta, id *stock.OrderID) *problem {
+func (req *request) addressOrder(c ledger.Request, m *ledger.Meta, id *stock.OrderID) *problem {
 	var ok bool
 	*id, ok = req.scope.orderID(req.params[0])
 	if !ok {
@@ -208,8 +209,8 @@ func (req *request) addressOrder(c stock.Request, m *stock.Meta, id *stock.Order
 
 // auditForeignOrder audits an administrator's change to another owner's order. Owners never change,
 // so there is no race.
-func (req *request) auditForeignOrder(c stock.Request, id stock.OrderID) *problem {
-	found := req.do(&stock.GetOrder{Order: id, Caller: req.caller.Name})
+func (req *request) auditForeignOrder(c ledger.Request, id stock.OrderID) *problem {
+	found := req.do(&ledger.GetOrder{Order: id, Caller: req.caller.Name})
 	req.timeout -= req.coreEnd.Sub(req.coreStart)
 	if found.Code == stock.OrderNotFound && c.Target().OutlivesOrder() {
 		req.audited = true
@@ -247,11 +248,11 @@ func (req *request) getOutcome(sku string) *problem {
 	if p := checkKey("key", key); p != nil {
 		return p
 	}
-	return req.writeKeyOutcome(req.do(&stock.GetOutcome{SKU: sku, Caller: req.caller.Name, Key: key}))
+	return req.writeKeyOutcome(req.do(&ledger.GetOutcome{SKU: sku, Caller: req.caller.Name, Key: key}))
 }
 
 func (req *request) fenceKey(sku string) *problem {
-	c := &stock.Fence{Meta: stock.Meta{Caller: req.caller.Name, Key: req.params[1]}, SKU: sku}
+	c := &ledger.Fence{Meta: ledger.Meta{Caller: req.caller.Name, Key: req.params[1]}, SKU: sku}
 	if p := checkKey("key", c.Key); p != nil {
 		return p
 	}

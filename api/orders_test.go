@@ -11,6 +11,7 @@ import (
 
 	"holdfast/monitor/audit"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 func TestOrdersNameShardAndLeader(t *testing.T) {
@@ -225,8 +226,8 @@ func TestUnconfirmedRefusals(t *testing.T) {
 	s := newFixture(t)
 	s.sku("shoe", `{"stock":5}`)
 	fast := false
-	s.core.Before = func(_ context.Context, r stock.Request) stock.Outcome {
-		if place, ok := r.(*stock.Place); ok && place.User == "bob" {
+	s.core.Before = func(_ context.Context, r ledger.Request) stock.Outcome {
+		if place, ok := r.(*ledger.Place); ok && place.User == "bob" {
 			return stock.Outcome{Code: stock.SoldOut, Unconfirmed: fast}
 		}
 		return stock.Outcome{}
@@ -310,7 +311,7 @@ func TestOrdersBelongToAKeyName(t *testing.T) {
 func TestWithoutKeysAllCallersReachAllOrders(t *testing.T) {
 	s := newFixture(t)
 	s.sku("shoe", `{"stock":10}`)
-	out := s.core.Do(t.Context(), &stock.Place{Meta: stock.Meta{Caller: "shop", Key: "k"}, SKU: "shoe", User: "ann", Qty: 1})
+	out := s.core.Do(t.Context(), &ledger.Place{Meta: ledger.Meta{Caller: "shop", Key: "k"}, SKU: "shoe", User: "ann", Qty: 1})
 	id := out.Order.ID.String()
 	s.want(s.public("GET /v1/orders/"+id, ""), 200, "")
 	s.want(s.public("POST /v1/orders/"+id+"/confirm", `{"payment_id":"p"}`), 200, "")

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 const (
@@ -45,7 +46,7 @@ func (req *request) diverts(l *limiter) bool { return l.DivertURL != "" && !req.
 // mayDivert reports whether the SKU is not ranked, and its leader has no order, fence or remembered
 // refusal with the key of o. The leader first waits for an undecided order with that key. In doubt,
 // the result is false.
-func (req *request) mayDivert(o *stock.Place) bool {
+func (req *request) mayDivert(o *ledger.Place) bool {
 	d := req.server.diversion
 	if !d.beginLookup(o) {
 		return false
@@ -58,7 +59,7 @@ func (req *request) mayDivert(o *stock.Place) bool {
 	if a.Draw != 0 {
 		return false
 	}
-	out := core.Do(ctx, &stock.GetOutcome{SKU: o.SKU, Caller: o.Caller, Key: o.Key, Refusals: true})
+	out := core.Do(ctx, &ledger.GetOutcome{SKU: o.SKU, Caller: o.Caller, Key: o.Key, Refusals: true})
 	if out.Code == stock.OutcomeNotSeen && !local {
 		a, code := core.RemoteAvailability(ctx, o.SKU)
 		return code == stock.OK && a.Draw == 0
@@ -81,13 +82,13 @@ func newDiversion() *diversion {
 
 type orderKey struct{ sku, caller, key string }
 
-func keyOf(o *stock.Place) orderKey { return orderKey{o.SKU, o.Caller, o.Key} }
+func keyOf(o *ledger.Place) orderKey { return orderKey{o.SKU, o.Caller, o.Key} }
 
 // beginLookup reports whether the key of o may be looked up. If so, endLookup must follow.
-func (d *diversion) beginLookup(o *stock.Place) bool {
+func (d *diversion) beginLookup(o *ledger.Place) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.undecided[keyOf(o)] > 0 || stock.ShareUsed(o.Caller, d.lookupsBy[o.Caller], d.lookups, maxKeyLookups) {
+	if d.undecided[keyOf(o)] > 0 || ledger.ShareUsed(o.Caller, d.lookupsBy[o.Caller], d.lookups, maxKeyLookups) {
 		return false
 	}
 	d.lookups++
@@ -95,7 +96,7 @@ func (d *diversion) beginLookup(o *stock.Place) bool {
 	return true
 }
 
-func (d *diversion) endLookup(o *stock.Place) {
+func (d *diversion) endLookup(o *ledger.Place) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.lookups--
@@ -103,11 +104,11 @@ func (d *diversion) endLookup(o *stock.Place) {
 }
 
 // count adds delta to the undecided orders with the key of each given order.
-func (d *diversion) count(delta int, orders ...stock.Request) {
+func (d *diversion) count(delta int, orders ...ledger.Request) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, o := range orders {
-		key := keyOf(o.(*stock.Place))
+		key := keyOf(o.(*ledger.Place))
 		d.undecided[key] += delta
 		if d.undecided[key] == 0 {
 			delete(d.undecided, key)

@@ -9,6 +9,7 @@ import (
 
 	"holdfast/cluster/meta"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 var divertAboveOne = meta.Limits{Enabled: true, RejectRPS: 1, Burst: 1, DivertURL: "https://overflow.example"}
@@ -21,13 +22,13 @@ func TestKnownKeyIsNotDiverted(t *testing.T) {
 	withLimits(t, meta.Limits{}, func(t *testing.T, s *limitedShop) {
 		s.want(s.orderWithKey("accepted"), 201, "")
 		s.want(s.public("POST /v1/skus/shoe/outcomes/fenced/fence", ""), 200, "")
-		retry := stock.Meta{Key: "refused", Retry: true, Deadline: s.clock.log() + 5000}
-		if out := s.core.Do(t.Context(), &stock.Place{Meta: retry, SKU: "shoe", User: "ann", Qty: 1 << 40}); out.Code != stock.QtyAboveMax {
+		retry := ledger.Meta{Key: "refused", Retry: true, Deadline: s.clock.log() + 5000}
+		if out := s.core.Do(t.Context(), &ledger.Place{Meta: retry, SKU: "shoe", User: "ann", Qty: 1 << 40}); out.Code != stock.QtyAboveMax {
 			t.Fatal(out.Code)
 		}
 		s.want(s.public("GET /v1/skus/shoe/outcomes/refused", ""), 404, "outcome_not_seen")
-		s.core.Before = func(_ context.Context, r stock.Request) (out stock.Outcome) {
-			if q, ok := r.(*stock.GetOutcome); ok && q.Key == "no-leader" {
+		s.core.Before = func(_ context.Context, r ledger.Request) (out stock.Outcome) {
+			if q, ok := r.(*ledger.GetOutcome); ok && q.Key == "no-leader" {
 				out.Code = stock.NoLeader
 			}
 			return out
@@ -54,8 +55,8 @@ func TestKeyOfAnUndecidedOrderIsNotDiverted(t *testing.T) {
 	} {
 		withLimits(t, divertAboveOne, func(t *testing.T, s *limitedShop) {
 			arrive := make(chan struct{})
-			s.core.Before = func(_ context.Context, r stock.Request) (out stock.Outcome) {
-				if _, ok := r.(*stock.Place); ok {
+			s.core.Before = func(_ context.Context, r ledger.Request) (out stock.Outcome) {
+				if _, ok := r.(*ledger.Place); ok {
 					<-arrive
 					out.Code = stock.SoldOut
 				}
@@ -80,8 +81,8 @@ func TestKeyLookupsOfOneCallerLeaveRoom(t *testing.T) {
 		s.sku("shoe", `{"stock":9}`)
 		s.server.SetLimits(divertAboveOne)
 		s.want(s.order(), 201, "")
-		s.core.Before = func(ctx context.Context, r stock.Request) (out stock.Outcome) {
-			if caller, _ := stock.CallerOf(r); caller == "flood" {
+		s.core.Before = func(ctx context.Context, r ledger.Request) (out stock.Outcome) {
+			if caller, _ := ledger.CallerOf(r); caller == "flood" {
 				<-ctx.Done()
 			}
 			return out

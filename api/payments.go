@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 func paymentField(dst *string) field {
@@ -17,7 +18,7 @@ func revisionField(dst any) field {
 
 // reportPayment responds with 200 to either decision, so that a payment provider stops retrying.
 func (req *request) reportPayment() *problem {
-	c := &stock.Pay{Meta: req.commandMeta()}
+	c := &ledger.Pay{Meta: req.commandMeta()}
 	if p := req.decode(requiredBody, paymentField(&c.PaymentID), revisionField(&c.Revision)); p != nil {
 		return p
 	}
@@ -34,7 +35,7 @@ func (req *request) reportPayment() *problem {
 	return req.writeJSON(http.StatusOK, appendPayment(req.out, c, &out))
 }
 
-func appendPayment(b []byte, c *stock.Pay, out *stock.Outcome) []byte {
+func appendPayment(b []byte, c *ledger.Pay, out *stock.Outcome) []byte {
 	if f := out.Refund; f != nil {
 		b = constField(append(b, `{"result":"refund_due"`...), "reason", f.Reason.String())
 		b = timeField(b, "refunded_at", f.RefundedAt)
@@ -54,7 +55,7 @@ func appendPayment(b []byte, c *stock.Pay, out *stock.Outcome) []byte {
 // markRefunded is subject to neither the payment rate nor a degradation level, because the money
 // has already been paid back.
 func (req *request) markRefunded() *problem {
-	c := &stock.MarkRefunded{Meta: req.commandMeta()}
+	c := &ledger.MarkRefunded{Meta: req.commandMeta()}
 	if p := req.decode(requiredBody, paymentField(&c.PaymentID)); p != nil {
 		return p
 	}

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 func TestPaymentResponses(t *testing.T) {
@@ -35,7 +35,7 @@ func TestPaymentResponses(t *testing.T) {
 	if !strings.Contains(m["detail"].(string), "/return") || m["returnable"] != 1.0 {
 		t.Errorf("the refund of the order's own payment: %v", m)
 	}
-	for i := range stock.MaxOrderRefunds - 2 {
+	for i := range ledger.MaxOrderRefunds - 2 {
 		s.want(s.public(order+"/payments", fmt.Sprintf(`{"payment_id":"%d"}`, i)), 200, "")
 	}
 	s.want(s.public(order+"/payments", `{"payment_id":"one more"}`), 409, "too_many_refunds")

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // checkPoolsOf checks the pools of a SKU that is to be created.
@@ -93,9 +94,9 @@ func (req *request) readSKUs(ctx context.Context, names []string) map[string]*st
 	defer cancel()
 	found := make(map[string]*stock.Outcome, len(names))
 	for chunk := range slices.Chunk(names, maxBatchSKUs) {
-		queries := make([]stock.Request, len(chunk))
+		queries := make([]ledger.Request, len(chunk))
 		for i, name := range chunk {
-			queries[i] = &stock.GetSKU{SKU: name}
+			queries[i] = &ledger.GetSKU{SKU: name}
 		}
 		outcomes := req.scope.core.DoAll(ctx, queries)
 		for i, name := range chunk {
@@ -120,7 +121,7 @@ func (req *request) checkNotAPool(sku string) *problem {
 	if len(drawing) == 0 {
 		return nil
 	}
-	if req.scope.core.Do(ctx, &stock.GetSKU{SKU: sku}).Code == stock.SKUNotFound {
+	if req.scope.core.Do(ctx, &ledger.GetSKU{SKU: sku}).Code == stock.SKUNotFound {
 		return &problem{code: stock.SKUNotFound}
 	}
 	return &problem{

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // poolCore counts the reads of SKUs, and has no leader for the SKU named down.
@@ -15,10 +16,10 @@ type poolCore struct {
 	reads int
 }
 
-func (c *poolCore) DoAll(ctx context.Context, rs []stock.Request) []stock.Outcome {
+func (c *poolCore) DoAll(ctx context.Context, rs []ledger.Request) []stock.Outcome {
 	outcomes := c.Core.DoAll(ctx, rs)
 	for i, r := range rs {
-		if q, ok := r.(*stock.GetSKU); ok {
+		if q, ok := r.(*ledger.GetSKU); ok {
 			c.reads++
 			if q.SKU == "down" {
 				outcomes[i] = stock.Outcome{Code: stock.NoLeader}
@@ -106,7 +107,7 @@ func TestPoolsOfAnExistingSKU(t *testing.T) {
 	}
 	check()
 	// A deletion that raced with the creation leaves the SKU without its pool.
-	s.core.Do(t.Context(), &stock.Delete{SKU: "stalls"})
+	s.core.Do(t.Context(), &ledger.Delete{SKU: "stalls"})
 	check()
 	s.want(s.admin("DELETE /v1/skus/stalls", ""), 404, "sku_not_found")
 }
@@ -161,7 +162,7 @@ type scriptedCore struct {
 	outcomes []stock.Outcome
 }
 
-func (c scriptedCore) DoAll(context.Context, []stock.Request) []stock.Outcome { return c.outcomes }
+func (c scriptedCore) DoAll(context.Context, []ledger.Request) []stock.Outcome { return c.outcomes }
 
 func TestOrdersAreCountedForTheirPools(t *testing.T) {
 	t.Parallel()

@@ -8,6 +8,7 @@ import (
 	"holdfast/api/waitingroom"
 	"holdfast/cluster/meta"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // Codes of problems that this package detects. They continue the stock codes, so that one table
@@ -274,7 +275,7 @@ func malformed(reason string) *problem { return fieldProblem(malformedJSON, "", 
 
 func invalid(field, reason string) *problem { return fieldProblem(stock.InvalidValue, field, reason) }
 
-// invalidIf converts the result of a stock.Check function. It returns nil if reason is empty.
+// invalidIf converts the result of a ledger.Check function. It returns nil if reason is empty.
 func invalidIf(field, reason string) *problem {
 	if reason == "" {
 		return nil
@@ -368,7 +369,7 @@ func beginProblem(b []byte, p *problem, requestID string) []byte {
 	case p.code == stock.QtyAboveMax && p.details().MaxQty == stock.MaxEntryQty:
 		b = constField(b, "detail", "The quantity exceeds the SKU's setting max_qty, or the 16 units of an order "+
 			"that could become an entry. Order fewer units.")
-	case p.code == stock.Overloaded && p.details().Bound == stock.BoundDeletedPerName:
+	case p.code == stock.Overloaded && p.details().Bound == ledger.BoundDeletedPerName:
 		b = constField(b, "detail", "Too many deleted SKUs with this name are still kept for retries. Nothing was executed. "+
 			"Freeze this SKU and use another name, or delete it after the setting retention_ms has passed, by default a day.")
 	case p.code == stock.InvalidState:

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"holdfast/internal/logtest"
-	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 func TestClientBehindProxies(t *testing.T) {
@@ -160,7 +160,7 @@ func TestHeadersAsClientsAndProxiesSendThem(t *testing.T) {
 	for retry, want := range map[string]bool{
 		"True": true, "TRUE": true, "1": true, "?1": true, "true, true": true, "False": false, "0": false, "?0": false,
 	} {
-		var got []*stock.Meta
+		var got []*ledger.Meta
 		s.core.Before = recordMeta(&got)
 		twice := slices.Repeat([]string{
 			"Idempotency-Key: a,a", "Idempotency-Retry: " + retry, "Request-Timeout-Ms: 60000", "X-Request-Id: r",

@@ -14,6 +14,7 @@ import (
 	"holdfast/api/waitingroom"
 	"holdfast/cluster/meta"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 const (
@@ -361,7 +362,7 @@ func (req *request) isActive(sku string, ticket *stock.Ticket) bool {
 // queueRetryAfterMS returns the time after which a request refused by the waiting room may succeed.
 func (req *request) queueRetryAfterMS(p *problem) int64 {
 	if p.code == stock.RateLimited {
-		return cmp.Or(p.details().Limit, stock.RetryIntervalMS)
+		return cmp.Or(p.details().Limit, ledger.RetryIntervalMS)
 	}
 	return waitingroom.PollAfterMS(p.details().Ahead, int64(req.server.cfg.MaxQueuePolls))
 }

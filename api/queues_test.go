@@ -19,6 +19,7 @@ import (
 	"holdfast/api/waitingroom"
 	"holdfast/cluster/meta"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 const (
@@ -34,7 +35,7 @@ type queueLeader struct {
 	mu     sync.Mutex // guards the fields below
 	state  stock.QueueState
 	down   bool
-	orders []*stock.Place
+	orders []*ledger.Place
 	// joined and polling are the reports of all nodes.
 	joined  stock.Sketch
 	polling []stock.QueuePosition
@@ -48,13 +49,13 @@ func newQueueLeader() *queueLeader {
 }
 
 func (l *queueLeader) serve(s *fixture) *queueLeader {
-	s.core.Before = func(_ context.Context, r stock.Request) (out stock.Outcome) {
+	s.core.Before = func(_ context.Context, r ledger.Request) (out stock.Outcome) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		switch r := r.(type) {
-		case *stock.Place:
+		case *ledger.Place:
 			l.orders = append(l.orders, r)
-		case *stock.SyncQueue:
+		case *ledger.SyncQueue:
 			for _, user := range r.Users {
 				l.joined.Add(user)
 			}
@@ -424,7 +425,7 @@ func TestRotationKeepsPositionsAndRetiresOlderKeys(t *testing.T) {
 
 func TestQueueWithSilentLeaderHoldsNoTurn(t *testing.T) {
 	inRoom(t, func(t *testing.T, s *room) {
-		s.core.Before = func(ctx context.Context, _ stock.Request) stock.Outcome {
+		s.core.Before = func(ctx context.Context, _ ledger.Request) stock.Outcome {
 			<-ctx.Done()
 			return stock.Outcome{Code: stock.DeadlineExceeded}
 		}

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 var (
@@ -18,7 +19,7 @@ var (
 
 // option parses score, wave or waitlist. It stores a range error in bad.
 func (r *refParser) option(o *orderBody, name string, bad **refError) (v *refError) {
-	var options stock.PlaceOptions
+	var options ledger.PlaceOptions
 	if o.Options != nil {
 		options = *o.Options
 	}
@@ -40,7 +41,7 @@ func (r *refParser) option(o *orderBody, name string, bad **refError) (v *refErr
 	default:
 		options.Waitlist, v = r.boolean(name)
 	}
-	if options != (stock.PlaceOptions{}) {
+	if options != (ledger.PlaceOptions{}) {
 		o.Options = &options
 	}
 	return v

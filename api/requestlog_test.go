@@ -15,6 +15,7 @@ import (
 
 	"holdfast/internal/logtest"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 func logging(j *logtest.Journal, rl RequestLog) func(*Config) {
@@ -101,7 +102,7 @@ func TestSlowRequestsAreLogged(t *testing.T) {
 	var j logtest.Journal
 	s := newFixture(t, logging(&j, RequestLog{Mode: LogOff, Slow: 2 * time.Second}))
 	takes := 1999 * time.Millisecond
-	s.core.Before = func(context.Context, stock.Request) stock.Outcome {
+	s.core.Before = func(context.Context, ledger.Request) stock.Outcome {
 		s.clock.advance(takes)
 		return stock.Outcome{Code: stock.SoldOut}
 	}
@@ -130,7 +131,7 @@ func TestFailedBatchItemsAreLogged(t *testing.T) {
 	s := newFixture(t, logging(&j, RequestLog{}))
 	const batch = `{"orders":[{"key":"a","sku":"shoe","user":"ann"},{"key":"b","sku":"shoe","user":"bob"},{"key":"c","sku":"shoe","user":"cy"}]}`
 	codes := []stock.Code{stock.OutcomeUnknown, stock.Overloaded, stock.SoldOut}
-	s.core.Before = func(context.Context, stock.Request) stock.Outcome {
+	s.core.Before = func(context.Context, ledger.Request) stock.Outcome {
 		out := stock.Outcome{Code: codes[0], Detail: &stock.Detail{Bound: "max-parked"}}
 		codes = codes[1:]
 		return out
@@ -147,7 +148,7 @@ func TestPanicLogOmitsPanicText(t *testing.T) {
 	var j logtest.Journal
 	s := newFixture(t, logging(&j, RequestLog{PerSecond: 3}))
 	faults := []any{"marker", errors.New("marker"), fmt.Sprint("mar", "ker")}
-	s.core.Before = func(context.Context, stock.Request) stock.Outcome {
+	s.core.Before = func(context.Context, ledger.Request) stock.Outcome {
 		if len(faults) == 0 {
 			_ = []int{}[len(faults)]
 		}

@@ -21,6 +21,7 @@ import (
 	"holdfast/cluster/cart"
 	"holdfast/cluster/meta"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // scope holds what real and shadow requests do not share.
@@ -40,7 +41,7 @@ type scope struct {
 func (s *Server) newScope(shadow bool) *scope {
 	cfg := &s.cfg
 	sc := &scope{shadow: shadow}
-	do := func(ctx context.Context, r stock.Request) stock.Outcome { return sc.core.Do(ctx, r) }
+	do := func(ctx context.Context, r ledger.Request) stock.Outcome { return sc.core.Do(ctx, r) }
 	sc.queues = waitingroom.NewQueues(do, cfg.MaxQueuePolls)
 	if shadow {
 		sc.core = shadowCore{cfg.Core}
@@ -92,7 +93,7 @@ const shadowDeleteTurns = 8
 
 // doDelete lets shadow deletions wait for each other. They are never shed, so a flood of them could
 // otherwise fill the bounds that real orders need.
-func (req *request) doDelete(c *stock.Delete) (out stock.Outcome, p *problem) {
+func (req *request) doDelete(c *ledger.Delete) (out stock.Outcome, p *problem) {
 	if !req.scope.shadow {
 		return req.do(c), nil
 	}
@@ -124,13 +125,13 @@ func (sc *scope) ledgerName(sku string) string {
 type shadowCore struct{ all Core }
 
 // Do implements Core.
-func (c shadowCore) Do(ctx context.Context, r stock.Request) stock.Outcome {
+func (c shadowCore) Do(ctx context.Context, r ledger.Request) stock.Outcome {
 	return publicOutcome(c.all.Do(ctx, shadowRequest(r)))
 }
 
 // DoAll implements Core.
-func (c shadowCore) DoAll(ctx context.Context, rs []stock.Request) []stock.Outcome {
-	outcomes := c.all.DoAll(ctx, editedAll(rs, func(r *stock.Request) { *r = shadowRequest(*r) }))
+func (c shadowCore) DoAll(ctx context.Context, rs []ledger.Request) []stock.Outcome {
+	outcomes := c.all.DoAll(ctx, editedAll(rs, func(r *ledger.Request) { *r = shadowRequest(*r) }))
 	for i := range outcomes {
 		outcomes[i] = publicOutcome(outcomes[i])
 	}
@@ -190,8 +191,8 @@ func (c shadowCore) Shards() []stock.Partition { return c.all.Shards() }
 func (c shadowCore) Locate(sku string) (uint32, string) { return c.all.Locate(stock.ShadowName(sku)) }
 
 // shadowRequest panics if a handler has bypassed scope.orderID, or sends a type that is closed.
-func shadowRequest(r stock.Request) stock.Request {
-	renamed, ok := stock.ShadowRequest(r)
+func shadowRequest(r ledger.Request) ledger.Request {
+	renamed, ok := ledger.ShadowRequest(r)
 	if !ok {
 		panic(fmt.Sprintf("api: a shadow %T could reach a real ledger", r))
 	}

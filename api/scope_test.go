@@ -15,6 +15,7 @@ import (
 	"holdfast/cluster/meta"
 	"holdfast/internal/logtest"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // Both keys have the name shop and the role admin.
@@ -36,8 +37,8 @@ func (s *fixture) using(key string) *fixture {
 
 // confine fails the test if a later request reaches a ledger that s.key must not access.
 func (s *fixture) confine() {
-	s.core.Before = func(_ context.Context, r stock.Request) stock.Outcome {
-		if stock.IsShadowRequest(r) != (s.key == shadowKey) {
+	s.core.Before = func(_ context.Context, r ledger.Request) stock.Outcome {
+		if ledger.IsShadowRequest(r) != (s.key == shadowKey) {
 			s.t.Errorf("the %s key sent %#v", s.key, r)
 		}
 		return stock.Outcome{}
@@ -400,7 +401,7 @@ func TestShadowDeletionsTakeTurns(t *testing.T) {
 		s := newTwins(t).using(shadowKey)
 		const deletions = 3 * shadowDeleteTurns
 		entered, release := make(chan bool, deletions), make(chan struct{})
-		s.core.Before = func(context.Context, stock.Request) stock.Outcome {
+		s.core.Before = func(context.Context, ledger.Request) stock.Outcome {
 			entered <- true
 			<-release
 			return stock.Outcome{}

@@ -17,6 +17,7 @@ import (
 
 	"holdfast/internal/logtest"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // The tests of this file belong to the table of shared resources in docs/security.md.
@@ -276,7 +277,7 @@ func TestOneKeyCannotHoldAllFeedWaits(t *testing.T) {
 
 func TestOneKeyCannotRunAllExplains(t *testing.T) {
 	onWire(t, func(w *wire) {
-		w.core.Before = func(_ context.Context, r stock.Request) stock.Outcome {
+		w.core.Before = func(_ context.Context, r ledger.Request) stock.Outcome {
 			if r.Target().IsOrder() {
 				<-time.After(time.Second)
 			}
@@ -477,7 +478,7 @@ func TestUnreadBodyOfAQueryDoesNotBlockUploads(t *testing.T) {
 func TestResetStreamIsNotAServerError(t *testing.T) {
 	var j logtest.Journal
 	onWire(t, func(w *wire) {
-		w.core.Before = func(ctx context.Context, _ stock.Request) stock.Outcome {
+		w.core.Before = func(ctx context.Context, _ ledger.Request) stock.Outcome {
 			<-ctx.Done()
 			return stock.Outcome{Code: stock.OutcomeUnknown}
 		}

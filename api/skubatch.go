@@ -1,5 +1,5 @@
 // This file serves POST /v1/skus:batch, with which a shop imports its catalogue or sends the counts
-// of many SKUs. The rules of an item are in stock.Upsert.
+// of many SKUs. The rules of an item are in ledger.Upsert.
 
 package api
 
@@ -10,6 +10,7 @@ import (
 	"net/http"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 const (
@@ -23,7 +24,7 @@ const (
 
 // skuItem is a decoded item of a batch.
 type skuItem struct {
-	stock.Upsert
+	ledger.Upsert
 	// rejection reports the first invalid value. It fails only this item.
 	rejection *problem
 }
@@ -79,7 +80,7 @@ func (req *request) doUpserts(items []skuItem, dryRun, retry bool) (outcomes []s
 	p = runInTurn(ctx, turns, boundSKUBatches, func() {
 		req.coreStart = s.cfg.Now()
 		req.rejectBadPools(ctx, items)
-		commands := make([]stock.Request, 0, len(items))
+		commands := make([]ledger.Request, 0, len(items))
 		for i := range items {
 			if item := &items[i]; item.rejection == nil {
 				item.Caller, item.Retry, item.DryRun = req.caller.Name, retry, dryRun
@@ -135,7 +136,7 @@ func decodeSKUBatch(body []byte) ([]skuItem, *problem) {
 type skuItemDecoder struct {
 	item        skuItem
 	stock       int64
-	count       stock.Count
+	count       ledger.Count
 	fields      []field
 	countFields []field
 	names       []string
@@ -194,7 +195,7 @@ func (d *skuItemDecoder) scan(s *scanner) (skuItem, *problem) {
 }
 
 func (d *skuItemDecoder) scanCount(s *scanner) *problem {
-	d.count = stock.Count{}
+	d.count = ledger.Count{}
 	seen, p := s.object(fieldNames(d.countFields), func(i int) *problem {
 		return d.scanValue(s, &d.countFields[i], "count")
 	})

@@ -11,6 +11,7 @@ import (
 
 	"holdfast/client"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 const postSKUs = "POST /v1/skus:batch"
@@ -136,8 +137,8 @@ func TestSKUBatchIsAuditedWithItsSize(t *testing.T) {
 func TestSKUBatchMarksRetries(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t)
-	s.core.Before = func(_ context.Context, r stock.Request) stock.Outcome {
-		if c := r.(*stock.Upsert); !c.Retry || stock.TraitsOf(c).Class.Reserved(64) != 0 {
+	s.core.Before = func(_ context.Context, r ledger.Request) stock.Outcome {
+		if c := r.(*ledger.Upsert); !c.Retry || ledger.TraitsOf(c).Class.Reserved(64) != 0 {
 			t.Errorf("%+v is no retry, or may use the tokens of operators", c)
 		}
 		return stock.Outcome{Code: stock.OutcomeUnknown}
@@ -152,8 +153,8 @@ func TestSKUBatchesTakeTurns(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, withKeys(t, entryOf("erp", "admin", "erp-key"), entryOf("ops", "admin", "ops-key")))
 	entered, release := make(chan struct{}, skuBatchTurns+1), make(chan struct{})
-	s.core.Before = func(_ context.Context, r stock.Request) stock.Outcome {
-		if c, ok := r.(*stock.Upsert); ok && c.Caller == "erp" {
+	s.core.Before = func(_ context.Context, r ledger.Request) stock.Outcome {
+		if c, ok := r.(*ledger.Upsert); ok && c.Caller == "erp" {
 			entered <- struct{}{}
 			<-release
 		}

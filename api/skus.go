@@ -16,6 +16,7 @@ import (
 	"holdfast/api/access"
 	"holdfast/cluster/meta"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // Page sizes of GET /v1/skus and GET /v1/audit. A page is merged from several nodes in memory, so
@@ -57,7 +58,7 @@ func (req *request) createSKU(sku string) *problem {
 	if p := req.checkPoolsOf(&spec); p != nil {
 		return p
 	}
-	return req.doSKU(sku, &stock.Create{Meta: req.commandMeta(), Spec: spec, Seed: seedFor(spec.Allocation)})
+	return req.doSKU(sku, &ledger.Create{Meta: req.commandMeta(), Spec: spec, Seed: seedFor(spec.Allocation)})
 }
 
 func (req *request) updateSKU(sku string) *problem {
@@ -68,11 +69,11 @@ func (req *request) updateSKU(sku string) *problem {
 	if p := invalidIf(patch.Check()); p != nil {
 		return p
 	}
-	return req.doSKU(sku, &stock.Update{Meta: req.commandMeta(), SKU: sku, Patch: patch})
+	return req.doSKU(sku, &ledger.Update{Meta: req.commandMeta(), SKU: sku, Patch: patch})
 }
 
 func (req *request) adjustSKU() *problem {
-	c := &stock.Adjust{Meta: req.commandMeta(), SKU: req.params[0]}
+	c := &ledger.Adjust{Meta: req.commandMeta(), SKU: req.params[0]}
 	if p := cmp.Or(req.readIdempotencyHeaders(&c.Meta), invalidIf("sku", stock.CheckSKU(c.SKU))); p != nil {
 		return p
 	}
@@ -90,7 +91,7 @@ func setFrozen(frozen bool) handler {
 		if p := req.decode(optionalBody, reasonField()); p != nil {
 			return p
 		}
-		return req.doSKU(sku, &stock.Freeze{Meta: req.commandMeta(), SKU: sku, Frozen: frozen})
+		return req.doSKU(sku, &ledger.Freeze{Meta: req.commandMeta(), SKU: sku, Frozen: frozen})
 	})
 }
 
@@ -112,7 +113,7 @@ func (req *request) deleteSKU(sku string) *problem {
 	if p := req.checkNotAPool(sku); p != nil {
 		return p
 	}
-	out, p := req.doDelete(&stock.Delete{Meta: req.commandMeta(), SKU: sku, Purge: purge})
+	out, p := req.doDelete(&ledger.Delete{Meta: req.commandMeta(), SKU: sku, Purge: purge})
 	if p != nil {
 		return p
 	}
@@ -123,10 +124,10 @@ func (req *request) deleteSKU(sku string) *problem {
 	return req.writeJSON(http.StatusOK, append(b, '}'))
 }
 
-func (req *request) getSKU(sku string) *problem { return req.doSKU(sku, &stock.GetSKU{SKU: sku}) }
+func (req *request) getSKU(sku string) *problem { return req.doSKU(sku, &ledger.GetSKU{SKU: sku}) }
 
 // doSKU executes r and responds with the SKU.
-func (req *request) doSKU(sku string, r stock.Request) *problem {
+func (req *request) doSKU(sku string, r ledger.Request) *problem {
 	if p := req.auditIntent(sku); p != nil {
 		return p
 	}
@@ -134,8 +135,8 @@ func (req *request) doSKU(sku string, r stock.Request) *problem {
 	if p := outcomeProblem(&out, out.SKU != nil); p != nil {
 		return p
 	}
-	status, traits := http.StatusOK, stock.TraitsOf(r)
-	if r.Kind() == stock.KindCreate && !out.Replayed {
+	status, traits := http.StatusOK, ledger.TraitsOf(r)
+	if r.Kind() == ledger.KindCreate && !out.Replayed {
 		status = http.StatusCreated
 	}
 	if traits.Replays {
@@ -229,7 +230,7 @@ func pageSize(params url.Values, defaultLimit int, maxLimit uint64) (int, *probl
 
 // countFields binds the members of a count. All are required: a default for sold_seen or counted_at
 // would claim that the sender has booked sales that it has not seen.
-func countFields(c *stock.Count) []field {
+func countFields(c *ledger.Count) []field {
 	return []field{
 		{name: "on_hand", dst: &c.OnHand, max: stock.MaxStock, required: true},
 		{name: "sold_seen", dst: &c.SoldSeen, max: stock.MaxStock, required: true},
@@ -238,16 +239,16 @@ func countFields(c *stock.Count) []field {
 }
 
 func (req *request) countSKU(sku string) *problem {
-	var count stock.Count
+	var count ledger.Count
 	if p := req.decode(requiredBody, countFields(&count)...); p != nil {
 		return p
 	}
-	return req.doSKU(sku, &stock.Upsert{Meta: req.commandMeta(), SKU: sku, Count: &count})
+	return req.doSKU(sku, &ledger.Upsert{Meta: req.commandMeta(), SKU: sku, Count: &count})
 }
 
 func (req *request) getShortfall(sku string) *problem {
-	q := &stock.GetShortfall{SKU: sku}
-	if !req.reserve(int64(stock.MaxPageBytes(q))) {
+	q := &ledger.GetShortfall{SKU: sku}
+	if !req.reserve(int64(ledger.MaxPageBytes(q))) {
 		return req.outOfMemory()
 	}
 	out := req.do(q)

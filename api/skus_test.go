@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 var errLost = errors.New("lost")
@@ -17,17 +18,17 @@ var errLost = errors.New("lost")
 // brokenCore omits results.
 type brokenCore struct{ Core }
 
-func (brokenCore) Do(context.Context, stock.Request) stock.Outcome {
+func (brokenCore) Do(context.Context, ledger.Request) stock.Outcome {
 	return stock.Outcome{Code: stock.OK}
 }
-func (brokenCore) DoAll(context.Context, []stock.Request) []stock.Outcome { return nil }
+func (brokenCore) DoAll(context.Context, []ledger.Request) []stock.Outcome { return nil }
 func (brokenCore) SKUs(context.Context, string, int, stock.SKUFilter) ([]stock.SKU, bool, error) {
 	return nil, false, errLost
 }
 
-func recordMeta(metas *[]*stock.Meta) func(context.Context, stock.Request) stock.Outcome {
-	return func(_ context.Context, r stock.Request) stock.Outcome {
-		if c, ok := r.(stock.Command); ok {
+func recordMeta(metas *[]*ledger.Meta) func(context.Context, ledger.Request) stock.Outcome {
+	return func(_ context.Context, r ledger.Request) stock.Outcome {
+		if c, ok := r.(ledger.Command); ok {
 			*metas = append(*metas, c.Head())
 		}
 		return stock.Outcome{}
@@ -159,10 +160,10 @@ func TestCoreBugsAreInternalErrors(t *testing.T) {
 	s.want(s.admin("GET /v1/skus", ""), 500, "internal")
 	s = newFixture(t)
 	for _, code := range []stock.Code{200, numCodes} {
-		s.core.Before = func(context.Context, stock.Request) stock.Outcome { return stock.Outcome{Code: code} }
+		s.core.Before = func(context.Context, ledger.Request) stock.Outcome { return stock.Outcome{Code: code} }
 		s.want(s.public(postOrder, `{"sku":"s","user":"u"}`, "Idempotency-Key: k"), 500, "internal")
 	}
-	s.core.Before = func(context.Context, stock.Request) stock.Outcome { panic("a bug") }
+	s.core.Before = func(context.Context, ledger.Request) stock.Outcome { panic("a bug") }
 	s.want(s.public(postOrder, `{"sku":"s","user":"u"}`, "Idempotency-Key: k"), 500, "internal")
 	if s.counter("panics_total") != 1 || s.counter("problems_total", "code", "internal") != 3 || s.counter("requests_in_flight") != 0 {
 		t.Error("wrong metric values")
@@ -173,7 +174,7 @@ func TestCoreBugsAreInternalErrors(t *testing.T) {
 func TestCommandsCarryCallerAndKey(t *testing.T) {
 	s := newFixture(t, withKeys(t, entryOf("shop", "admin", "one"), entryOf("other", "admin", "two")))
 	s.key = "one"
-	var metas []*stock.Meta
+	var metas []*ledger.Meta
 	s.core.Before = recordMeta(&metas)
 	s.sku("shoe", `{"stock":5}`)
 	id := s.place("k", `{"sku":"shoe","user":"u"}`)
@@ -184,7 +185,7 @@ func TestCommandsCarryCallerAndKey(t *testing.T) {
 	s.want(s.public("POST /v1/orders/"+id+"/confirm", `{"payment_id":"p"}`, "Idempotency-Key: k"), 200, "")
 	s.admin("POST /v1/skus/shoe/freeze", "")
 	s.public("POST /v1/skus/shoe/outcomes/k/fence", "")
-	want := []stock.Meta{{Caller: "shop"}, {Caller: "shop", Key: "k"}, {Caller: "other", Key: "k"}, {Caller: "other", Admin: true}, {Caller: "other"},
+	want := []ledger.Meta{{Caller: "shop"}, {Caller: "shop", Key: "k"}, {Caller: "other", Key: "k"}, {Caller: "other", Admin: true}, {Caller: "other"},
 		{Caller: "other", Key: "k"}}
 	for i, m := range metas {
 		if i >= len(want) || *m != want[i] {
@@ -205,7 +206,7 @@ func TestTooManyDeletionsOfANameAdviseAnotherName(t *testing.T) {
 		s.place(key, `{"sku":"sneaker","user":"ada"}`)
 		s.want(s.admin("POST /v1/skus/sneaker/freeze", ""), 200, "")
 	}
-	for i := range stock.MaxDeletedPerName {
+	for i := range ledger.MaxDeletedPerName {
 		sellAndFreeze(fmt.Sprint("k", i))
 		s.want(s.admin("DELETE /v1/skus/sneaker", ""), 200, "")
 	}

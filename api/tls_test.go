@@ -23,6 +23,7 @@ import (
 
 	"holdfast/api/access"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 type certFiles struct{ cert, key string }
@@ -145,7 +146,7 @@ func TestHalfClosedTLS(t *testing.T) {
 	onWire(t, func(w *wire) {
 		w.sku("shoe", `{"stock":9}`)
 		c := w.dialTLS(t)
-		w.core.Before = func(ctx context.Context, _ stock.Request) stock.Outcome {
+		w.core.Before = func(ctx context.Context, _ ledger.Request) stock.Outcome {
 			if err := c.CloseWrite(); err != nil {
 				t.Error(err)
 			}

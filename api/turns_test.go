@@ -13,6 +13,7 @@ import (
 	"holdfast/monitor/audit"
 	"holdfast/monitor/watch"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // slowReads blocks all expensive reads until done is closed.
@@ -50,8 +51,8 @@ func (s *slowReads) Read(ctx context.Context, q reader.Query, visit reader.Visit
 	return s.Feed.Read(ctx, q, visit)
 }
 
-func (s *slowReads) Do(ctx context.Context, r stock.Request) stock.Outcome {
-	if _, ok := r.(*stock.GetDraw); !ok {
+func (s *slowReads) Do(ctx context.Context, r ledger.Request) stock.Outcome {
+	if _, ok := r.(*ledger.GetDraw); !ok {
 		return s.Core.Do(ctx, r)
 	}
 	s.block()

@@ -6,6 +6,7 @@ import (
 	"net/http"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 func userRoutes() []*route {
@@ -24,9 +25,9 @@ func (req *request) eraseUser() *problem {
 	if p := req.auditIntent(""); p != nil {
 		return p
 	}
-	var commands []stock.Request
+	var commands []ledger.Request
 	for _, partition := range req.scope.core.Shards() {
-		commands = append(commands, &stock.EraseUser{Meta: req.commandMeta(), Partition: partition, User: user})
+		commands = append(commands, &ledger.EraseUser{Meta: req.commandMeta(), Partition: partition, User: user})
 	}
 	ctx, cancel := req.context()
 	defer cancel()

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // threeShards is a core in which the shard of partition i gives outcome i to every command.
@@ -15,7 +16,7 @@ type threeShards struct {
 
 func (threeShards) Shards() []stock.Partition { return []stock.Partition{0, 1, 2} }
 
-func (c threeShards) DoAll(_ context.Context, rs []stock.Request) (outcomes []stock.Outcome) {
+func (c threeShards) DoAll(_ context.Context, rs []ledger.Request) (outcomes []stock.Outcome) {
 	for _, r := range rs {
 		outcomes = append(outcomes, stock.Outcome{Code: c.codes[r.Target().Partition()]})
 	}

@@ -17,6 +17,7 @@ import (
 	"holdfast/monitor/explain"
 	"holdfast/monitor/watch"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // Monitor counts the traffic of the public listener and describes the cluster. A node uses
@@ -118,16 +119,16 @@ func (req *request) countRequest(elapsed time.Duration) {
 
 // countOrders counts the outcomes of orders, but not replays, and records the refusals. It counts a
 // run of equal outcomes at once, so that a batch for one SKU costs little more than one order.
-func (req *request) countOrders(orders []stock.Request, outcomes []stock.Outcome) {
+func (req *request) countOrders(orders []ledger.Request, outcomes []stock.Outcome) {
 	m := req.scope.monitor
 	if m == nil || len(outcomes) != len(orders) {
 		return
 	}
-	skuOf := func(i int) string { return orders[i].(*stock.Place).SKU }
+	skuOf := func(i int) string { return orders[i].(*ledger.Place).SKU }
 	for start, end := 0, 0; start < len(orders); start = end {
 		sku, first := skuOf(start), &outcomes[start]
 		if involvesPools(first) {
-			req.countCart(orders[start].(*stock.Place).User, []cart.Line{{SKU: sku}}, first)
+			req.countCart(orders[start].(*ledger.Place).User, []cart.Line{{SKU: sku}}, first)
 			end++
 			continue
 		}
@@ -200,11 +201,11 @@ func refusedSKUs(lines []cart.Line, out *stock.Outcome) map[string]stock.Code {
 func (req *request) countRejection(o *orderBody, p *problem) {
 	if m := req.scope.monitor; m != nil {
 		m.CountOrders(o.SKU, stock.Overloaded, 1)
-		req.recordRefusals(o.SKU, []stock.Request{&o.Place}, p.code)
+		req.recordRefusals(o.SKU, []ledger.Request{&o.Place}, p.code)
 		for _, line := range risingLines(o.lines, nil) {
 			if line.SKU != o.SKU {
 				m.CountLine(line.SKU, stock.Overloaded)
-				req.recordRefusals(line.SKU, []stock.Request{&o.Place}, p.code)
+				req.recordRefusals(line.SKU, []ledger.Request{&o.Place}, p.code)
 			}
 		}
 	}
@@ -212,12 +213,12 @@ func (req *request) countRejection(o *orderBody, p *problem) {
 
 // recordRefusals copies the users to a pooled slice. Passing orders to the Monitor would move each
 // caller's slice to the heap.
-func (req *request) recordRefusals(sku string, orders []stock.Request, code stock.Code) {
+func (req *request) recordRefusals(sku string, orders []ledger.Request, code stock.Code) {
 	// Each call takes a lock. Groups share its cost, and keep the pooled slice small.
 	const usersPerCall = 256
 	at := stock.TimeOf(cmp.Or(req.coreEnd, req.start))
 	for i, o := range orders {
-		req.users = append(req.users, o.(*stock.Place).User)
+		req.users = append(req.users, o.(*ledger.Place).User)
 		if len(req.users) == usersPerCall || i == len(orders)-1 {
 			req.scope.monitor.RecordRefusals(sku, req.users, problemTypeOf(code).name, at)
 			clear(req.users)

@@ -17,6 +17,7 @@ import (
 
 	"holdfast/api/apitest"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // pipes is an in-memory listener.
@@ -218,7 +219,7 @@ func TestContentLengthReservesNoMemory(t *testing.T) {
 func TestBodyTimeoutDoesNotLimitExecution(t *testing.T) {
 	onWire(t, func(w *wire) {
 		w.admin("PUT /v1/skus/shoe", `{"stock":5}`)
-		w.core.Before = func(ctx context.Context, r stock.Request) stock.Outcome {
+		w.core.Before = func(ctx context.Context, r ledger.Request) stock.Outcome {
 			select {
 			case <-ctx.Done():
 				return stock.Outcome{Code: stock.OutcomeUnknown}
@@ -281,7 +282,7 @@ func (w *wire) stopped(t *testing.T, request string, why error) (_ net.Conn, sto
 func TestResetCancelsRequest(t *testing.T) {
 	onWire(t, func(w *wire) {
 		gone := make(chan error, 1)
-		w.core.Before = func(ctx context.Context, r stock.Request) stock.Outcome {
+		w.core.Before = func(ctx context.Context, r ledger.Request) stock.Outcome {
 			<-ctx.Done()
 			gone <- ctx.Err()
 			return stock.Outcome{Code: stock.OutcomeUnknown}
@@ -312,7 +313,7 @@ func TestHalfClosedConnection(t *testing.T) {
 			onWire(t, func(w *wire) {
 				w.sku("shoe", `{"stock":5}`)
 				w.place("first", orderText)
-				w.core.Before = func(ctx context.Context, r stock.Request) stock.Outcome {
+				w.core.Before = func(ctx context.Context, r ledger.Request) stock.Outcome {
 					select {
 					case <-ctx.Done():
 						return stock.Outcome{Code: stock.OutcomeUnknown}
@@ -432,8 +433,8 @@ func TestDrainFinishesCommandsInFlight(t *testing.T) {
 	onWire(t, func(w *wire) {
 		w.admin("PUT /v1/skus/shoe", `{"stock":5}`)
 		admitted, release := make(chan struct{}), make(chan struct{})
-		w.core.Before = func(_ context.Context, r stock.Request) stock.Outcome {
-			if _, ok := r.(*stock.Place); ok {
+		w.core.Before = func(_ context.Context, r ledger.Request) stock.Outcome {
+			if _, ok := r.(*ledger.Place); ok {
 				close(admitted)
 				<-release
 			}
@@ -485,7 +486,7 @@ func TestDrainFinishesCommandsInFlight(t *testing.T) {
 func TestShutdownDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newFixture(t, func(c *Config) { c.Now = time.Now })
-		s.core.Before = func(ctx context.Context, _ stock.Request) stock.Outcome {
+		s.core.Before = func(ctx context.Context, _ ledger.Request) stock.Outcome {
 			<-ctx.Done()
 			return stock.Outcome{Code: stock.OutcomeUnknown}
 		}

@@ -13,7 +13,7 @@ import (
 	"holdfast/bench/load"
 	"holdfast/bench/target"
 	"holdfast/bench/visitors"
-	"holdfast/stock"
+	"holdfast/stock/ledger"
 	"holdfast/storage"
 )
 
@@ -140,9 +140,9 @@ func (c *Config) checkEntries() error {
 		return invalidf("--scenario raffle has no --rate or --skus; its buyers enter one raffle as fast as they can")
 	case c.Units < 1 || c.Buyers < 1:
 		return invalidf("--units and --buyers must be at least 1")
-	case c.Buyers > stock.DefaultMaxRecords && kind != kindHTTP:
+	case c.Buyers > ledger.DefaultMaxRecords && kind != kindHTTP:
 		return invalidf("--buyers must be at most %d, the default of --max-records-per-caller; for more, "+
-			"start nodes with a higher limit and name them in --target", stock.DefaultMaxRecords)
+			"start nodes with a higher limit and name them in --target", ledger.DefaultMaxRecords)
 	}
 	return nil
 }

@@ -8,16 +8,17 @@ import (
 	"holdfast/feed"
 	"holdfast/internal/platform"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // BenchmarkOrder measures the processor time of an order from apply to a real file, with the
 // writer and the kernel. The difference between the two results is what the feed costs a replica.
 func BenchmarkOrder(b *testing.B) {
 	const ordersPerEntry, ordersPerBook = 256, 1 << 15
-	orders := make([]stock.Place, ordersPerBook)
+	orders := make([]ledger.Place, ordersPerBook)
 	for i := range orders {
 		key := fmt.Sprintf("%036d", i) // as long as a UUID
-		orders[i] = stock.Place{Meta: stock.Meta{Key: key}, SKU: "sneaker", User: fmt.Sprintf("user-%08d", i), Qty: 1}
+		orders[i] = ledger.Place{Meta: ledger.Meta{Key: key}, SKU: "sneaker", User: fmt.Sprintf("user-%08d", i), Qty: 1}
 	}
 	for _, on := range []bool{false, true} {
 		b.Run(fmt.Sprint("feed=", on), func(b *testing.B) {
@@ -26,7 +27,7 @@ func BenchmarkOrder(b *testing.B) {
 			defer store.Close()
 			w, err := store.Writer(1)
 			must(b, err)
-			var book *stock.Book
+			var book *ledger.Book
 			at, bytes, began := stock.Position{Index: 1, Now: stock.TimeOf(time.Now())}, 0, platform.CPUTime()
 			for i := 0; b.Loop(); i++ {
 				if i%ordersPerBook == 0 {
@@ -48,12 +49,12 @@ func BenchmarkOrder(b *testing.B) {
 	}
 }
 
-func benchBook(at stock.Position, events bool) *stock.Book {
-	book := stock.NewBook()
+func benchBook(at stock.Position, events bool) *ledger.Book {
+	book := ledger.NewBook()
 	if events {
 		book.RecordEvents()
 	}
-	book.Apply(at, &stock.Init{Partitions: []stock.Partition{stock.PartitionOf("sneaker")}, Settings: stock.DefaultSettings()})
-	book.Apply(at, &stock.Create{Spec: stock.Spec{SKU: "sneaker", Stock: 1e6, Mode: stock.ModeHold, HoldTTLMS: 60_000, MaxQty: 1}})
+	book.Apply(at, &ledger.Init{Partitions: []stock.Partition{stock.PartitionOf("sneaker")}, Settings: stock.DefaultSettings()})
+	book.Apply(at, &ledger.Create{Spec: stock.Spec{SKU: "sneaker", Stock: 1e6, Mode: stock.ModeHold, HoldTTLMS: 60_000, MaxQty: 1}})
 	return book
 }

@@ -18,6 +18,7 @@ import (
 	"holdfast/feed"
 	"holdfast/internal/vfs/vfstest"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // start is the time at which a synctest bubble begins.
@@ -34,21 +35,21 @@ type entry struct {
 
 // newHistory creates two SKUs. Later entries have orders for both, or no events.
 func newHistory(t testing.TB, entries, orders int) (h history) {
-	b := stock.NewBook()
+	b := ledger.NewBook()
 	b.RecordEvents()
 	skus := []string{"hat", "shoe"}
 	for i := range entries {
-		e := entry{at: b.Begin(stock.Header{Clock: start + stock.Time(i)}, uint64(i+1))}
+		e := entry{at: b.Begin(ledger.Header{Clock: start + stock.Time(i)}, uint64(i+1))}
 		if i == 0 {
 			owned := []stock.Partition{stock.PartitionOf("hat"), stock.PartitionOf("shoe")}
-			b.Apply(e.at, &stock.Init{Partitions: owned, Settings: stock.DefaultSettings()})
+			b.Apply(e.at, &ledger.Init{Partitions: owned, Settings: stock.DefaultSettings()})
 			for _, sku := range skus {
-				b.Apply(e.at, &stock.Create{Spec: stock.Spec{SKU: sku, Stock: 1 << 40, Mode: stock.ModeOnOrder, HoldTTLMS: 1, MaxQty: 1}})
+				b.Apply(e.at, &ledger.Create{Spec: stock.Spec{SKU: sku, Stock: 1 << 40, Mode: stock.ModeOnOrder, HoldTTLMS: 1, MaxQty: 1}})
 			}
 		}
 		for k := 0; k < orders && i%5 != 4; k++ {
 			name := fmt.Sprint("user-", i+1, "-", k, ".")
-			b.Apply(e.at, &stock.Place{Meta: stock.Meta{Key: name}, SKU: skus[(i+k)%2], User: name, Qty: 1})
+			b.Apply(e.at, &ledger.Place{Meta: ledger.Meta{Key: name}, SKU: skus[(i+k)%2], User: name, Qty: 1})
 		}
 		e.data = slices.Clone(b.TakeEvents())
 		must(t, stock.ReadEvents(e.data, e.at, 0, func(event *stock.Event) bool {

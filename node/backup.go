@@ -18,6 +18,7 @@ import (
 	"holdfast/internal/platform"
 	"holdfast/internal/vfs"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 	"holdfast/wal"
 )
 
@@ -27,7 +28,7 @@ type Restored struct {
 	Epoch     uint16
 	Contents  *backup.Contents
 	// Cancelled has the orders that the backup holds only in part (R37).
-	Cancelled []stock.PartialOrder
+	Cancelled []ledger.PartialOrder
 }
 
 // Restore creates the data directory of a new cluster's first node from a backup. It verifies the
@@ -142,7 +143,7 @@ func (id *Identity) sharesIssuer(clusterID string) bool {
 }
 
 // restore writes node.json last, so that no node starts from an unfinished directory.
-func (c *Config) restore(archive io.Reader, contents *backup.Contents, id *Identity, p *sitePromotion) ([]stock.PartialOrder, error) {
+func (c *Config) restore(archive io.Reader, contents *backup.Contents, id *Identity, p *sitePromotion) ([]ledger.PartialOrder, error) {
 	cfg := c.logConfig()
 	cfg.ClusterID = id.clusterID()
 	log, err := wal.Open(cfg)

@@ -10,6 +10,7 @@ import (
 
 	"holdfast/api/operator"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 var restartOrders = flag.Int("restart-orders", 20_000, "how many orders BenchmarkRestart has in log and snapshot; 10000000 for acceptance")
@@ -21,7 +22,7 @@ func BenchmarkRestart(b *testing.B) {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Minute)
 	defer cancel()
 	for i := range skus {
-		create := &stock.Create{Spec: stock.Spec{SKU: fmt.Sprint("shoe-", i), Stock: stock.MaxStock, Mode: stock.ModeHold, HoldTTLMS: stock.MaxHoldTTLMS, MaxQty: 1, LimitPerUser: 1}}
+		create := &ledger.Create{Spec: stock.Spec{SKU: fmt.Sprint("shoe-", i), Stock: stock.MaxStock, Mode: stock.ModeHold, HoldTTLMS: stock.MaxHoldTTLMS, MaxQty: 1, LimitPerUser: 1}}
 		if out := f.node("n1").Gateway().Do(ctx, create); out.Code != stock.OK {
 			b.Fatal(out)
 		}

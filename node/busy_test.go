@@ -14,6 +14,7 @@ import (
 	"holdfast/client"
 	"holdfast/internal/waittest"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 var (
@@ -53,7 +54,7 @@ func TestHotSKU(t *testing.T) {
 		m.watch.enter("flood")
 		began, stop := time.Now(), floodSKU(t, n, "shoe", fmt.Sprint(lap), capacity, &rejected)
 		waittest.Until(t, "the SKU is hot", func() bool {
-			out := n.gateway.Do(t.Context(), &stock.GetSKU{SKU: "shoe"})
+			out := n.gateway.Do(t.Context(), &ledger.GetSKU{SKU: "shoe"})
 			return out.Code == stock.OK && out.SKU.Hot
 		})
 		promotion = cmp.Or(promotion, time.Since(began))
@@ -85,12 +86,12 @@ func floodSKU(t *testing.T, n *Node, sku, prefix string, batch int, rejected *at
 			<-time.After(time.Duration(w) * time.Millisecond)
 			tick := time.NewTicker(callers * time.Millisecond)
 			defer tick.Stop()
-			reqs, keys := make([]stock.Request, batch), fmt.Sprint(prefix, "-", w, "-")
+			reqs, keys := make([]ledger.Request, batch), fmt.Sprint(prefix, "-", w, "-")
 			for sent := 0; ctx.Err() == nil; <-tick.C {
 				for i := range reqs {
 					if reqs[i] == nil {
 						sent++
-						reqs[i] = &stock.Place{Meta: stock.Meta{Key: keys + strconv.Itoa(sent)}, SKU: sku, User: "u", Qty: 1}
+						reqs[i] = &ledger.Place{Meta: ledger.Meta{Key: keys + strconv.Itoa(sent)}, SKU: sku, User: "u", Qty: 1}
 					}
 				}
 				for i, out := range n.gateway.DoAll(ctx, reqs) {

@@ -17,6 +17,7 @@ import (
 	"holdfast/client"
 	"holdfast/internal/waittest"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 	"holdfast/stock/sale"
 	"holdfast/storage"
 )
@@ -100,25 +101,25 @@ func (s *cartShop) buy(revisions ...string) (id string) {
 // abort prepares a cart and then aborts it. Through the API, that takes a race for the last unit.
 // It returns the SKUs that have certainly reserved units.
 func (s *cartShop) abort(n *Node, skus ...string) (reserved []string) {
-	do := func(r stock.Request) (out stock.Outcome) {
+	do := func(r ledger.Request) (out stock.Outcome) {
 		waittest.Until(s, "a step is decided", func() bool {
 			out = n.forwarder.Do(s.Context(), r)
 			return out.Code.Executed() || out.Code == stock.Outdated
 		})
 		return out
 	}
-	plan := stock.Plan{HoldTTLMS: 1000, MaxHoldMS: 1000}
+	plan := ledger.Plan{HoldTTLMS: 1000, MaxHoldMS: 1000}
 	for _, sku := range skus {
-		number := do(&stock.GetSKU{SKU: sku}).SKU.Number
+		number := do(&ledger.GetSKU{SKU: sku}).SKU.Number
 		plan.Parts = append(plan.Parts, stock.Part{Address: stock.Address{SKU: sku, Number: number}, Qty: 2})
 	}
-	begun := do(&stock.BeginPlace{Meta: stock.Meta{Key: "aborted"}, SKU: skus[0], User: "bob", Plan: plan}).Transaction
+	begun := do(&ledger.BeginPlace{Meta: ledger.Meta{Key: "aborted"}, SKU: skus[0], User: "bob", Plan: plan}).Transaction
 	for _, voter := range begun.Voters {
-		if do(begun.Prepare(voter, "bob", nil)).Code == stock.OK {
+		if do(ledger.NewPrepare(begun, voter, "bob", nil)).Code == stock.OK {
 			reserved = append(reserved, voter.SKU)
 		}
 	}
-	do(begun.Decide(false))
+	do(ledger.NewDecide(begun, false))
 	return append(reserved, skus[0])
 }
 

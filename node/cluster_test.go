@@ -20,6 +20,7 @@ import (
 	"holdfast/cluster/peer"
 	"holdfast/internal/waittest"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // three opens a cluster of three nodes over loopback; the second and third join the first.
@@ -101,7 +102,7 @@ func TestKilledLeader(t *testing.T) {
 		})
 		return led
 	}
-	do := func(request func() stock.Request) (out stock.Outcome, by *Node) {
+	do := func(request func() ledger.Request) (out stock.Outcome, by *Node) {
 		for { // bounded by ctx and by the timeout of leader
 			by = leader()
 			out = by.Gateway().Do(ctx, request())
@@ -110,14 +111,14 @@ func TestKilledLeader(t *testing.T) {
 			}
 		}
 	}
-	out, _ := do(func() stock.Request {
-		return &stock.Create{Spec: stock.Spec{SKU: "shoe", Stock: 2, Mode: stock.ModeHold, HoldTTLMS: 600_000, MaxQty: 1}}
+	out, _ := do(func() ledger.Request {
+		return &ledger.Create{Spec: stock.Spec{SKU: "shoe", Stock: 2, Mode: stock.ModeHold, HoldTTLMS: 600_000, MaxQty: 1}}
 	})
 	if out.Code != stock.OK {
 		t.Fatalf("create: %+v", out)
 	}
-	out, first := do(func() stock.Request {
-		return &stock.Place{Meta: stock.Meta{Key: "k", Retry: true}, SKU: "shoe", User: "u", Qty: 1}
+	out, first := do(func() ledger.Request {
+		return &ledger.Place{Meta: ledger.Meta{Key: "k", Retry: true}, SKU: "shoe", User: "u", Qty: 1}
 	})
 	if out.Code != stock.OK {
 		t.Fatalf("place: %+v", out)
@@ -128,7 +129,7 @@ func TestKilledLeader(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	out, second := do(func() stock.Request { return &stock.GetOrder{Order: id} })
+	out, second := do(func() ledger.Request { return &ledger.GetOrder{Order: id} })
 	if second == first || out.Code != stock.OK || out.Order.State != stock.StateHeld {
 		t.Fatalf("after the kill: %+v", out)
 	}

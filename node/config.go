@@ -25,6 +25,7 @@ import (
 	"holdfast/internal/vfs"
 	"holdfast/monitor"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 	"holdfast/storage"
 	"holdfast/wal"
 )
@@ -189,8 +190,8 @@ func DefaultConfig() Config {
 		WALSoftBytes: 8 << 30, WALHardBytes: 10 << 30,
 
 		Sink: "sqlite", FlushBacklog: 1_000_000, Refusals: "strict",
-		MaxPending: 65536, MaxParked: stock.DefaultMaxParked, MaxRemembered: stock.DefaultMaxRemembered,
-		MaxRecords: stock.DefaultMaxRecords, ApplyBacklog: 64,
+		MaxPending: 65536, MaxParked: ledger.DefaultMaxParked, MaxRemembered: ledger.DefaultMaxRemembered,
+		MaxRecords: ledger.DefaultMaxRecords, ApplyBacklog: 64,
 		MaxClockSkew: 500 * time.Millisecond, MaxDowntime: 7 * 24 * time.Hour, HashEvery: 10 * time.Second,
 		MaxBodyBytes: api.DefaultMaxBodyBytes, MaxBatchBytes: api.DefaultMaxBatchBytes,
 		MaxBodyMemoryBytes: api.DefaultMaxBodyMemoryBytes, BodyTimeout: api.DefaultBodyTimeout,

@@ -16,6 +16,7 @@ import (
 	"holdfast/client"
 	"holdfast/internal/waittest"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 	"holdfast/storage"
 )
 
@@ -185,9 +186,9 @@ func purgeRound(b *testing.B, n *Node, c *client.Client, prefix string) (orders 
 	upsert(end)
 	for chunk := range slices.Chunk(names, together) {
 		waittest.Until(b, "the SKUs are purged", func() bool {
-			var deletions []stock.Request
+			var deletions []ledger.Request
 			for _, sku := range chunk {
-				deletions = append(deletions, &stock.Delete{SKU: sku, Purge: true})
+				deletions = append(deletions, &ledger.Delete{SKU: sku, Purge: true})
 			}
 			ctx, cancel := context.WithTimeout(b.Context(), api.DefaultTimeout)
 			defer cancel()

@@ -12,7 +12,7 @@ import (
 	"holdfast/client"
 	"holdfast/cluster/meta"
 	"holdfast/cluster/raftgroup"
-	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // corrupter selects the replica whose entries are corrupted.
@@ -30,7 +30,7 @@ func (o *corrupter) flip(node string) func(uint32, uint64) func(raftgroup.Entry)
 			o.mu.Lock()
 			hit := o.node == node && o.shard == shard && (o.number == 0 || o.number == number)
 			o.mu.Unlock()
-			if p, err := stock.DecodeProposal(entry.Data); hit && err == nil {
+			if p, err := ledger.DecodeProposal(entry.Data); hit && err == nil {
 				entry.Data = o.changed(p, number, entry.Data)
 			}
 			return entry
@@ -38,11 +38,11 @@ func (o *corrupter) flip(node string) func(uint32, uint64) func(raftgroup.Entry)
 	}
 }
 
-func (o *corrupter) changed(p stock.Proposal, number uint64, entry []byte) []byte {
-	w, odd := stock.NewProposalWriter(stock.MaxProposalBytes), false
+func (o *corrupter) changed(p ledger.Proposal, number uint64, entry []byte) []byte {
+	w, odd := ledger.NewProposalWriter(ledger.MaxProposalBytes), false
 	w.Reset(p.Header)
 	for _, c := range p.Commands {
-		if place, ok := c.(*stock.Place); ok && place.User == "odd" {
+		if place, ok := c.(*ledger.Place); ok && place.User == "odd" {
 			place.ClientRef, odd = "flipped", true
 		}
 		if err := w.Add(c); err != nil {

@@ -21,7 +21,7 @@ import (
 	"holdfast/actors"
 	"holdfast/api"
 	"holdfast/cluster/membership"
-	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // Ready returns the readiness checks. Advisory checks do not make the node unready.
@@ -169,9 +169,9 @@ func (n *Node) memoryCheck() api.Check {
 	switch pressure := pressureOf(m); {
 	case m.Limit <= 0:
 		c.Detail = fmt.Sprintf("%d bytes, no limit", m.Used)
-	case pressure == stock.RaisedPressure:
+	case pressure == ledger.RaisedPressure:
 		c.OK, c.Detail = false, c.Detail+": records per caller are limited"
-	case pressure > stock.RaisedPressure:
+	case pressure > ledger.RaisedPressure:
 		c.OK, c.Detail = false, c.Detail+": no new orders are admitted"
 	}
 	return c
@@ -239,16 +239,16 @@ func (n *Node) memory() membership.Memory {
 	return m
 }
 
-func pressureOf(m membership.Memory) stock.MemoryPressure {
+func pressureOf(m membership.Memory) ledger.MemoryPressure {
 	switch percent := m.Limit / 100; {
 	case m.Limit <= 0 || m.Used < 80*percent:
-		return stock.NoPressure
+		return ledger.NoPressure
 	case m.Used < 90*percent:
-		return stock.RaisedPressure
+		return ledger.RaisedPressure
 	case m.Used < 95*percent:
-		return stock.HighPressure
+		return ledger.HighPressure
 	}
-	return stock.CriticalPressure
+	return ledger.CriticalPressure
 }
 
 // limitsPostponing reports whether the flush must not be postponed, because only flushed orders can

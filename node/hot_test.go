@@ -16,6 +16,7 @@ import (
 	"holdfast/internal/longtest"
 	"holdfast/internal/waittest"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 	"holdfast/stock/stocktest"
 	"holdfast/storage"
 	"holdfast/wal"
@@ -275,18 +276,18 @@ func recorded(t *testing.T, n *Node, dir string) *replayed {
 	}
 	drain(t, n)
 	r := &replayed{orders: make(map[string]stock.Order), skus: make(map[string]stock.SKU)}
-	books, oracles, asked := make(map[uint32]*stock.Book), make(map[uint32]*stocktest.Oracle), make(map[uint32]int)
+	books, oracles, asked := make(map[uint32]*ledger.Book), make(map[uint32]*stocktest.Oracle), make(map[uint32]int)
 	err := wal.ReadCommands(nil, filepath.Join(dir, "wal"), func(group uint32, index, term uint64, data []byte) error {
 		if group == metaGroup {
 			return nil
 		}
-		p, err := stock.DecodeProposal(data)
+		p, err := ledger.DecodeProposal(data)
 		if err != nil || p.Term != term {
 			return err
 		}
 		b := books[group]
 		if b == nil {
-			b, oracles[group] = stock.NewBook(), stocktest.NewOracle()
+			b, oracles[group] = ledger.NewBook(), stocktest.NewOracle()
 			books[group] = b
 		}
 		at := b.Begin(p.Header, index)
@@ -311,13 +312,13 @@ func recorded(t *testing.T, n *Node, dir string) *replayed {
 		t.Fatal(err)
 	}
 	for _, b := range books {
-		b.Each(func(l *stock.Ledger) { r.take(t, l) })
+		b.Each(func(l *ledger.Ledger) { r.take(t, l) })
 	}
 	return r
 }
 
 // take compares the sum of a SKU's orders with its counters.
-func (r *replayed) take(t *testing.T, l *stock.Ledger) {
+func (r *replayed) take(t *testing.T, l *ledger.Ledger) {
 	var held, sold int64
 	for _, o := range l.Orders() {
 		if _, twice := r.orders[o.Key]; twice {

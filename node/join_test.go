@@ -21,7 +21,7 @@ import (
 	"holdfast/cluster/raftgroup"
 	"holdfast/internal/vfs"
 	"holdfast/internal/waittest"
-	"holdfast/stock"
+	"holdfast/stock/ledger"
 	"holdfast/stock/stocktest"
 )
 
@@ -279,10 +279,10 @@ func TestRestartedFounderTakesFeatureLevelFromTable(t *testing.T) {
 		var raised, withInit atomic.Bool
 		cfg.World.Entries = func(uint32, uint64) func(raftgroup.Entry) raftgroup.Entry {
 			return func(e raftgroup.Entry) raftgroup.Entry {
-				if p, err := stock.DecodeProposal(e.Data); err == nil {
+				if p, err := ledger.DecodeProposal(e.Data); err == nil {
 					for _, c := range p.Commands {
-						if c.Kind() == stock.KindRaiseLevel && !raised.Load() {
-							withInit.Store(p.Commands[0].Kind() == stock.KindInit)
+						if c.Kind() == ledger.KindRaiseLevel && !raised.Load() {
+							withInit.Store(p.Commands[0].Kind() == ledger.KindInit)
 							raised.Store(true)
 						}
 					}

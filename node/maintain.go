@@ -18,6 +18,7 @@ import (
 	"holdfast/cluster/meta"
 	"holdfast/cluster/peer"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 	"holdfast/storage"
 )
 
@@ -112,7 +113,7 @@ func anyLimitsPostponing(nodes map[string]membership.NodeReport) bool {
 func (mt *maintainer) maintainShard(
 	r *actors.Replica, members []meta.Member, local storage.Status, nodes map[string]membership.NodeReport,
 ) {
-	pressure := stock.NoPressure
+	pressure := ledger.NoPressure
 	sinks := make(map[string]storage.SinkIndex)
 	var near, far []string // the nodes to seed from, at this site and at the other
 	for _, m := range members {

@@ -11,6 +11,7 @@ import (
 	"holdfast/cluster/membership"
 	"holdfast/internal/waittest"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // Leaders refuse new orders while a reachable voter is near its memory limit.
@@ -23,14 +24,14 @@ func TestNoNewOrdersWhileAVoterIsShortOfMemory(t *testing.T) {
 			c.World.MemoryUsed = used.Load
 		}
 	})
-	do := func(r stock.Request) stock.Outcome { return f.node("n1").Inside().Forwarder.Do(t.Context(), r) }
-	if out := do(&stock.Create{Spec: stock.Spec{SKU: "shoe", Stock: 1 << 30, Mode: stock.ModeOnOrder, HoldTTLMS: 1000, MaxQty: 1}}); out.Code != stock.OK {
+	do := func(r ledger.Request) stock.Outcome { return f.node("n1").Inside().Forwarder.Do(t.Context(), r) }
+	if out := do(&ledger.Create{Spec: stock.Spec{SKU: "shoe", Stock: 1 << 30, Mode: stock.ModeOnOrder, HoldTTLMS: 1000, MaxQty: 1}}); out.Code != stock.OK {
 		t.Fatal(out)
 	}
 	key := 0
 	placed := func() stock.Outcome {
 		key++
-		return do(&stock.Place{Meta: stock.Meta{Key: strconv.Itoa(key)}, SKU: "shoe", User: "u", Qty: 1})
+		return do(&ledger.Place{Meta: ledger.Meta{Key: strconv.Itoa(key)}, SKU: "shoe", User: "u", Qty: 1})
 	}
 	if out := placed(); out.Code != stock.OK {
 		t.Fatalf("below the limit: %v %+v", out.Code, out.Detail)
@@ -51,11 +52,11 @@ func TestNoNewOrdersWhileAVoterIsShortOfMemory(t *testing.T) {
 func TestMemoryPressure(t *testing.T) {
 	for _, row := range []struct {
 		used, limit int64
-		want        stock.MemoryPressure
+		want        ledger.MemoryPressure
 	}{
-		{math.MaxInt64, 0, stock.NoPressure}, {0, 1000, stock.NoPressure}, {799, 1000, stock.NoPressure},
-		{800, 1000, stock.RaisedPressure}, {899, 1000, stock.RaisedPressure}, {900, 1000, stock.HighPressure},
-		{949, 1000, stock.HighPressure}, {950, 1000, stock.CriticalPressure}, {math.MaxInt64, math.MaxInt64, stock.CriticalPressure},
+		{math.MaxInt64, 0, ledger.NoPressure}, {0, 1000, ledger.NoPressure}, {799, 1000, ledger.NoPressure},
+		{800, 1000, ledger.RaisedPressure}, {899, 1000, ledger.RaisedPressure}, {900, 1000, ledger.HighPressure},
+		{949, 1000, ledger.HighPressure}, {950, 1000, ledger.CriticalPressure}, {math.MaxInt64, math.MaxInt64, ledger.CriticalPressure},
 	} {
 		if got := pressureOf(membership.Memory{Used: row.used, Limit: row.limit}); got != row.want {
 			t.Errorf("%d of %d: %v, want %v", row.used, row.limit, got, row.want)
@@ -118,9 +119,9 @@ func BenchmarkIdleSKU(b *testing.B) {
 	}
 	before := heap()
 	for first := 0; first < b.N; first += 1000 {
-		var creates []stock.Request
+		var creates []ledger.Request
 		for i := first; i < min(first+1000, b.N); i++ {
-			creates = append(creates, &stock.Create{Spec: stock.Spec{
+			creates = append(creates, &ledger.Create{Spec: stock.Spec{
 				SKU: "sku-" + strconv.Itoa(i), Stock: 1, Mode: stock.ModeHold, HoldTTLMS: 1000, MaxQty: 1,
 			}})
 		}

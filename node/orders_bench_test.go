@@ -14,6 +14,7 @@ import (
 
 	"holdfast/internal/platform"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 var (
@@ -79,7 +80,7 @@ func benchmarkOrders(b *testing.B, f *fleet, units int64, callers, batch int) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
 	defer cancel()
-	create := &stock.Create{Meta: stock.Meta{Caller: "shop"}, Spec: stock.Spec{
+	create := &ledger.Create{Meta: ledger.Meta{Caller: "shop"}, Spec: stock.Spec{
 		SKU: sku, Stock: units, Mode: stock.ModeHold, HoldTTLMS: stock.MaxHoldTTLMS, LimitPerUser: 1, MaxQty: 1, Hot: true,
 	}}
 	if out := r.leader.gateway.Do(ctx, create); out.Code != stock.OK {
@@ -176,17 +177,17 @@ func (r *benchLoad) report(b *testing.B) {
 }
 
 // batchOf returns orders with unique users and keys.
-func batchOf(sku string, number int64, n int) []stock.Request {
+func batchOf(sku string, number int64, n int) []ledger.Request {
 	const width = 16
 	names := make([]byte, 0, n*width)
 	for k := range n {
 		names = hex.AppendEncode(names, binary.BigEndian.AppendUint64(nil, uint64(number)<<16|uint64(k)))
 	}
 	text := string(names)
-	places, reqs := make([]stock.Place, n), make([]stock.Request, n)
+	places, reqs := make([]ledger.Place, n), make([]ledger.Request, n)
 	for k := range n {
 		name := text[k*width : (k+1)*width]
-		places[k] = stock.Place{Meta: stock.Meta{Caller: "shop", Key: name}, SKU: sku, User: name, Qty: 1}
+		places[k] = ledger.Place{Meta: ledger.Meta{Caller: "shop", Key: name}, SKU: sku, User: name, Qty: 1}
 		reqs[k] = &places[k]
 	}
 	return reqs

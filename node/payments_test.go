@@ -22,6 +22,7 @@ import (
 	"holdfast/internal/waittest"
 	"holdfast/monitor/explain"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 	"holdfast/storage"
 )
 
@@ -181,7 +182,7 @@ func TestDocumentedWebhookHandler(t *testing.T) {
 	if _, err := s.Confirm(t.Context(), eve, "session-e"); err != nil {
 		t.Fatal(err)
 	}
-	for i := range stock.MaxOrderRefunds - 1 {
+	for i := range ledger.MaxOrderRefunds - 1 {
 		s.pay(eve, fmt.Sprint(i), "duplicate")
 	}
 	foreign, _ := stock.ParseOrderID(ann)
@@ -230,7 +231,7 @@ func TestDocumentedWebhookHandler(t *testing.T) {
 func TestResolverReleasesAnAbandonedCart(t *testing.T) {
 	t.Parallel()
 	s := openTimedNode(t, true)
-	do := func(r stock.Request) stock.Outcome {
+	do := func(r ledger.Request) stock.Outcome {
 		t.Helper()
 		out := s.node.forwarder.Do(t.Context(), r)
 		if out.Code != stock.OK {
@@ -241,15 +242,15 @@ func TestResolverReleasesAnAbandonedCart(t *testing.T) {
 	if _, err := s.CreateSKU(t.Context(), client.SKUSpec{SKU: "cap", Stock: 1}); err != nil {
 		t.Fatal(err)
 	}
-	plan := stock.Plan{HoldTTLMS: 1, MaxHoldMS: 1}
+	plan := ledger.Plan{HoldTTLMS: 1, MaxHoldMS: 1}
 	for _, sku := range []string{"cap", "shoe"} {
-		at := stock.Address{SKU: sku, Number: do(&stock.GetSKU{SKU: sku}).SKU.Number}
+		at := stock.Address{SKU: sku, Number: do(&ledger.GetSKU{SKU: sku}).SKU.Number}
 		plan.Parts = append(plan.Parts, stock.Part{Address: at, Qty: 1})
 	}
-	tx := do(&stock.BeginPlace{Meta: stock.Meta{Key: "k"}, SKU: "cap", User: "ann", Plan: plan}).Transaction
-	do(tx.Prepare(tx.Voters[0], "ann", nil))
-	do(tx.Decide(true))
+	tx := do(&ledger.BeginPlace{Meta: ledger.Meta{Key: "k"}, SKU: "cap", User: "ann", Plan: plan}).Transaction
+	do(ledger.NewPrepare(tx, tx.Voters[0], "ann", nil))
+	do(ledger.NewDecide(tx, true))
 	waittest.Until(t, "the participant's unit is available", func() bool {
-		return do(&stock.GetSKU{SKU: "shoe"}).SKU.Available == 9
+		return do(&ledger.GetSKU{SKU: "shoe"}).SKU.Available == 9
 	})
 }

@@ -13,6 +13,7 @@ import (
 	"holdfast/client"
 	"holdfast/internal/waittest"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 	"holdfast/storage"
 )
 
@@ -134,7 +135,7 @@ func TestSitePromotionWithholdsAMargin(t *testing.T) {
 	var parts []stock.Part
 	for _, sku := range []string{"cap", "shoe"} {
 		o.create(sku, 10, `"max_qty":10`)
-		number := o.n.carts.Do(waittest.Context(t), &stock.GetSKU{SKU: sku}).SKU.Number
+		number := o.n.carts.Do(waittest.Context(t), &ledger.GetSKU{SKU: sku}).SKU.Number
 		parts = append(parts, stock.Part{Address: stock.Address{SKU: sku, Number: number}, Qty: 2})
 	}
 	partial := sellWithoutVote(t, o.n, parts)

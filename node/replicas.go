@@ -13,6 +13,7 @@ import (
 	"holdfast/cluster/peer"
 	"holdfast/cluster/raftgroup"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 	"holdfast/storage"
 )
 
@@ -56,7 +57,7 @@ func (n *Node) newMachine(group *raftgroup.Group) (raftgroup.Machine, error) {
 	if err != nil {
 		return nil, err
 	}
-	first := stock.Init{Epoch: n.id.Epoch, Issuer: n.Issuer(), Partitions: n.partitions(id)}
+	first := ledger.Init{Epoch: n.id.Epoch, Issuer: n.Issuer(), Partitions: n.partitions(id)}
 	first.Settings = meta.DefaultSettings().ForShard(stock.DefaultSettings())
 	first.Settings.ExpiryBatch = cmp.Or(n.cfg.World.ExpiryBatch, first.Settings.ExpiryBatch)
 	first.Settings.RetentionMS = c.Retention.Milliseconds()

@@ -12,6 +12,7 @@ import (
 	"holdfast/cluster/cart"
 	"holdfast/internal/waittest"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 	"holdfast/storage"
 )
 
@@ -28,20 +29,20 @@ func TestCartsAreRestored(t *testing.T) {
 		}
 		return out
 	}
-	do := func(r stock.Request) stock.Outcome { t.Helper(); return ok(n.carts.Do(ctx, r)) }
+	do := func(r ledger.Request) stock.Outcome { t.Helper(); return ok(n.carts.Do(ctx, r)) }
 	var parts []stock.Part
 	for _, sku := range []string{"cap", "shoe"} {
 		if _, err := n.client(t).CreateSKU(ctx, client.SKUSpec{SKU: sku, Stock: 10, MaxQty: 10}); err != nil {
 			t.Fatal(err)
 		}
-		parts = append(parts, stock.Part{Address: stock.Address{SKU: sku, Number: do(&stock.GetSKU{SKU: sku}).SKU.Number}, Qty: 2})
+		parts = append(parts, stock.Part{Address: stock.Address{SKU: sku, Number: do(&ledger.GetSKU{SKU: sku}).SKU.Number}, Qty: 2})
 	}
 	lines := []cart.Line{{SKU: "cap", Qty: 1}, {SKU: "shoe", Qty: 1}}
-	whole := ok(n.carts.Place(ctx, &cart.Placement{Meta: stock.Meta{Key: "whole"}, User: "ann", Lines: lines})).Order.ID
+	whole := ok(n.carts.Place(ctx, &cart.Placement{Meta: ledger.Meta{Key: "whole"}, User: "ann", Lines: lines})).Order.ID
 	partial := sellWithoutVote(t, n, parts)
 	newer := stock.Transaction{Order: whole, Seq: 1, Until: stock.MaxTime}
 	newer.Order.Counter += 100
-	ok(n.forwarder.Do(ctx, newer.Prepare(parts[1], "cy", nil)))
+	ok(n.forwarder.Do(ctx, ledger.NewPrepare(&newer, parts[1], "cy", nil)))
 	archive := backedUp(t, n)
 	drain(t, n)
 
@@ -56,14 +57,14 @@ func TestCartsAreRestored(t *testing.T) {
 	restoredCfg.AdoptSink = true
 	n = open(t, restoredCfg)
 	for _, p := range parts {
-		if v := do(&stock.GetSKU{SKU: p.SKU}).SKU; v.Available != 9 || v.Held != 1 || v.SoldTotal != 0 {
+		if v := do(&ledger.GetSKU{SKU: p.SKU}).SKU; v.Available != 9 || v.Held != 1 || v.SoldTotal != 0 {
 			t.Errorf("after the restore: %+v", v)
 		}
 	}
 	lines[1].Qty = 3
 	ok(n.carts.Change(ctx, &cart.Change{Order: whole, Revision: 1, Lines: lines}))
-	do(&stock.Pay{Order: whole, PaymentID: "pay-2"})
-	waittest.Until(t, "the line is sold", func() bool { return do(&stock.GetSKU{SKU: "shoe"}).SKU.Sold == 3 })
+	do(&ledger.Pay{Order: whole, PaymentID: "pay-2"})
+	waittest.Until(t, "the line is sold", func() bool { return do(&ledger.GetSKU{SKU: "shoe"}).SKU.Sold == 3 })
 	drain(t, n)
 	checkRepairedRows(t, database, whole, partial)
 
@@ -84,14 +85,14 @@ func TestCartsAreRestored(t *testing.T) {
 // sellWithoutVote sells an order whose participant is as it was before the order.
 func sellWithoutVote(t *testing.T, n *Node, parts []stock.Part) stock.OrderID {
 	ctx := waittest.Context(t)
-	plan := stock.Plan{Contents: stock.Contents{Parts: parts}, HoldTTLMS: stock.DefaultHoldTTLMS, MaxHoldMS: stock.DefaultHoldTTLMS}
+	plan := ledger.Plan{Contents: stock.Contents{Parts: parts}, HoldTTLMS: stock.DefaultHoldTTLMS, MaxHoldMS: stock.DefaultHoldTTLMS}
 	for { // A slow machine may miss the transaction's deadline.
-		begun := n.forwarder.Do(ctx, &stock.BeginPlace{Meta: stock.Meta{Key: "partial"}, SKU: "cap", User: "bob", Plan: plan})
+		begun := n.forwarder.Do(ctx, &ledger.BeginPlace{Meta: ledger.Meta{Key: "partial"}, SKU: "cap", User: "bob", Plan: plan})
 		if begun.Transaction == nil {
 			t.Fatalf("begin: %+v", begun)
 		}
-		if o := n.forwarder.Do(ctx, begun.Transaction.Decide(true)).Order; o != nil {
-			n.forwarder.Do(ctx, &stock.Pay{Order: o.ID, PaymentID: "pay-1"})
+		if o := n.forwarder.Do(ctx, ledger.NewDecide(begun.Transaction, true)).Order; o != nil {
+			n.forwarder.Do(ctx, &ledger.Pay{Order: o.ID, PaymentID: "pay-1"})
 			return o.ID
 		}
 	}

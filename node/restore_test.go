@@ -18,6 +18,7 @@ import (
 	"holdfast/cluster/raftgroup"
 	"holdfast/internal/waittest"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 	"holdfast/storage"
 )
 
@@ -149,9 +150,9 @@ func TestASaleIsRestored(t *testing.T) {
 // alike. Each of them finds only its own orders and those in its backup.
 func TestClustersIssueDifferentOrderIDs(t *testing.T) {
 	cryptotest.SetGlobalRandom(t, 1) // Two random issuers are equal once in 33 million runs.
-	do := func(n *Node, r stock.Request) stock.Outcome { return n.forwarder.Do(waittest.Context(t), r) }
+	do := func(n *Node, r ledger.Request) stock.Outcome { return n.forwarder.Do(waittest.Context(t), r) }
 	place := func(n *Node, key string) stock.OrderID {
-		out := do(n, &stock.Place{Meta: stock.Meta{Key: key}, SKU: "shoe", User: "ann", Qty: 1})
+		out := do(n, &ledger.Place{Meta: ledger.Meta{Key: key}, SKU: "shoe", User: "ann", Qty: 1})
 		if out.Order == nil {
 			t.Fatalf("order %s: %v", key, out.Code)
 		}
@@ -187,7 +188,7 @@ func TestClustersIssueDifferentOrderIDs(t *testing.T) {
 			t.Fatalf("an ID repeats in %v and %v", first, second)
 		}
 		for id, want := range found {
-			out := do(n, &stock.Pay{Order: id, PaymentID: "p"})
+			out := do(n, &ledger.Pay{Order: id, PaymentID: "p"})
 			if want && out.Code != stock.OK || !want && out.Code != stock.OrderNotFound || out.Refund != nil {
 				t.Errorf("cluster %d, payment for %v: %+v", i, id, out)
 			}
@@ -219,14 +220,14 @@ func TestQueueIsRestored(t *testing.T) {
 	}
 	var ticket stock.Ticket
 	waittest.Until(t, "the queue is served", func() bool {
-		q := old.gateway.Do(t.Context(), &stock.SyncQueue{SKU: "shoe"}).Queue
+		q := old.gateway.Do(t.Context(), &ledger.SyncQueue{SKU: "shoe"}).Queue
 		if q != nil {
 			ticket.Queue = q.ID
 		}
 		return q != nil && q.Active(ticket.QueuePosition)
 	})
 	place := func(n *Node, key string) stock.Code {
-		c := &stock.Place{Meta: stock.Meta{Key: key}, SKU: "shoe", User: "ann", Qty: 1, Ticket: &ticket}
+		c := &ledger.Place{Meta: ledger.Meta{Key: key}, SKU: "shoe", User: "ann", Qty: 1, Ticket: &ticket}
 		return n.forwarder.Do(waittest.Context(t), c).Code
 	}
 	first := place(old, "1")

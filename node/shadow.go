@@ -10,7 +10,7 @@ import (
 	"holdfast/actors"
 	"holdfast/cluster/membership"
 	"holdfast/cluster/meta"
-	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 const (
@@ -40,7 +40,7 @@ func (c *Config) shadowLimit() int64 {
 // trackShadowDeletion returns Memory.DeleteShadow. It outlasts the shortage, because the first
 // leader's deletions can end that before the other leaders have received a report of it.
 func (n *Node) trackShadowDeletion(m membership.Memory, skus int64) bool {
-	if pressureOf(m) >= stock.RaisedPressure {
+	if pressureOf(m) >= ledger.RaisedPressure {
 		n.deleteShadow.Store(true)
 	} else if skus == 0 {
 		n.deleteShadow.Store(false)
@@ -94,8 +94,8 @@ func shadowBudget(shard uint32, members []meta.Member, nodes map[string]membersh
 
 // pressureOnRealOrders is pressureOf, except that no sold order leaves early if deleting the shadow
 // SKUs frees enough. Higher pressures cannot wait for that.
-func pressureOnRealOrders(m membership.Memory) stock.MemoryPressure {
-	if pressureOf(m) == stock.RaisedPressure {
+func pressureOnRealOrders(m membership.Memory) ledger.MemoryPressure {
+	if pressureOf(m) == ledger.RaisedPressure {
 		m.Used -= m.Shadow
 	}
 	return pressureOf(m)

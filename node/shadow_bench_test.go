@@ -7,6 +7,7 @@ import (
 
 	"holdfast/internal/waittest"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // BenchmarkShadowDeletion compares the heap after deleting a million shadow orders with the heap
@@ -25,7 +26,7 @@ func BenchmarkShadowDeletion(b *testing.B) {
 	for b.Loop() {
 		n.sellOut(b, sku, 1_000_000)
 		full, reported := heap(), n.gateway.ShadowUse().Bytes
-		if err := executeAll(b.Context(), n.carts.DoAll, []stock.Request{&stock.Delete{SKU: sku}}); err != nil {
+		if err := executeAll(b.Context(), n.carts.DoAll, []ledger.Request{&ledger.Delete{SKU: sku}}); err != nil {
 			b.Fatal(err)
 		}
 		// The SKU's actor keeps its last batch until it stops, a second after the deletion.

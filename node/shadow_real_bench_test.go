@@ -11,6 +11,7 @@ import (
 
 	"holdfast/internal/platform"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 func openWithoutSink(b *testing.B) *Node {
@@ -22,11 +23,11 @@ func openWithoutSink(b *testing.B) *Node {
 }
 
 // executeAll repeats the requests that fail in a way that a stall or an election can cause.
-func executeAll(ctx context.Context, doAll func(context.Context, []stock.Request) []stock.Outcome, requests []stock.Request) error {
+func executeAll(ctx context.Context, doAll func(context.Context, []ledger.Request) []stock.Outcome, requests []ledger.Request) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	for {
-		var again []stock.Request
+		var again []ledger.Request
 		for i, out := range doAll(ctx, requests) {
 			switch {
 			case out.Code.Executed():
@@ -47,19 +48,19 @@ func executeAll(ctx context.Context, doAll func(context.Context, []stock.Request
 // sellOut creates a hot SKU and orders all its units. orders is a multiple of the batch size.
 func (n *Node) sellOut(b *testing.B, sku string, orders int) {
 	const batch = 10_000
-	do := func(requests ...stock.Request) {
+	do := func(requests ...ledger.Request) {
 		if err := executeAll(b.Context(), n.carts.DoAll, requests); err != nil {
 			b.Fatal(err)
 		}
 	}
 	spec := stock.DefaultSpec(sku)
 	spec.Stock, spec.Hot = int64(orders), true
-	do(&stock.Create{Spec: spec})
+	do(&ledger.Create{Spec: spec})
 	for first := 0; first < orders; first += batch {
-		requests := make([]stock.Request, batch)
+		requests := make([]ledger.Request, batch)
 		for i := range requests {
 			id := strconv.Itoa(first + i)
-			requests[i] = &stock.Place{Meta: stock.Meta{Key: id, Caller: "shop"}, SKU: sku, User: id, Qty: 1}
+			requests[i] = &ledger.Place{Meta: ledger.Meta{Key: id, Caller: "shop"}, SKU: sku, User: id, Qty: 1}
 		}
 		do(requests...)
 	}

@@ -17,6 +17,7 @@ import (
 	"holdfast/cluster/meta"
 	"holdfast/internal/waittest"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // shedMemoryLimit is small, so that a short flood fills the tenth that shadow SKUs get.
@@ -195,17 +196,17 @@ func TestShadowBudget(t *testing.T) {
 		percent             int
 		bytes               int64
 		deletes             bool
-		pressure            stock.MemoryPressure
+		pressure            ledger.MemoryPressure
 	}{
-		"half of the room":          {1000, 100, 40, 10, 10 + 30, false, stock.NoPressure},
-		"no room":                   {1000, 100, 100, 10, 0, false, stock.NoPressure},
-		"near 70 %":                 {1000, 690, 40, 10, 10 + 5, false, stock.NoPressure},
-		"at 70 %":                   {1000, 700, 40, 10, 0, false, stock.NoPressure},
-		"deleting frees enough":     {1000, 800, 40, 10, 0, true, stock.NoPressure},
-		"deleting frees too little": {1000, 840, 40, 10, 0, true, stock.RaisedPressure},
-		"at 90 %":                   {1000, 900, 400, 50, 0, true, stock.HighPressure},
-		"no memory limit":           {0, 900, 40, 10, 10 + (math.MaxInt64-40)/2, false, stock.NoPressure},
-		"none allowed":              {0, 0, 0, 0, 0, false, stock.NoPressure},
+		"half of the room":          {1000, 100, 40, 10, 10 + 30, false, ledger.NoPressure},
+		"no room":                   {1000, 100, 100, 10, 0, false, ledger.NoPressure},
+		"near 70 %":                 {1000, 690, 40, 10, 10 + 5, false, ledger.NoPressure},
+		"at 70 %":                   {1000, 700, 40, 10, 0, false, ledger.NoPressure},
+		"deleting frees enough":     {1000, 800, 40, 10, 0, true, ledger.NoPressure},
+		"deleting frees too little": {1000, 840, 40, 10, 0, true, ledger.RaisedPressure},
+		"at 90 %":                   {1000, 900, 400, 50, 0, true, ledger.HighPressure},
+		"no memory limit":           {0, 900, 40, 10, 10 + (math.MaxInt64-40)/2, false, ledger.NoPressure},
+		"none allowed":              {0, 0, 0, 0, 0, false, ledger.NoPressure},
 	} {
 		cfg := Config{MemoryLimit: c.limit, ShadowMemoryPercent: c.percent}.withDefaults()
 		voter := membership.NodeReport{Reachable: true, Replicas: make([]membership.ReplicaReport, 3)}

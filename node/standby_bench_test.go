@@ -14,6 +14,7 @@ import (
 
 	"holdfast/internal/waittest"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 var standbyTime = flag.Duration("standby-time", 600*time.Millisecond,
@@ -35,13 +36,13 @@ func newStandbySale(b *testing.B, nodes int, change func(*Config)) (*fleet, *sta
 		change(c)
 	})
 	s := &standbySale{leader: f.leads("shoe")}
-	s.do(b, &stock.Create{Meta: stock.Meta{Caller: "shop"}, Spec: stock.Spec{
+	s.do(b, &ledger.Create{Meta: ledger.Meta{Caller: "shop"}, Spec: stock.Spec{
 		SKU: "shoe", Stock: stock.MaxStock, Mode: stock.ModeHold, HoldTTLMS: stock.MaxHoldTTLMS, MaxQty: 1, Hot: true,
 	}})
 	return f, s
 }
 
-func (s *standbySale) do(b *testing.B, reqs ...stock.Request) {
+func (s *standbySale) do(b *testing.B, reqs ...ledger.Request) {
 	if err := executeAll(b.Context(), s.leader.forwarder.DoAll, reqs); err != nil {
 		b.Error(err)
 	}

@@ -44,9 +44,9 @@ func (a Amount) String() string {
 	return strconv.FormatInt(a.Value(), 10)
 }
 
-// refund returns what is refunded when the returned units of a line with qty units rise from before
+// Refund returns what is refunded when the returned units of a line with qty units rise from before
 // to after. It rounds the running total and not each refund, so that the refunds add up to a.
-func (a Amount) refund(before, after, qty int64) Amount {
+func (a Amount) Refund(before, after, qty int64) Amount {
 	if !a.Present() {
 		return NoAmount
 	}
@@ -63,17 +63,8 @@ func (a Amount) share(units, qty int64) int64 {
 	return int64(quotient)
 }
 
-// refundBetween returns the refund of all lines for a return that turns before into after.
-func refundBetween(before, after []Part) (sum Amount) {
-	for i, p := range after {
-		if p.Returned > before[i].Returned {
-			sum = sum.Add(p.Amount.refund(before[i].Returned, p.Returned, p.Qty))
-		}
-	}
-	return sum
-}
-
-func (c *Codec) amount(a *Amount) { Uint(c, a, AmountOf(MaxAmount)) }
+// Amount encodes or decodes an amount of at most MaxAmount.
+func (c *Codec) Amount(a *Amount) { Uint(c, a, AmountOf(MaxAmount)) }
 
 // refundAmount codes the sum of the refunds of an order's lines.
 func (c *Codec) refundAmount(a *Amount) { Uint(c, a, AmountOf(MaxParts*MaxAmount)) }

@@ -27,9 +27,6 @@ type Codec struct {
 	in  string
 	off int
 	err error
-
-	// places holds orders that are allocated but not yet decoded.
-	places []Place
 }
 
 // NewEncoder returns a Codec that appends to b.
@@ -44,6 +41,10 @@ func (c *Codec) Decoding() bool { return c.decoding }
 // Bytes returns the output of an encoder. It includes values that exceeded their limits.
 func (c *Codec) Bytes() []byte { return c.out }
 
+// SetBytes replaces the buffer, so that a caller can reuse its memory or start it with a frame
+// header. An earlier error stays.
+func (c *Codec) SetBytes(b []byte) { c.out = b }
+
 // Err returns the first error, which wraps ErrMalformed or ErrUnknownCommand.
 func (c *Codec) Err() error { return c.err }
 
@@ -56,11 +57,12 @@ func (c *Codec) End() error {
 // Check records the problem as ErrMalformed unless ok is true.
 func (c *Codec) Check(ok bool, problem string) {
 	if !ok {
-		c.fail(problem)
+		c.Fail(problem)
 	}
 }
 
-func (c *Codec) fail(problem string) {
+// Fail records the problem as ErrMalformed, unless there is an earlier error.
+func (c *Codec) Fail(problem string) {
 	if c.err != nil {
 		return
 	}
@@ -68,11 +70,11 @@ func (c *Codec) fail(problem string) {
 	if c.decoding {
 		at = c.off
 	}
-	c.stop(fmt.Errorf("%w: %s at byte %d", ErrMalformed, problem, at))
+	c.Stop(fmt.Errorf("%w: %s at byte %d", ErrMalformed, problem, at))
 }
 
-// stop keeps the first error and discards the input, so that every later read fails.
-func (c *Codec) stop(err error) {
+// Stop keeps the first error and discards the input, so that every later read fails.
+func (c *Codec) Stop(err error) {
 	if c.err == nil {
 		c.err = err
 	}
@@ -99,13 +101,41 @@ func (c *Codec) Len(n, limit int) int {
 	case code == mpArray32:
 		length = c.wide(4, 1<<16)
 	default:
-		c.fail("expected an array")
+		c.Fail("expected an array")
 	}
 	if length > uint64(min(limit, len(c.in)-c.off)) {
-		c.fail("array too long")
+		c.Fail("array too long")
 		return 0
 	}
 	return int(length)
+}
+
+// WideLen decodes the header of an array in its 32-bit form, which is not canonical. A writer uses
+// that form if it fills in the length after the elements.
+func (c *Codec) WideLen() uint64 {
+	c.Check(c.next() == mpArray32, "expected an array")
+	return c.wide(4, 0)
+}
+
+// Tag codes the start of the array [tag, fields...], for a tag below 128 and at most 14 fields.
+func (c *Codec) Tag(tag, fields byte) {
+	header := mpFixArray | (1 + fields)
+	if c.decoding {
+		c.Check(c.next() == header && c.next() == tag, "wrong number of fields")
+	} else {
+		c.out = append(c.out, header, tag)
+	}
+}
+
+// PeekTag returns the tag of a decoder's next array without consuming it, or 0 after an error.
+func (c *Codec) PeekTag() uint64 {
+	start := c.off
+	c.Len(0, math.MaxInt)
+	tag := c.readUint(c.next(), math.MaxUint64)
+	if c.err == nil {
+		c.off = start
+	}
+	return tag
 }
 
 // Slice codes the length of a list and returns the list, whose elements the caller codes next. A
@@ -164,7 +194,8 @@ func (c *Codec) Int(v *int64) {
 	}
 }
 
-func (c *Codec) int32(v *int32) {
+// Int32 encodes or decodes a signed integer of 32 bits.
+func (c *Codec) Int32(v *int32) {
 	n := int64(*v)
 	c.Int(&n)
 	if c.decoding {
@@ -195,18 +226,18 @@ func (c *Codec) Text(v *string, limit int) {
 	case code == mpString32:
 		length = c.wide(4, 1<<16)
 	default:
-		c.fail("expected a string")
+		c.Fail("expected a string")
 	}
 	if length > uint64(min(limit, len(c.in)-c.off)) {
-		c.fail("string too long")
+		c.Fail("string too long")
 		length = 0
 	}
 	*v = c.in[c.off : c.off+int(length)]
 	c.off += int(length)
 }
 
-// textBytes is Text for a byte slice. A decoded slice is valid until c.out is reset.
-func (c *Codec) textBytes(v *[]byte, limit int) {
+// TextBytes is Text for a byte slice. A decoded slice is valid until SetBytes.
+func (c *Codec) TextBytes(v *[]byte, limit int) {
 	if !c.decoding {
 		c.Check(len(*v) <= limit, "string too long")
 		c.putStringHeader(len(*v))
@@ -215,7 +246,9 @@ func (c *Codec) textBytes(v *[]byte, limit int) {
 	}
 	var s string
 	c.Text(&s, limit)
-	c.out, *v = appendCopy(c.out, s)
+	at := len(c.out)
+	c.out = append(c.out, s...)
+	*v = c.out[at:len(c.out):len(c.out)]
 }
 
 // Bool codes a boolean.
@@ -246,8 +279,8 @@ func (c *Codec) Nil(absent bool) bool {
 	return absent
 }
 
-// present is the opposite of Nil for a pointer. A decoder allocates the value.
-func present[T any](c *Codec, p **T) bool {
+// Present is the opposite of Nil for a pointer. A decoder allocates the value.
+func Present[T any](c *Codec, p **T) bool {
 	if c.Nil(*p == nil) || c.decoding && c.err != nil {
 		return false
 	}
@@ -269,7 +302,7 @@ func (c *Codec) next() byte {
 // wide reads a big-endian integer. A value below least has a shorter encoding and is rejected.
 func (c *Codec) wide(width int, least uint64) uint64 {
 	if width > len(c.in)-c.off {
-		c.fail("truncated integer")
+		c.Fail("truncated integer")
 		return 0
 	}
 	var n uint64
@@ -284,7 +317,7 @@ func (c *Codec) wide(width int, least uint64) uint64 {
 		n = binary.BigEndian.Uint64(b)
 	}
 	if n < least {
-		c.fail("non-canonical integer")
+		c.Fail("non-canonical integer")
 		return 0
 	}
 	c.off += width
@@ -299,10 +332,10 @@ func (c *Codec) readUint(code byte, limit uint64) (n uint64) {
 		width := 1 << (code - mpUint8)
 		n = c.wide(width, max(1<<7, uint64(1)<<(4*width)))
 	default:
-		c.fail("expected an integer")
+		c.Fail("expected an integer")
 	}
 	if n > limit {
-		c.fail("integer out of range")
+		c.Fail("integer out of range")
 		return 0
 	}
 	return n
@@ -312,7 +345,7 @@ func (c *Codec) readNegative(width int) int64 {
 	unused := 64 - 8*width
 	n := int64(c.wide(width, 0)<<unused) >> unused
 	if n >= min(-32, int64(-1)<<(4*width-1)) {
-		c.fail("non-canonical integer")
+		c.Fail("non-canonical integer")
 		return 0
 	}
 	return n
@@ -374,8 +407,8 @@ func (c *Codec) putWide(code8 byte, n uint64, size int) {
 	}
 }
 
-// marshal encodes v by reflection, with structs as arrays and integers in their shortest form.
-func marshal(v any) []byte {
+// Marshal encodes v by reflection, with structs as arrays and integers in their shortest form.
+func Marshal(v any) []byte {
 	var buf bytes.Buffer
 	enc := msgpack.GetEncoder()
 	defer msgpack.PutEncoder(enc)
@@ -388,12 +421,12 @@ func marshal(v any) []byte {
 	return buf.Bytes()
 }
 
-// reflected codes a struct with the msgpack library. The library trusts declared lengths, so the
+// Reflected codes a struct with the msgpack library. The library trusts declared lengths, so the
 // input is scanned first. It also accepts non-canonical input (nil for zero, -1 for a large
 // unsigned number), so the result must encode to the same bytes again.
-func (c *Codec) reflected(v any) {
+func (c *Codec) Reflected(v any) {
 	if !c.decoding {
-		c.out = append(c.out, marshal(v)...)
+		c.out = append(c.out, Marshal(v)...)
 		return
 	}
 	// The depth bounds the library's recursion. Real values nest far less.
@@ -405,9 +438,9 @@ func (c *Codec) reflected(v any) {
 	}
 	body := []byte(c.in[start:c.off])
 	if err := msgpack.Unmarshal(body, v); err != nil {
-		c.fail(fmt.Sprintf("%T: %v", v, err))
-	} else if !bytes.Equal(marshal(v), body) {
-		c.fail(fmt.Sprintf("non-canonical %T", v))
+		c.Fail(fmt.Sprintf("%T: %v", v, err))
+	} else if !bytes.Equal(Marshal(v), body) {
+		c.Fail(fmt.Sprintf("non-canonical %T", v))
 	}
 }
 
@@ -438,7 +471,7 @@ func (c *Codec) skip(maxDepth int) {
 	case code == mpBinary8:
 		size = c.wide(1, 0)
 	default:
-		c.fail("missing or unsupported value")
+		c.Fail("missing or unsupported value")
 	}
 	c.Check(size+elements <= uint64(len(c.in)-c.off), "length exceeds the input")
 	c.Check(elements == 0 || maxDepth > 0, "arrays nested too deeply")
@@ -448,4 +481,30 @@ func (c *Codec) skip(maxDepth int) {
 	for ; elements > 0 && c.err == nil; elements-- {
 		c.skip(maxDepth - 1)
 	}
+}
+
+func bit(v bool) uint64 {
+	if v {
+		return 1
+	}
+	return 0
+}
+
+// typicalSpecBytes is enough to encode most specs without growing the buffer.
+const typicalSpecBytes = 64
+
+// Encode returns the bytes that fields writes for v. Only Decode reports an exceeded limit.
+func Encode[T any](fields func(*Codec, *T), v *T) []byte {
+	c := NewEncoder(make([]byte, 0, typicalSpecBytes))
+	fields(c, v)
+	return c.Bytes()
+}
+
+// Decode is the inverse of Encode. It overwrites all of v.
+func Decode[T any](fields func(*Codec, *T), b []byte, v *T) error {
+	var zero T
+	*v = zero
+	c := NewDecoder(b)
+	fields(c, v)
+	return c.End()
 }

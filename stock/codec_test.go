@@ -9,6 +9,8 @@ import (
 
 	"github.com/vmihailenco/msgpack/v5"
 	"pgregory.net/rapid"
+
+	"holdfast/stock/internal/formattest"
 )
 
 // uintEdges are the numbers around every change of width.
@@ -21,38 +23,12 @@ var intEdges = []int64{
 	-1, -32, -33, math.MinInt8, math.MinInt8 - 1, math.MinInt16, math.MinInt16 - 1, math.MinInt32, math.MinInt32 - 1, math.MinInt64,
 }
 
-// libraryBytes returns what msgpack/v5 in compact form writes.
-func libraryBytes(t testing.TB, write func(e *msgpack.Encoder) error) []byte {
-	t.Helper()
-	var buf bytes.Buffer
-	e := msgpack.NewEncoder(&buf)
-	e.UseCompactInts(true)
-	if err := write(e); err != nil {
-		t.Fatal(err)
-	}
-	return buf.Bytes()
-}
-
-func mustBytes(t testing.TB, what any, got, want []byte) {
-	t.Helper()
-	if bytes.Equal(got, want) {
-		return
-	}
-	at := 0
-	for at < min(len(got), len(want)) && got[at] == want[at] {
-		at++
-	}
-	from := max(0, at-8)
-	t.Fatalf("%v: %d bytes, want %d; they differ at %d: % x, want % x", what, len(got), len(want), at,
-		got[from:min(len(got), at+24)], want[from:min(len(want), at+24)])
-}
-
 // roundTrip checks that code encodes v as the library does, and decodes it again.
 func roundTrip[T comparable](t *testing.T, v T, code func(*Codec, *T)) []byte {
 	t.Helper()
 	enc := NewEncoder(nil)
 	code(enc, &v)
-	mustBytes(t, v, enc.Bytes(), marshal(v))
+	formattest.MustBytes(t, v, enc.Bytes(), Marshal(v))
 	var got T
 	dec := NewDecoder(enc.Bytes())
 	code(dec, &got)
@@ -77,7 +53,7 @@ func TestStringsAndArraysMatchLibrary(t *testing.T) {
 		s := strings.Repeat("x", n)
 		text := roundTrip(t, s, func(c *Codec, v *string) { c.Text(v, n) })
 		array := appendArrayHeader(nil, n)
-		mustBytes(t, n, array, libraryBytes(t, func(e *msgpack.Encoder) error { return e.EncodeArrayLen(n) }))
+		formattest.MustBytes(t, n, array, formattest.LibraryBytes(t, func(e *msgpack.Encoder) error { return e.EncodeArrayLen(n) }))
 		array = append(array, s...)
 		if c := NewDecoder(array); c.Len(0, n) != n || c.in[c.off:] != s {
 			t.Fatalf("array of %d: %v", n, c.err)
@@ -97,7 +73,7 @@ func TestStringsAndArraysMatchLibrary(t *testing.T) {
 }
 
 func TestOrderIDEncoding(t *testing.T) {
-	rapid.Check(t, func(rt *rapid.T) { roundTrip(t, drawOrderID(rt), (*Codec).orderID) })
+	rapid.Check(t, func(rt *rapid.T) { roundTrip(t, drawOrderID(rt), (*Codec).OrderID) })
 }
 
 func drawIssuer(t *rapid.T) Issuer {
@@ -141,7 +117,7 @@ func (v *values) code(c *Codec, typ string) {
 	case "nil":
 		v.absent = c.Nil(v.absent)
 	case "order id":
-		c.orderID(&v.id)
+		c.OrderID(&v.id)
 	case "uint32":
 		Uint(c, &v.u32, math.MaxUint32)
 	case "array of 2":
@@ -206,7 +182,7 @@ func FuzzReader(f *testing.F) {
 			}
 			v.code(enc, typ)
 		}
-		mustBytes(t, "decoded and encoded", enc.out, in[:dec.off])
+		formattest.MustBytes(t, "decoded and encoded", enc.out, in[:dec.off])
 	})
 }
 
@@ -265,7 +241,7 @@ func TestScanDoesNotAllocate(t *testing.T) {
 func TestScanAcceptsLibraryOutput(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		value := drawTree(rt, 16)
-		b := libraryBytes(t, func(e *msgpack.Encoder) error { return e.Encode(value) })
+		b := formattest.LibraryBytes(t, func(e *msgpack.Encoder) error { return e.Encode(value) })
 		if n, err := scanValue(string(b)+"\x05", 16); err != nil || n != len(b) {
 			rt.Fatalf("%v: %d, %v, want %d", value, n, err, len(b))
 		}
@@ -299,11 +275,11 @@ func FuzzScan(f *testing.F) {
 			return
 		}
 		d := msgpack.NewDecoder(bytes.NewReader(in))
-		spent := allocated(func() { _, err = d.DecodeInterface() })
+		spent := formattest.Allocated(func() { _, err = d.DecodeInterface() })
 		if left := d.Buffered().(*bytes.Reader).Len(); err != nil || len(in)-left != n {
 			t.Fatalf("scanned %d of % x, the library %d: %v", n, in, len(in)-left, err)
 		}
-		if limit := allocationBound(in); spent > limit {
+		if limit := formattest.AllocationBound(in); spent > limit {
 			t.Fatalf("%d bytes allocated for %d, bound %d", spent, n, limit)
 		}
 	})
@@ -320,4 +296,14 @@ func appendArrayHeader(b []byte, n int) []byte {
 	c := NewEncoder(b)
 	c.Array(n)
 	return c.Bytes()
+}
+
+func BenchmarkScan(b *testing.B) {
+	value := "\xdc\x03\xe8" + strings.Repeat("\xcd\x03\xe8", 1000)
+	b.SetBytes(int64(len(value)))
+	for b.Loop() {
+		if _, err := scanValue(value, 16); err != nil {
+			b.Fatal(err)
+		}
+	}
 }

@@ -1,32 +1,14 @@
-// Package stock is the deterministic state machine that sells limited stock. It has no clock, I/O,
-// goroutines or randomness, and no result depends on map order. So the same log produces the same
-// outcomes and state on every replica. R1 to R40 refer to the rules in docs/protocol.md.
+// Package stock has the values that all parts of Holdfast exchange, with their limits and
+// encodings. The commands, and the state that they change, are in stock/ledger.
 //
-// A [Book] is the state of a shard and holds one [Ledger] per SKU. An order passes through the
-// package three times:
+// Start with order.go and sku.go. A [SKU] is a [Spec] with counters, and an [Order] takes units of
+// it. Every request ends in an [Outcome], whose [Code] tells a success from a refusal. Each change
+// becomes an [Event] for the feed, and a row in [Changes] for storage. Settings, codes and event
+// types each have one table, in spec.go, outcome.go and eventtype.go.
 //
-//  1. On the leader, [Admission.Admit] refuses it, parks it or reserves stock for it.
-//  2. [ProposalWriter] encodes it into a Raft entry.
-//  3. After the commit, [Ledger.Apply] decides it on every replica. Start reading at place.go,
-//     where stock is checked and deducted.
+// A [Codec] encodes and decodes a value with one list of its fields, which is beside the type.
+// Changing such a list changes the bytes on disk and between nodes.
 //
-// Every other command takes the same path. A command is one type, in one file with its encoding and
-// its rule (cancel.go is a short one), and one row in the table in kinds.go.
-//
-// Later, [Book.Changes] feeds changed rows to storage and [Book.Cut] takes snapshots.
-// [Book.TakeEvents] returns every single change, for the change feed.
-//
-// A SKU may have a waiting room (queue.go), or a raffle, a waitlist and waves (entry.go).
-//
-// After every command, for every SKU:
-//
-//   - stock == available + held + sold, and none is negative. A violation marks the SKU broken.
-//   - An idempotency key has deducted stock at most once.
-//   - No accepted order exceeded its user's limit.
-//   - Order states have only moved forward.
-//   - A payment has one result: it bought its order, or it never will.
-//
-// Callers validate client input first ([CheckText], [CheckKey], [Spec.Check]), and apply each
-// ledger's commands in log order from one goroutine. Inside the package, a check returns a zero
-// Outcome or Code if it passes.
+// Replicas run this code while they apply the log, so it has no clock, I/O, goroutines or
+// randomness. R1 to R40 refer to the rules in docs/protocol.md.
 package stock

@@ -84,15 +84,15 @@ type eventRun struct {
 func ReadEvents(data []byte, at Position, from uint32, visit func(*Event) bool) error {
 	var runs []eventRun
 	for len(data) > 0 {
-		if len(data) < runHeaderBytes {
+		if len(data) < EventRunHeaderBytes {
 			return ErrBadEvents
 		}
 		size, number := binary.LittleEndian.Uint32(data), binary.LittleEndian.Uint32(data[4:])
-		if size < runHeaderBytes || uint64(size) > uint64(len(data)) {
+		if size < EventRunHeaderBytes || uint64(size) > uint64(len(data)) {
 			return ErrBadEvents
 		}
 		if number >= from {
-			runs = append(runs, eventRun{number, data[runHeaderBytes:size]})
+			runs = append(runs, eventRun{number, data[EventRunHeaderBytes:size]})
 		}
 		data = data[size:]
 	}
@@ -133,7 +133,7 @@ type eventReader struct {
 // error, because skipping it would leave a gap in the feed that no consumer could notice.
 func (r *eventReader) event(e *Event) bool {
 	stored := EventType(r.byte())
-	e.Type, e.SKUDeleted = stored&^afterDeletion, stored&afterDeletion != 0
+	e.Type, e.SKUDeleted = stored&^EventAfterDeletion, stored&EventAfterDeletion != 0
 	net := r.number()
 	e.Available, e.Shortfall, e.Held, e.Sold = max(0, net), max(0, -net), r.number(), r.number()
 	e.Stock = e.Available + e.Held + e.Sold
@@ -156,17 +156,17 @@ func skuPayload(r *eventReader, e *Event) {
 	}
 	if spec := r.text(); spec != "" {
 		e.Spec = new(Spec)
-		r.failed = r.failed || decodeWith((*Codec).spec, []byte(spec), e.Spec) != nil
+		r.failed = r.failed || Decode((*Codec).Spec, []byte(spec), e.Spec) != nil
 	}
 }
 
 // orderPayload reads what Ledger.recordOrder writes.
 func orderPayload(r *eventReader, e *Event) {
 	rowPayload(r, e)
-	e.Link = singleLink
+	e.Link = SingleLink()
 	if r.rest != "" {
 		link := r.text()
-		r.failed = r.failed || link != "" && decodeWith((*Codec).link, []byte(link), &e.Link) != nil
+		r.failed = r.failed || link != "" && Decode((*Codec).Link, []byte(link), &e.Link) != nil
 	}
 	if r.rest != "" {
 		e.Won = r.byte() != 0 && e.Type == EventHeld
@@ -227,8 +227,8 @@ func (r *eventReader) byte() (b byte) {
 }
 
 func (r *eventReader) length() uint64 {
-	var b [eventLengthBytes]byte
-	copy(b[:], r.take(eventLengthBytes))
+	var b [EventLengthBytes]byte
+	copy(b[:], r.take(EventLengthBytes))
 	return uint64(binary.LittleEndian.Uint16(b[:]))
 }
 
@@ -244,3 +244,23 @@ func (r *eventReader) text() string {
 	r.failed = r.failed || n <= 0
 	return r.take(size)
 }
+
+// Position is where in the log a command is applied.
+type Position struct {
+	Index uint64
+	// Now is log time: max(the proposal's clock, the previous log time).
+	Now Time
+}
+
+const (
+	// EventRunHeaderBytes covers the size and the SKU number that precede the events of one SKU.
+	EventRunHeaderBytes = 8
+	// EventAfterDeletion is the bit of an event's type byte that stores Event.SKUDeleted.
+	EventAfterDeletion EventType = 1 << 7
+	// EventLengthBytes suffices because the limits on client input keep an event far below 64 KiB.
+	EventLengthBytes = 2
+)
+
+// EvictedOrderMark is in the bytes of each event whose order has left memory. Such an event has no
+// user, so a search for a user's name must look for the mark too.
+const EvictedOrderMark = "\xffevicted"

@@ -17,48 +17,11 @@ import (
 // one. Replicas must compute the same state from the same log (R1), so a shard switches to a new
 // level at one log index, and only after every replica supports it. The behavior of a released
 // level never changes.
-const firstLevel = 1
+const FirstLevel = 1
 
 // Level is the highest feature level that this binary supports. It is a variable only so that tests
 // can play the next release; see stocktest.SupportNextLevel.
-var Level uint16 = firstLevel
-
-// Level returns the shard's current feature level.
-func (b *Book) Level() uint16 { return b.level }
-
-// RaiseLevel raises the shard's feature level. A binary that does not support the level fails to
-// decode the command and stops its replica.
-type RaiseLevel struct {
-	Level uint16
-}
-
-// Kind implements [Request].
-func (*RaiseLevel) Kind() Kind { return KindRaiseLevel }
-
-// Target implements [Request].
-func (*RaiseLevel) Target() Target { return Target{} }
-
-// Head implements [Command].
-func (*RaiseLevel) Head() *Meta { return nil }
-
-func (c *RaiseLevel) fields(codec *Codec) {
-	codec.byReflection(c)
-	if c.Level > Level {
-		codec.stop(fmt.Errorf("%w: level %d", ErrUnknownCommand, c.Level))
-	}
-}
-
-func (c *RaiseLevel) applyToShard(b *Book, _ Position) Outcome {
-	b.level = max(b.level, c.Level)
-	return Outcome{Code: OK}
-}
-
-func (*RaiseLevel) reach(*Book, Position) Reach { return allSKUs }
-
-func (c *RaiseLevel) apply(l *Ledger) Outcome {
-	l.level = max(l.level, c.Level)
-	return Outcome{Code: OK}
-}
+var Level uint16 = FirstLevel
 
 // Layout encodes a struct that gained fields at feature levels, for the msgpack library. The fields
 // with the tag "level" come last, sorted by level. The last levels are omitted while all their

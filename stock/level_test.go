@@ -25,20 +25,20 @@ func (v nextRelease) EncodeMsgpack(e *msgpack.Encoder) error  { return nextLayou
 func (v *nextRelease) DecodeMsgpack(d *msgpack.Decoder) error { return nextLayout.Decode(d, v) }
 
 func TestLayout(t *testing.T) {
-	old := marshal(firstRelease{"tea", 300})
-	if got := marshal(nextRelease{Name: "tea", Qty: 300}); !bytes.Equal(got, old) {
+	old := Marshal(firstRelease{"tea", 300})
+	if got := Marshal(nextRelease{Name: "tea", Qty: 300}); !bytes.Equal(got, old) {
 		t.Errorf("without the new field: %x, but older nodes write %x", got, old)
 	}
 	for _, want := range []nextRelease{{"tea", 0, 300}, {"tea", -1, 300}} {
 		var got nextRelease
-		c := NewDecoder(marshal(want))
-		c.reflected(&got)
+		c := NewDecoder(Marshal(want))
+		c.Reflected(&got)
 		if c.End() != nil || got != want {
 			t.Errorf("%+v came back as %+v, %v", want, got, c.End())
 		}
 	}
-	c := NewDecoder(marshal([]any{"tea", 300, 0}))
-	c.reflected(new(nextRelease))
+	c := NewDecoder(Marshal([]any{"tea", 300, 0}))
+	c.Reflected(new(nextRelease))
 	if c.End() == nil {
 		t.Error("a second encoding of a value without the new field was accepted")
 	}

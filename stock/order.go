@@ -31,10 +31,10 @@ const (
 	StateEntered
 	// StateLost is an entry that had not won when the sale closed.
 	StateLost
-	// stateFence marks a row that only blocks a fenced key.
-	stateFence
-	// statePlacing marks the row of a cart that is not committed. It is invisible like a fence.
-	statePlacing
+	// StateFence marks a row that only blocks a fenced key.
+	StateFence
+	// StatePlacing marks the row of a cart that is not committed. It is invisible like a fence.
+	StatePlacing
 	// StateCartLine occurs only in Detail.State: the ID names a participant's row, not an order.
 	StateCartLine
 )
@@ -49,7 +49,7 @@ var stateNames = [...]string{
 func (s State) String() string { return nameOf(stateNames[:], int(s), "State") }
 
 // Settled reports whether the order awaits neither a win nor a payment.
-func (s State) Settled() bool { return s != 0 && s != statePlacing && !s.unpaid() }
+func (s State) Settled() bool { return s != 0 && s != StatePlacing && !s.Unpaid() }
 
 func nameOf(names []string, i int, kind string) string {
 	if i < 0 || i >= len(names) || names[i] == "" {
@@ -131,11 +131,11 @@ type Order struct {
 // PaidLate reports whether the order was confirmed after it had expired.
 func (o *Order) PaidLate() bool { return o.ExpiresAt != 0 && o.ConfirmedAt >= o.ExpiresAt }
 
-// order encodes or decodes the order in a forwarded outcome.
-func (c *Codec) order(o *Order) {
+// Order encodes or decodes the order in a forwarded outcome.
+func (c *Codec) Order(o *Order) {
 	c.Array(22)
-	c.orderID(&o.ID)
-	c.skuName(&o.SKU)
+	c.OrderID(&o.ID)
+	c.SKUName(&o.SKU)
 	c.Text(&o.User, MaxUserBytes)
 	c.Text(&o.Caller, MaxNameBytes)
 	c.Text(&o.Key, MaxKeyBytes)
@@ -143,7 +143,7 @@ func (c *Codec) order(o *Order) {
 	c.Text(&o.PaymentID, MaxPaymentIDBytes)
 	c.Int(&o.Qty)
 	c.Int(&o.ReturnedQty)
-	c.amount(&o.Amount)
+	c.Amount(&o.Amount)
 	Uint(c, &o.State, math.MaxUint8)
 	Uint(c, &o.Mode, math.MaxUint8)
 	c.Time(&o.CreatedAt)
@@ -154,12 +154,21 @@ func (c *Codec) order(o *Order) {
 	c.Time(&o.ExpiresAt)
 	c.Time(&o.UpdatedAt)
 	Uint(c, &o.Version, math.MaxUint64)
-	if present(c, &o.Cart) {
+	if Present(c, &o.Cart) {
 		c.Array(2)
-		c.link(&o.Cart.Link)
-		c.contents(&o.Cart.Contents)
+		c.Link(&o.Cart.Link)
+		c.Contents(&o.Cart.Contents)
 	}
-	if present(c, &o.Entry) {
+	if Present(c, &o.Entry) {
 		c.entry(o.Entry)
 	}
 }
+
+// Pending reports whether the order awaits its payment.
+func (s State) Pending() bool { return s == StateOpen || s == StateHeld }
+
+// Unpaid includes entries, which have no deadline and cannot be paid yet.
+func (s State) Unpaid() bool { return s.Pending() || s == StateEntered }
+
+// Sold reports whether the order was bought, even if it was returned later.
+func (s State) Sold() bool { return s == StateConfirmed || s == StateReturned }

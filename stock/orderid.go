@@ -5,6 +5,7 @@ package stock
 import (
 	"cmp"
 	"encoding/binary"
+	"math"
 	"math/bits"
 	"strings"
 )
@@ -141,4 +142,13 @@ func parseDigits(s string) (n uint64) {
 		n = n<<digitBits | uint64(max(strings.IndexByte(idDigits, s[i]|lowerCase), 0))
 	}
 	return n
+}
+
+// OrderID encodes or decodes an ID as four numbers.
+func (c *Codec) OrderID(id *OrderID) {
+	c.Array(4)
+	Uint(c, &id.Issuer, MaxIssuer)
+	Uint(c, &id.Partition, Partitions-1)
+	Uint(c, &id.SKU, math.MaxUint32)
+	Uint(c, &id.Counter, math.MaxUint64)
 }

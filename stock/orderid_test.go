@@ -85,39 +85,3 @@ func TestEachOf25BitsOfTheClusterIDChangesTheIssuer(t *testing.T) {
 		t.Errorf("the bits of an issuer are %b", all)
 	}
 }
-
-// An ID that differs from an own ID only in its issuer finds nothing and changes nothing, whatever
-// has happened to the own order.
-func TestForeignOrderIDIsNotFound(t *testing.T) {
-	s := newShop(t, ModeHold, 9)
-	sold, evicted, refunded := s.place(0, "ann", 1), s.place(0, "bob", 1), s.place(0, "eve", 1)
-	s.pay(1, sold, "p", 0)
-	s.want(2, &Return{Meta: Meta{Caller: "shop", Key: "k"}, Order: sold, Qty: 1}, OK)
-	s.want(1000, &Expire{SKU: "tea"}, OK)
-	s.flush(3000)
-	s.pay(3000, refunded, "p", RefundTooLate)
-	held := s.place(3000, "joe", 1)
-	noSKU := held
-	noSKU.SKU++
-	tables := s.hash
-	for _, id := range []OrderID{held, sold, evicted, refunded, noSKU} {
-		id.Issuer ^= 1 << 24
-		m := Meta{Caller: "shop", Key: "k"}
-		for _, c := range []Command{
-			&Confirm{Meta: m, Order: id, PaymentID: "p"}, &Pay{Meta: m, Order: id, PaymentID: "p"},
-			&MarkRefunded{Meta: m, Order: id, PaymentID: "p"}, &Cancel{Meta: m, Order: id},
-			&Amend{Meta: m, Order: id, ExpiresAt: 5000}, &Return{Meta: m, Order: id, Qty: 1},
-		} {
-			s.want(3000, c, OrderNotFound)
-			if action, out := new(Admission).Admit(s.Ledger, 3000, &Flight{Req: c}); action != Reply || out.Code != OrderNotFound {
-				t.Errorf("%T for %v is admitted with %v, %v", c, id, action, out.Code)
-			}
-		}
-		if out := s.Read(&GetOrder{Order: id}); out.Code != OrderNotFound {
-			t.Errorf("%v is read as %+v", id, out)
-		}
-	}
-	if s.hash != tables {
-		t.Errorf("an order or a refund has changed; the refunds are %+v", s.Refunds())
-	}
-}

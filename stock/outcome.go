@@ -84,29 +84,6 @@ func (d *Detail) FieldMissing() bool {
 	return d.Reason == ReasonMissing || d.Reason == ReasonMissingAmount
 }
 
-func invalid(field, reason string) Outcome {
-	return refuseWith(InvalidValue, Detail{Field: field, Reason: reason})
-}
-
-type comparison struct {
-	field string
-	equal bool
-}
-
-// differing builds Detail.Differs. It returns nil if all fields are equal.
-func differing(all ...comparison) (fields []string) {
-	for _, c := range all {
-		if !c.equal {
-			fields = append(fields, c.field)
-		}
-	}
-	return fields
-}
-
-func refuse(c Code) Outcome { return Outcome{Code: c} }
-
-func refuseWith(c Code, d Detail) Outcome { return Outcome{Code: c, Detail: &d} }
-
 // Code classifies an outcome. The numbers are serialized, so a new code goes last. What a code
 // means is in the table codes, and never follows from its number.
 type Code uint8
@@ -310,6 +287,9 @@ func (c Code) Temporary() bool { return codes[c].temporary }
 // Followers can then refuse its orders (R38).
 func (c Code) RefusesEveryone() bool { return codes[c].everyone }
 
+// ForStock reports whether an order is refused for lack of units, so that it may join a waitlist.
+func (c Code) ForStock() bool { return codes[c].forStock }
+
 // DependsOnState reports whether the outcome was decided from the state of a SKU. A deposed
 // leader's state may be stale, so such an outcome needs a log entry or a leadership check (R9).
 func (c Code) DependsOnState() bool { return c.Executed() || c.Refused() }
@@ -333,3 +313,102 @@ var (
 	// ErrTooLarge means that a proposal has no room for another command.
 	ErrTooLarge = errors.New("stock: proposal is full")
 )
+
+// The values of Detail.Reason for SKUInUse.
+const (
+	// InUseUnpaidOrders: the SKU has open, held or entered orders.
+	InUseUnpaidOrders = "unpaid_orders"
+	// InUseSelling: the SKU has had orders, and is neither frozen nor ended.
+	InUseSelling = "selling"
+	// InUsePool: another SKU draws from it. The entry node checks this, and not the ledger.
+	InUsePool = "pool"
+)
+
+// Outcome encodes or decodes an outcome.
+func (c *Codec) Outcome(o *Outcome) {
+	c.Array(12)
+	Uint(c, &o.Code, MaxCode)
+	c.Check(o.Code != 0, "missing outcome code")
+	flags := bit(o.Replayed) | bit(o.Unconfirmed)<<1 | uint64(o.Result)<<2 | uint64(o.Current)<<4
+	Uint(c, &flags, 15|uint64(StateLost)<<4)
+	if c.decoding {
+		o.Replayed, o.Unconfirmed = flags&1 != 0, flags&2 != 0
+		o.Result, o.Current = Result(flags>>2&3), State(flags>>4)
+	}
+	if Present(c, &o.Order) {
+		c.Order(o.Order)
+	}
+	if Present(c, &o.SKU) {
+		c.sku(o.SKU)
+	}
+	if Present(c, &o.Detail) {
+		c.Detail(o.Detail)
+	}
+	if Present(c, &o.Refund) {
+		c.refund(o.Refund)
+	}
+	if Present(c, &o.Queue) {
+		c.queueState(o.Queue)
+	}
+	if Present(c, &o.Page) {
+		c.Page(o.Page)
+	}
+	if Present(c, &o.Transaction) {
+		c.transaction(o.Transaction)
+	}
+	if Present(c, &o.Decision) {
+		c.decision(o.Decision)
+	}
+	if Present(c, &o.Draw) {
+		c.draw(o.Draw)
+	}
+	c.refundAmount(&o.RefundAmount)
+}
+
+// MaxDiffers exceeds the fields of any request, and bounds what the decoder allocates.
+const MaxDiffers = 32
+
+// Detail encodes or decodes the details of a refusal, except Refused.
+func (c *Codec) Detail(d *Detail) {
+	c.Array(21)
+	c.Time(&d.OpensAt)
+	c.Time(&d.ClosesAt)
+	c.Int(&d.MaxQty)
+	c.Int(&d.Limit)
+	c.Int(&d.Used)
+	c.Int(&d.Available)
+	c.Int(&d.Held)
+	c.Time(&d.NextReleaseAt)
+	c.Time(&d.ExpiredAt)
+	Uint(c, &d.State, math.MaxUint8)
+	c.Int(&d.Returnable)
+	c.Text(&d.FirstPaymentID, MaxPaymentIDBytes)
+	for i := range Slice(c, &d.Differs, MaxDiffers) {
+		c.Text(&d.Differs[i], MaxNameBytes)
+	}
+	c.Text(&d.Field, MaxNameBytes)
+	c.Text(&d.Reason, MaxReasonBytes)
+	c.Text(&d.Bound, MaxNameBytes)
+	c.Int(&d.Ahead)
+	c.OrderID(&d.Order)
+	c.Time(&d.CountedAt)
+	c.Int(&d.Revision)
+	c.SKUName(&d.SKU)
+}
+
+// Result is what a successful Upsert did.
+type Result uint8
+
+const (
+	// Created means that the SKU is new.
+	Created Result = iota + 1
+	// Updated means that a setting, a balance or the shortfall changed.
+	Updated
+	// Unchanged means that at most the time of the last count changed.
+	Unchanged
+)
+
+var resultNames = [...]string{Created: "created", Updated: "updated", Unchanged: "unchanged"}
+
+// String returns the result's name in the API.
+func (r Result) String() string { return nameOf(resultNames[:], int(r), "Result") }

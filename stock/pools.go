@@ -63,7 +63,7 @@ func checkPools(s *Spec) string {
 		return "must not have the SKU itself"
 	case s.Mode != ModeHold:
 		return "requires mode hold"
-	case s.allocates():
+	case s.Allocates():
 		return "is not allowed with ranks or waves"
 	case s.LatePaymentMS != 0:
 		return "is not allowed with late_payment_ms; extend the hold when a payment starts"
@@ -76,5 +76,11 @@ func checkPools(s *Spec) string {
 	return CheckPools(names)
 }
 
-// Pools returns the SKU's pools, which never change.
-func (l *Ledger) Pools() Pools { return l.spec.Pools }
+// Renamed applies ShadowName or PublicName to each pool.
+func (p Pools) Renamed(rename func(string) string) Pools {
+	names := p.Names()
+	for i, name := range names {
+		names[i] = rename(name)
+	}
+	return PoolsOf(names...)
+}

@@ -1,8 +1,3 @@
-// This file holds the replicated state of a SKU's waiting room, because the log decides who may
-// order (R29). serving.go decides how far the serving position moves, queueleader.go supplies its
-// inputs, and queuesync.go tells the nodes. Apply uses integers only, because floating-point
-// results differ between architectures.
-
 package stock
 
 import (
@@ -13,19 +8,11 @@ import (
 )
 
 const (
-	// maxCohorts bounds the closed cohorts that are not yet served. At the bound, the open cohort
+	// MaxCohorts bounds the closed cohorts that are not yet served. At the bound, the open cohort
 	// stays open.
-	maxCohorts = 1024
-	// maxCohortSize rules out overflow in sums of sizes.
-	maxCohortSize = 1 << 40
-	// arrivalWindowMS is how long an activated user is expected to order. Until then the user
-	// counts against the free units, so that slow buyers are not outrun by the next step.
-	arrivalWindowMS = 10_000
-	// maxActivations exceeds the number of steps in arrivalWindowMS.
-	maxActivations = 64
-	// An order that is cancelled or returned within withdrawalMS shows no demand, so the serving
-	// rule does not count it.
-	withdrawalMS = 20_000
+	MaxCohorts = 1024
+	// MaxCohortSize rules out overflow in sums of sizes.
+	MaxCohortSize = 1 << 40
 )
 
 // QueuePosition orders the users of a queue: first by cohort, then by draw.
@@ -34,7 +21,8 @@ type QueuePosition struct {
 	Draw   uint64
 }
 
-func (p QueuePosition) before(o QueuePosition) bool {
+// Before reports whether p is served earlier than o.
+func (p QueuePosition) Before(o QueuePosition) bool {
 	return p.Cohort < o.Cohort || p.Cohort == o.Cohort && p.Draw < o.Draw
 }
 
@@ -45,8 +33,8 @@ func (p QueuePosition) compare(o QueuePosition) int {
 	return cmp.Compare(p.Draw, o.Draw)
 }
 
-// next returns the first position after p.
-func (p QueuePosition) next() QueuePosition {
+// Next returns the first position after p.
+func (p QueuePosition) Next() QueuePosition {
 	if p.Draw == math.MaxUint64 {
 		return QueuePosition{Cohort: p.Cohort + 1}
 	}
@@ -76,24 +64,26 @@ type Queue struct {
 }
 
 // Active reports whether the user at p may order.
-func (q *Queue) Active(p QueuePosition) bool { return p.before(q.Serving) }
+func (q *Queue) Active(p QueuePosition) bool { return p.Before(q.Serving) }
 
 // Ahead estimates how many users wait in front of p.
-func (q *Queue) Ahead(p QueuePosition) int64 { return max(0, q.rank(p)-q.rank(q.Serving)) }
+func (q *Queue) Ahead(p QueuePosition) int64 { return max(0, q.Rank(p)-q.Rank(q.Serving)) }
 
-// end is the serving position at which every user is active, including those who join Open later.
-func (q *Queue) end() QueuePosition { return QueuePosition{Cohort: q.Open + 1} }
+// End is the serving position at which every user is active, including those who join Open later.
+func (q *Queue) End() QueuePosition { return QueuePosition{Cohort: q.Open + 1} }
 
-// begun reports whether a later join could be behind an earlier one, whatever its draw.
-func (q *Queue) begun() bool { return q.Open > 0 || q.Serving != QueuePosition{} }
+// Begun reports whether a later join could be behind an earlier one, whatever its draw.
+func (q *Queue) Begun() bool { return q.Open > 0 || q.Serving != QueuePosition{} }
 
-func (q *Queue) firstCohort() uint32 { return q.Open + 1 - uint32(len(q.Sizes)) }
+// FirstCohort returns the cohort of Sizes[0].
+func (q *Queue) FirstCohort() uint32 { return q.Open + 1 - uint32(len(q.Sizes)) }
 
-func (q *Queue) openSize() int64 { return q.Sizes[len(q.Sizes)-1] }
+// OpenSize returns the estimated size of the open cohort.
+func (q *Queue) OpenSize() int64 { return q.Sizes[len(q.Sizes)-1] }
 
-// rank counts the users in Sizes who precede p.
-func (q *Queue) rank(p QueuePosition) (users int64) {
-	cohort := q.firstCohort()
+// Rank counts the users in Sizes who precede p.
+func (q *Queue) Rank(p QueuePosition) (users int64) {
+	cohort := q.FirstCohort()
 	for _, size := range q.Sizes {
 		if cohort == p.Cohort {
 			part, _ := bits.Mul64(p.Draw, uint64(size))
@@ -107,218 +97,115 @@ func (q *Queue) rank(p QueuePosition) (users int64) {
 	return users
 }
 
-// after returns the serving position that activates n more users. n must be positive.
-func (q *Queue) after(n int64) QueuePosition {
-	if q.Serving == q.end() {
+// After returns the serving position that activates n more users. n must be positive.
+func (q *Queue) After(n int64) QueuePosition {
+	if q.Serving == q.End() {
 		return q.Serving
 	}
-	rank := q.rank(q.Serving) + n
+	rank := q.Rank(q.Serving) + n
 	for i, size := range q.Sizes {
 		if rank < size {
 			draw, _ := bits.Div64(uint64(rank), 0, uint64(size))
-			return QueuePosition{q.firstCohort() + uint32(i), draw + 1}
+			return QueuePosition{q.FirstCohort() + uint32(i), draw + 1}
 		}
 		rank -= size
 	}
-	return q.end()
+	return q.End()
 }
 
-func (q *Queue) canClose() bool { return len(q.Sizes) <= maxCohorts && q.Open < math.MaxUint32-1 }
+// CanClose reports whether the queue has room for another cohort.
+func (q *Queue) CanClose() bool { return len(q.Sizes) <= MaxCohorts && q.Open < math.MaxUint32-1 }
 
-func (q *Queue) valid() bool {
+// Valid reports whether a decoded queue keeps its invariants and bounds.
+func (q *Queue) Valid() bool {
 	n := len(q.Sizes)
-	return q.ID != 0 && q.Open < math.MaxUint32 && !q.end().before(q.Serving) &&
-		n <= maxCohorts+1 && n == int(q.Open-min(q.Serving.Cohort, q.Open))+1 &&
-		slices.Min(q.Sizes) >= 0 && slices.Max(q.Sizes) <= maxCohortSize
+	return q.ID != 0 && q.Open < math.MaxUint32 && !q.End().Before(q.Serving) &&
+		n <= MaxCohorts+1 && n == int(q.Open-min(q.Serving.Cohort, q.Open))+1 &&
+		slices.Min(q.Sizes) >= 0 && slices.Max(q.Sizes) <= MaxCohortSize
 }
 
-// queueRecord is a Queue with the history that a new leader needs for the serving rule.
-type queueRecord struct {
-	Queue Queue
-	// FirstJoin is when the open cohort was first not empty, or 0.
-	FirstJoin Time
-	// Recent holds the activations of the last arrivalWindowMS. The elements are immutable.
-	Recent []activation
-	// Totals since the start of the queue. Orders and Units leave out the orders that ended within
-	// withdrawalMS. Released counts the other cancelled orders, and the expired ones.
-	Activated, Orders, Units, Released int64
-}
+// SketchSize gives estimates a standard error of about 3 %.
+const SketchSize = 1024
 
-type activation struct {
-	At    Time
-	Users int64
-}
+// Sketch holds the SketchSize smallest hashes of the users of a cohort, sorted (a KMV sketch). A
+// user has one hash per queue, and so counts once after any number of joins on any nodes.
+type Sketch []uint64
 
-// AdvanceQueue is one step of a queue. The leader proposes it. A repeated or late step is harmless:
-// sizes and the serving position only grow, and a cohort closes once.
-type AdvanceQueue struct {
-	SKU   string
-	Queue uint64
-	// Size and Close refer to Cohort. They have no effect unless that cohort is open.
-	Cohort  uint32
-	Size    int64
-	Close   bool
-	Serving QueuePosition
-}
-
-// Kind implements [Request].
-func (*AdvanceQueue) Kind() Kind { return KindAdvanceQueue }
-
-// Target implements [Request].
-func (c *AdvanceQueue) Target() Target { return skuTarget(c.SKU) }
-
-// Head implements [Command].
-func (*AdvanceQueue) Head() *Meta { return nil }
-
-func (c *AdvanceQueue) fields(codec *Codec) {
-	codec.byReflection(c)
-	codec.Check(len(PublicName(c.SKU)) <= MaxNameBytes, "SKU too long")
-}
-
-func (c *AdvanceQueue) apply(l *Ledger) Outcome {
-	if l.broken {
-		return refuse(Frozen)
-	}
-	step := *c
-	if l.now < l.spec.OpensAt {
-		// The opening was postponed while the step was in flight.
-		step.Close, step.Serving = false, QueuePosition{}
-	}
-	if r := l.queue; r != nil && r.Queue.ID == c.Queue {
-		before := r.Activated
-		*r = r.advanced(&step, l.now)
-		l.transitions().Activated += r.Activated - before
-	}
-	return Outcome{Code: OK}
-}
-
-// advanced returns the record after a step. Users who joined in front of the serving position count
-// as activated, too.
-func (r queueRecord) advanced(c *AdvanceQueue, now Time) queueRecord {
-	q := &r.Queue
-	served := q.rank(q.Serving)
-	if c.Cohort == q.Open {
-		q.Sizes = slices.Clone(q.Sizes)
-		q.Sizes[len(q.Sizes)-1] = max(q.openSize(), min(c.Size, maxCohortSize))
-		if r.FirstJoin == 0 && q.openSize() > 0 {
-			r.FirstJoin = now
-		}
-		if c.Close && q.canClose() {
-			q.Open, q.Sizes, r.FirstJoin = q.Open+1, append(q.Sizes, 0), 0
-		}
-	}
-	if q.Serving.before(c.Serving) && !q.end().before(c.Serving) {
-		q.Serving = c.Serving
-	}
-	users := q.rank(q.Serving) - served
-	q.Sizes = q.Sizes[min(q.Serving.Cohort, q.Open)-q.firstCohort():]
-	if users > 0 {
-		recent := r.Recent
-		for len(recent) >= maxActivations || len(recent) > 0 && now >= recent[0].At.Add(arrivalWindowMS) {
-			recent = recent[1:]
-		}
-		r.Recent = append(slices.Clip(recent), activation{now, users})
-		r.Activated += min(users, MaxStock-r.Activated)
-	}
-	return r
-}
-
-// HasQueue reports whether orders need a ticket.
-func (l *Ledger) HasQueue() bool { return l.spec.Queue }
-
-// switchQueue creates or drops the queue when the spec has turned it on or off. It replaces a queue
-// that has begun when the spec has set a new opening, because everyone who joins before an opening
-// must have the same chance.
-func (l *Ledger) switchQueue(before *Spec) {
-	reopens := before.Queue && l.now < l.spec.OpensAt && l.queue.Queue.begun()
-	if l.spec.Queue == before.Queue && !reopens {
-		return
-	}
-	l.allocTables()
-	l.queue = nil
-	if l.spec.Queue {
-		l.queue = &queueRecord{Queue: Queue{ID: l.index, Sizes: []int64{0}}}
+// Add adds a user's hash.
+func (s *Sketch) Add(user uint64) {
+	if i, found := slices.BinarySearch(*s, user); !found && i < SketchSize {
+		*s = slices.Insert((*s)[:min(len(*s), SketchSize-1)], i, user)
 	}
 }
 
-// admits reports whether t is an active ticket of this queue.
-func (q *Queue) admits(t *Ticket) bool {
-	return t != nil && t.Queue == q.ID && q.Active(t.QueuePosition)
-}
-
-func (q *Queue) refuseTicket(t *Ticket) Outcome {
-	if t == nil || t.Queue != q.ID {
-		return refuse(TicketRequired)
+// Size estimates the number of distinct users. It is exact below SketchSize.
+func (s Sketch) Size() int64 {
+	if len(s) < SketchSize {
+		return int64(len(s))
 	}
-	return refuseWith(TicketNotActive, Detail{Ahead: q.Ahead(t.QueuePosition)})
+	return int64(min(max(SketchSize, (SketchSize-1)*0x1p64/float64(s[SketchSize-1])), MaxCohortSize))
 }
 
-// cohortKey numbers the cohorts of all queues of a SKU in the order of time. A queue closes at most
-// one cohort per log entry, so the ID of the next queue is not below any of its keys.
-func cohortKey(queue uint64, cohort uint32) uint64 { return queue + uint64(cohort) }
+// FrontSize is the most units for which the leader picks individual users; see giveHeadStart.
+const FrontSize = 256
 
-// covers reports whether the order was placed with a ticket of this queue. The end of any other
-// order, such as a return from an earlier sale, must not cost its user a place. r may be nil.
-func (r *queueRecord) covers(order *row) bool { return r != nil && order.firstVersion > r.Queue.ID }
+// Front holds the first FrontSize of a set of positions, sorted.
+type Front []QueuePosition
 
-// useUpTickets sends a user who has given units back to the end of the queue. Only tickets of the
-// open cohort and of later ones stay valid, so tickets collected in advance are used up too.
-func (l *Ledger) useUpTickets(user uint32) {
-	l.hash -= l.users.hash(user)
-	l.users.validFrom.set(uint64(user), cohortKey(l.queue.Queue.ID, l.queue.Queue.Open))
-	l.hash += l.users.hash(user)
-}
-
-// ticketUsed reports whether useUpTickets has invalidated the order's ticket, which is not nil.
-func (l *Ledger) ticketUsed(d *demand) bool {
-	return d.known && cohortKey(d.ticket.Queue, d.ticket.Cohort) < l.users.firstValidTicket(d.user)
-}
-
-// spareUnits returns the available units less one for each user who waits. It may be negative.
-func (l *Ledger) spareUnits() int64 {
-	if l.queue == nil {
-		return l.available
+// Add adds a position.
+func (f *Front) Add(p QueuePosition) {
+	if len(*f) == FrontSize && !p.Before((*f)[FrontSize-1]) {
+		return // In a long queue, this holds for most polls.
 	}
-	return l.available - l.queue.Queue.Ahead(l.queue.Queue.end())
-}
-
-// countOrder ignores a nil record.
-func (r *queueRecord) countOrder(qty int64) {
-	if r != nil {
-		r.Orders++
-		r.Units += min(qty, MaxStock-r.Units)
+	if i, found := slices.BinarySearchFunc(*f, p, QueuePosition.compare); !found {
+		*f = slices.Insert((*f)[:min(len(*f), FrontSize-1)], i, p)
 	}
 }
 
-// countEnd updates the totals after a cancellation, an expiry or a return.
-func (r *queueRecord) countEnd(order *row) {
-	switch {
-	case order.state == StateConfirmed: // A partial return does not end the order.
-	case order.state != StateExpired && order.ended < order.created.Add(withdrawalMS):
-		qty, _ := order.asPlaced()
-		r.Orders--
-		r.Units = max(r.Units-qty, r.Orders)
-	case order.state != StateReturned:
-		r.Released++
-	}
+// QueueState is the leader's answer to a SyncQueue. ID is 0 if the SKU has no queue.
+type QueueState struct {
+	Queue
+	ThinkMS           int32
+	OpensAt, ClosesAt Time
+	// Units counts the available and held units, less the shortfall.
+	Units int64
+	// A user with more than Likely users ahead will probably get no unit.
+	Likely int64
+	// PollRate is the number of polls per second that all nodes together can answer.
+	PollRate int64
+	// SoldOutPollMS is the pause between the polls of an active user while Units is 0.
+	SoldOutPollMS int64
+	// Now is the leader's clock.
+	Now Time
 }
 
-func (d *digest) queue(r *queueRecord) {
-	q := &r.Queue
-	d.words(q.ID, uint64(q.Open), uint64(q.Serving.Cohort), q.Serving.Draw, uint64(len(q.Sizes)), uint64(len(r.Recent)))
-	d.ints(q.Sizes...)
-	d.ints(int64(r.FirstJoin), r.Activated, r.Orders, r.Units, r.Released)
-	for _, a := range r.Recent {
-		d.ints(int64(a.At), a.Users)
-	}
+// QueuePosition encodes or decodes a cohort and a draw.
+func (c *Codec) QueuePosition(p *QueuePosition) {
+	Uint(c, &p.Cohort, math.MaxUint32)
+	Uint(c, &p.Draw, math.MaxUint64)
 }
 
-// validQueue reports whether the queue of a restored ledger matches its spec.
-func (h *ledgerHead) validQueue() bool {
-	r := h.Queue
-	if r == nil || !h.Spec.Queue {
-		return r == nil && !h.Spec.Queue
+// Ticket encodes or decodes a ticket without its signature.
+func (c *Codec) Ticket(t *Ticket) {
+	c.Array(3)
+	Uint(c, &t.Queue, math.MaxUint64)
+	c.QueuePosition(&t.QueuePosition)
+}
+
+func (c *Codec) queueState(s *QueueState) {
+	c.Array(13)
+	Uint(c, &s.ID, math.MaxUint64)
+	Uint(c, &s.Open, math.MaxUint32)
+	c.QueuePosition(&s.Serving)
+	for i := range Slice(c, &s.Sizes, MaxCohorts+1) {
+		c.Int(&s.Sizes[i])
 	}
-	return r.Queue.valid() && r.Queue.ID <= h.Index && len(r.Recent) <= maxActivations &&
-		min(r.Activated, r.Orders, r.Units, r.Released) >= 0 && max(r.Activated, r.Units) <= MaxStock
+	c.Int32(&s.ThinkMS)
+	c.Time(&s.OpensAt)
+	c.Time(&s.ClosesAt)
+	c.Int(&s.Units)
+	c.Int(&s.Likely)
+	c.Int(&s.PollRate)
+	c.Int(&s.SoldOutPollMS)
+	c.Time(&s.Now)
 }

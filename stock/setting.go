@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"math"
 	"strings"
+
+	"holdfast/stock/internal/statehash"
 )
 
 // SKUSetting is a row of the table of a SKU's settings.
@@ -151,7 +153,7 @@ func (c *Codec) setting(field any) {
 	case *int64:
 		c.Int(v)
 	case *int32:
-		c.int32(v)
+		c.Int32(v)
 	case *bool:
 		c.Bool(v)
 	case *Time:
@@ -220,7 +222,7 @@ func (s *SKUSetting) invalidIn(spec *Spec) string {
 // Check runs the checks that need no stored setting, and returns its result like Spec.Check. The
 // ledger checks the whole spec again after it has applied the patch.
 func (p *Patch) Check() (field, reason string) {
-	alone := p.applyTo(Spec{})
+	alone := p.ApplyTo(Spec{})
 	for _, setting := range skuSettings {
 		if !setting.checksPatch {
 			continue
@@ -232,19 +234,20 @@ func (p *Patch) Check() (field, reason string) {
 	return "", ""
 }
 
-func (p *Patch) applyTo(s Spec) Spec {
+// ApplyTo returns s with all settings of the patch, including the immutable ones.
+func (p *Patch) ApplyTo(s Spec) Spec {
 	for _, setting := range skuSettings {
 		setting.field.apply(p, &s)
 	}
 	return s
 }
 
-// update applies the mutable settings to the spec of an existing SKU. It also returns the names of
+// Update applies the mutable settings to the spec of an existing SKU. It also returns the names of
 // the other settings that the patch would change.
-func (p *Patch) update(s Spec) (next Spec, fixed []string) {
-	wanted := p.applyTo(s)
+func (p *Patch) Update(s Spec) (next Spec, fixed []string) {
+	wanted := p.ApplyTo(s)
 	next = s
-	if wanted.shadowTTL() == s.shadowTTL() { // The patch may spell out the default.
+	if wanted.ShadowTTL() == s.ShadowTTL() { // The patch may spell out the default.
 		wanted.ShadowTTLMS = s.ShadowTTLMS
 	}
 	for _, setting := range skuSettings {
@@ -258,9 +261,9 @@ func (p *Patch) update(s Spec) (next Spec, fixed []string) {
 	return next, fixed
 }
 
-// differsSpec returns the API names of the fields that differ, or nil. A setting is equal if its
-// stored values are, or the values that clients see.
-func differsSpec(a, b *Spec) (names []string) {
+// SpecDifferences returns the API names of the fields that differ, or nil. A setting is equal if
+// its stored values are, or the values that clients see.
+func SpecDifferences(a, b *Spec) (names []string) {
 	if a.Stock != b.Stock {
 		names = append(names, "stock")
 	}
@@ -293,10 +296,10 @@ func (p *Patch) usedRows() int {
 	return n
 }
 
-// spec encodes or decodes [name, stock, [setting, ...]]. A decoder needs a zero Spec.
-func (c *Codec) spec(s *Spec) {
+// Spec encodes or decodes [name, stock, [setting, ...]]. A decoder needs a zero Spec.
+func (c *Codec) Spec(s *Spec) {
 	c.Array(3)
-	c.skuName(&s.SKU)
+	c.SKUName(&s.SKU)
 	c.Int(&s.Stock)
 	n := c.Len(s.usedRows(), len(skuSettings))
 	for _, setting := range skuSettings[:n] {
@@ -305,8 +308,8 @@ func (c *Codec) spec(s *Spec) {
 	c.Check(n == 0 || !skuSettings[n-1].field.isZero(s), "settings end with a zero")
 }
 
-// patch encodes or decodes [setting or nil, ...]. A decoder needs a zero Patch.
-func (c *Codec) patch(p *Patch) {
+// Patch encodes or decodes [setting or nil, ...]. A decoder needs a zero Patch.
+func (c *Codec) Patch(p *Patch) {
 	n := c.Len(p.usedRows(), len(skuSettings))
 	for _, setting := range skuSettings[:n] {
 		value := setting.field.patchValue(p)
@@ -323,7 +326,7 @@ func (c *Codec) patch(p *Patch) {
 
 func (c *Codec) sku(s *SKU) {
 	c.Array(16)
-	c.spec(&s.Spec)
+	c.Spec(&s.Spec)
 	Uint(c, &s.Number, math.MaxUint32)
 	c.Int(&s.Available)
 	c.Int(&s.Held)
@@ -337,65 +340,49 @@ func (c *Codec) sku(s *SKU) {
 	c.Time(&s.CreatedAt)
 	c.Time(&s.DeletedAt)
 	c.Int(&s.Entries)
-	c.hash(&s.Commitment)
+	c.Hash(&s.Commitment)
 	c.Time(&s.DrawsAt)
 }
 
-func (d *digest) spec(s *Spec) {
+// AddToHash mixes the spec into a state hash.
+func (s *Spec) AddToHash(d *statehash.Digest) {
 	n := s.usedRows()
-	d.texts(s.SKU)
-	d.ints(s.Stock, int64(n))
+	d.Texts(s.SKU)
+	d.Ints(s.Stock, int64(n))
 	for _, setting := range skuSettings[:n] {
 		switch v := setting.In(s).(type) {
 		case *string:
-			d.texts(*v)
+			d.Texts(*v)
 		case *Pools:
-			d.texts(string(*v))
+			d.Texts(string(*v))
 		case *Waves:
-			d.texts(string(*v))
+			d.Texts(string(*v))
 		case *AutoFreeze:
-			d.ints(int64(v.MinOrders), int64(v.MaxAbandonedPercent), int64(v.MaxUnitsPerMinute))
+			d.Ints(int64(v.MinOrders), int64(v.MaxAbandonedPercent), int64(v.MaxUnitsPerMinute))
 		default:
-			d.ints(settingNumber(v))
+			d.Ints(settingNumber(v))
 		}
 	}
 }
 
-// specsHash returns the hash of a ledger's spec and of the spec that it was created with.
-func specsHash(spec, creation *Spec) digest {
-	var d digest
-	d.spec(spec)
+// SpecsHash returns the hash of a ledger's spec and of the spec that it was created with.
+func SpecsHash(spec, creation *Spec) statehash.Digest {
+	var d statehash.Digest
+	spec.AddToHash(&d)
 	if *creation != *spec {
-		d.spec(creation)
+		creation.AddToHash(&d)
 	}
 	return d
 }
 
-// typicalSpecBytes is enough to encode most specs without growing the buffer.
-const typicalSpecBytes = 64
-
 // MarshalMsgpack makes the msgpack library use the Codec, so that the value has the same encoding
 // inside a struct that the library encodes, such as the head of a ledger. It does not report a
 // value beyond its limit; the decoder rejects that.
-func (s Spec) MarshalMsgpack() ([]byte, error)  { return encodeWith((*Codec).spec, &s), nil }
-func (s SKU) MarshalMsgpack() ([]byte, error)   { return encodeWith((*Codec).sku, &s), nil }
-func (p Patch) MarshalMsgpack() ([]byte, error) { return encodeWith((*Codec).patch, &p), nil }
+func (s Spec) MarshalMsgpack() ([]byte, error)  { return Encode((*Codec).Spec, &s), nil }
+func (s SKU) MarshalMsgpack() ([]byte, error)   { return Encode((*Codec).sku, &s), nil }
+func (p Patch) MarshalMsgpack() ([]byte, error) { return Encode((*Codec).Patch, &p), nil }
 
 // UnmarshalMsgpack is the inverse of MarshalMsgpack.
-func (s *Spec) UnmarshalMsgpack(b []byte) error  { return decodeWith((*Codec).spec, b, s) }
-func (s *SKU) UnmarshalMsgpack(b []byte) error   { return decodeWith((*Codec).sku, b, s) }
-func (p *Patch) UnmarshalMsgpack(b []byte) error { return decodeWith((*Codec).patch, b, p) }
-
-func encodeWith[T any](fields func(*Codec, *T), v *T) []byte {
-	c := NewEncoder(make([]byte, 0, typicalSpecBytes))
-	fields(c, v)
-	return c.Bytes()
-}
-
-func decodeWith[T any](fields func(*Codec, *T), b []byte, v *T) error {
-	var zero T
-	*v = zero
-	c := NewDecoder(b)
-	fields(c, v)
-	return c.End()
-}
+func (s *Spec) UnmarshalMsgpack(b []byte) error  { return Decode((*Codec).Spec, b, s) }
+func (s *SKU) UnmarshalMsgpack(b []byte) error   { return Decode((*Codec).sku, b, s) }
+func (p *Patch) UnmarshalMsgpack(b []byte) error { return Decode((*Codec).Patch, b, p) }

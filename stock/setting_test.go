@@ -8,6 +8,8 @@ import (
 	"regexp"
 	"slices"
 	"testing"
+
+	"holdfast/stock/internal/formattest"
 )
 
 // fieldAt returns the name of the field of a struct that pointer refers to.
@@ -41,7 +43,7 @@ func TestEveryFieldOfASpecHasOneRow(t *testing.T) {
 			}
 		}
 	}
-	if len(skuSettings)+len([]string{"stock"}) > maxDiffers {
+	if len(skuSettings)+len([]string{"stock"}) > MaxDiffers {
 		t.Error("a refusal cannot list all settings; raise maxDiffers")
 	}
 }
@@ -49,7 +51,7 @@ func TestEveryFieldOfASpecHasOneRow(t *testing.T) {
 // recoded encodes a value and decodes it again.
 func recoded[T any](t *testing.T, fields func(*Codec, *T), v T) (decoded T) {
 	t.Helper()
-	if err := decodeWith(fields, encodeWith(fields, &v), &decoded); err != nil {
+	if err := Decode(fields, Encode(fields, &v), &decoded); err != nil {
 		t.Fatal(err)
 	}
 	return decoded
@@ -66,25 +68,25 @@ func TestEverySetting(t *testing.T) {
 				t.Error("the Go client omits a zero, so 0 must be the default or invalid")
 			}
 			zero, changed := Spec{SKU: "tea"}, Spec{SKU: "tea"}
-			populate(reflect.ValueOf(s.In(&changed)).Elem())
-			if got := differsSpec(&zero, &changed); !slices.Equal(got, []string{s.Name}) {
+			formattest.Populate(reflect.ValueOf(s.In(&changed)).Elem())
+			if got := SpecDifferences(&zero, &changed); !slices.Equal(got, []string{s.Name}) {
 				t.Errorf("differs: %v", got)
 			}
-			if specsHash(&zero, &zero) == specsHash(&changed, &changed) || specsHash(&zero, &zero) == specsHash(&zero, &changed) {
+			if SpecsHash(&zero, &zero) == SpecsHash(&changed, &changed) || SpecsHash(&zero, &zero) == SpecsHash(&zero, &changed) {
 				t.Error("it has no part in the hash")
 			}
-			if got := recoded(t, (*Codec).spec, changed); got != changed {
+			if got := recoded(t, (*Codec).Spec, changed); got != changed {
 				t.Errorf("decoded as %+v", got)
 			}
 			var patch Patch
-			populate(reflect.ValueOf(s.InPatch(&patch)).Elem())
-			patch = recoded(t, (*Codec).patch, patch)
-			if got := patch.applyTo(zero); got != changed {
+			formattest.Populate(reflect.ValueOf(s.InPatch(&patch)).Elem())
+			patch = recoded(t, (*Codec).Patch, patch)
+			if got := patch.ApplyTo(zero); got != changed {
 				t.Errorf("the decoded patch gives %+v", got)
 			}
 			reflect.ValueOf(s.InPatch(&patch)).Elem().Elem().SetZero()
-			patch = recoded(t, (*Codec).patch, patch)
-			if got := patch.applyTo(changed); got != zero {
+			patch = recoded(t, (*Codec).Patch, patch)
+			if got := patch.ApplyTo(changed); got != zero {
 				t.Errorf("a patch with a zero gives %+v", got)
 			}
 		})
@@ -119,7 +121,7 @@ func TestEverySettingKeepsItsRange(t *testing.T) {
 func TestANewRowChangesNoOtherSKU(t *testing.T) {
 	spec, patch := DefaultSpec("tea"), Patch{MaxQty: new(int64(2))}
 	encode := func() []byte {
-		return fmt.Append(encodeWith((*Codec).spec, &spec), encodeWith((*Codec).patch, &patch), specsHash(&spec, &spec))
+		return fmt.Append(Encode((*Codec).Spec, &spec), Encode((*Codec).Patch, &patch), SpecsHash(&spec, &spec))
 	}
 	withLastRow, table := encode(), skuSettings
 	defer func() { skuSettings = table }()
@@ -145,16 +147,8 @@ func TestSettingsHaveOneEncoding(t *testing.T) {
 		"a patch of the mode":    {new(Patch), []any{1, 5}, nil},
 		"a patch beyond the end": {new(Patch), tooMany, ErrMalformed},
 	} {
-		if err := c.into.UnmarshalMsgpack(marshal(c.value)); !errors.Is(err, c.want) {
+		if err := c.into.UnmarshalMsgpack(Marshal(c.value)); !errors.Is(err, c.want) {
 			t.Errorf("%s: %v, want %v", name, err, c.want)
 		}
-	}
-}
-
-// A hash mark hashes every changed SKU while its actor waits.
-func TestHashOfALedgerDoesNotAllocate(t *testing.T) {
-	l := newLedger(DefaultSpec("tea"), 1, 1, MaxIssuer, DefaultSettings(), nil)
-	if n := testing.AllocsPerRun(10, func() { l.Hash() }); n != 0 {
-		t.Errorf("%v allocations", n)
 	}
 }

@@ -62,11 +62,11 @@ type SKU struct {
 }
 
 // Effective is Spec.Effective with the times that follow from the SKU's history.
-func (s *SKU) Effective() Spec { return s.Spec.Effective().withTimes(s.CreatedAt, s.DrawsAt) }
+func (s *SKU) Effective() Spec { return s.Spec.Effective().WithTimes(s.CreatedAt, s.DrawsAt) }
 
-// withTimes fills in draw_at and the start of each wave. The result may not pass Check.
-func (s Spec) withTimes(created, drawsAt Time) Spec {
-	s.DrawAt, s.Waves = cmp.Or(drawsAt, s.DrawAt), WavesOf(s.Waves.from(created)...)
+// WithTimes fills in draw_at and the start of each wave. The result may not pass Check.
+func (s Spec) WithTimes(created, drawsAt Time) Spec {
+	s.DrawAt, s.Waves = cmp.Or(drawsAt, s.DrawAt), WavesOf(s.Waves.From(created)...)
 	return s
 }
 
@@ -205,20 +205,6 @@ func (s *Settings) Check() (field, reason string) {
 		return "sold_retention_ms", "must be 1 to 315360000000"
 	}
 	return "", ""
-}
-
-func (s *Settings) refusal() Outcome {
-	if field, reason := s.Check(); field != "" {
-		return invalid(field, reason)
-	}
-	return Outcome{}
-}
-
-func orDefault(limit, fallback int) int {
-	if limit > 0 {
-		return limit
-	}
-	return fallback
 }
 
 // Mode determines when an order deducts stock.

@@ -240,7 +240,7 @@ func checkQueue(s *Spec) string {
 		return "requires limit_per_user"
 	case s.Queue && s.Mode == ModeOnPayment:
 		return "is not allowed in mode on_payment"
-	case s.Queue && s.allocates():
+	case s.Queue && s.Allocates():
 		return "is not allowed with ranks or waves"
 	}
 	return ""
@@ -253,10 +253,6 @@ func checkThink(s *Spec) string {
 	return ""
 }
 
-// lateRange is the reason for a late_payment_ms above the shard's retention. The table cannot check
-// that, because the retention is not part of the Spec and may be lowered later.
-const lateRange = "must be 0 to retention_ms"
-
 // MaxHold returns MaxHoldMS or its default.
 func (s *Spec) MaxHold() int64 { return max(s.MaxHoldMS, s.HoldTTLMS) }
 
@@ -265,6 +261,20 @@ func (s *Spec) MaxHold() int64 { return max(s.MaxHoldMS, s.HoldTTLMS) }
 func (s *Spec) Effective() Spec {
 	effective := *s
 	effective.MaxHoldMS = s.MaxHold()
-	effective.ShadowTTLMS = s.shadowTTL()
+	effective.ShadowTTLMS = s.ShadowTTL()
 	return effective
+}
+
+// MinDeleteAfterMS bounds Spec.DeleteAfterMS, unless it is 0.
+const MinDeleteAfterMS = 1000
+
+func checkDeleteAfter(s *Spec) string {
+	switch {
+	case s.DeleteAfterMS == 0:
+	case s.DeleteAfterMS < MinDeleteAfterMS || s.DeleteAfterMS > MaxRetentionMS:
+		return "must be 0, or 1000 to 315360000000"
+	case s.ClosesAt == 0:
+		return "requires closes_at"
+	}
+	return ""
 }

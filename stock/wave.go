@@ -41,12 +41,12 @@ func WavesOf(list ...Wave) Waves {
 	if len(list) == 0 {
 		return ""
 	}
-	return Waves(encodeWith((*Codec).waves, &list))
+	return Waves(Encode((*Codec).waves, &list))
 }
 
 // List is the inverse of WavesOf. It returns nil for any other string.
 func (w Waves) List() (list []Wave) {
-	if w == "" || decodeWith((*Codec).waves, []byte(w), &list) != nil {
+	if w == "" || Decode((*Codec).waves, []byte(w), &list) != nil {
 		return nil
 	}
 	return list
@@ -66,8 +66,8 @@ func (c *Codec) waves(list *[]Wave) {
 	}
 }
 
-// from returns the waves of a SKU that was created at a time, each with its OpensAt.
-func (w Waves) from(created Time) []Wave {
+// From returns the waves of a SKU that was created at a time, each with its OpensAt.
+func (w Waves) From(created Time) []Wave {
 	list := w.List()
 	for i := range list {
 		if list[i].Relative {
@@ -118,80 +118,4 @@ func checkWaves(s *Spec) string {
 		return "is not allowed in mode on_payment"
 	}
 	return CheckWaves(s.Waves.List())
-}
-
-// allWaves, wave, waveNumber and fitsWave accept a nil allocation.
-func (a *allocation) allWaves() []Wave {
-	if a == nil {
-		return nil
-	}
-	return a.waves
-}
-
-// noWave must stay zero. It is always open and has no cap.
-var noWave Wave
-
-// wave returns the wave with a number, which starts at 1, or noWave for 0.
-func (a *allocation) wave(number uint8) *Wave {
-	if number == 0 {
-		return &noWave
-	}
-	return &a.waves[number-1]
-}
-
-// waveNumber returns 0 if no wave has the name.
-func (a *allocation) waveNumber(name string) uint8 {
-	return uint8(1 + slices.IndexFunc(a.allWaves(), func(w Wave) bool { return w.Name == name }))
-}
-
-func (l *Ledger) waveOf(d *demand) *Wave { return l.allocation.wave(l.entryOf(d).wave) }
-
-// fitsWave reports whether the wave's cap allows more units.
-func (a *allocation) fitsWave(number uint8, units int64) bool {
-	limit := a.wave(number).Cap
-	return limit == 0 || units <= limit-a.Taken[number-1]
-}
-
-// addToWave counts units that an order has taken. Negative units were released or returned.
-func (l *Ledger) addToWave(r *row, units int64) {
-	if r.entry.wave != 0 {
-		l.allocation.Taken[r.entry.wave-1] += units
-	}
-}
-
-// firstOpening returns the time before which the SKU refuses every order, or 0.
-func (l *Ledger) firstOpening() Time {
-	waves := l.allocation.allWaves()
-	if len(waves) == 0 {
-		return l.spec.OpensAt
-	}
-	first := waves[0].OpensAt
-	for _, w := range waves {
-		first = min(first, w.OpensAt)
-	}
-	if first <= l.createdAt {
-		return l.spec.OpensAt
-	}
-	return max(first, l.spec.OpensAt)
-}
-
-// waveToAnnounce returns the number of a wave whose event is due at a time, or 0. While the entries
-// could take all available units, no further buyers are needed, and no higher incentive.
-func (l *Ledger) waveToAnnounce(now Time) uint8 {
-	a := l.allocation
-	if l.frozen || now < l.spec.OpensAt || l.closed(now) || l.available <= a.units {
-		return 0
-	}
-	for i := range a.waves {
-		if a.Announced&(1<<i) == 0 && now >= a.waves[i].OpensAt {
-			return uint8(i + 1)
-		}
-	}
-	return 0
-}
-
-func (l *Ledger) announceWave() {
-	number := l.waveToAnnounce(l.now)
-	l.allocation.Announced |= 1 << (number - 1)
-	l.recordWaveOpened(l.allocation.wave(number))
 }

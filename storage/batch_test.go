@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 func TestBatchHasTheNewestVersionOfEachSKU(t *testing.T) {
@@ -42,9 +43,9 @@ func TestBatchContinuesAfterChunksWithFewRows(t *testing.T) {
 	t.Parallel()
 	const orders = 5000
 	book := soldBook(t, 1, orders)
-	at := book.Begin(stock.Header{}, book.Index()+1)
+	at := book.Begin(ledger.Header{}, book.Index()+1)
 	for _, o := range book.Ledger(1).Orders() {
-		book.Apply(at, &stock.Cancel{Order: o.ID})
+		book.Apply(at, &ledger.Cancel{Order: o.ID})
 	}
 	f := shardFlusher{ShardConfig: ShardConfig{Source: bookSource{book: book}}, cfg: &Config{batchRows: 2 * orders}}
 	c, err := f.read(t.Context())

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 	"holdfast/storage/mysqltest"
 	"holdfast/storage/pgtest"
 )
@@ -135,20 +136,20 @@ func BenchmarkCatchUp(b *testing.B) {
 // bookSource implements only Changes.
 type bookSource struct {
 	Source
-	book *stock.Book
+	book *ledger.Book
 }
 
 func (s bookSource) Changes(_ context.Context, since uint64, limit int) (stock.Changes, error) {
-	return s.book.Changes(stock.Span{Since: since, Limit: limit, Durable: since}), nil
+	return s.book.Changes(ledger.Span{Since: since, Limit: limit, Durable: since}), nil
 }
 
 // soldBook returns a shard whose orders follow Zipf's law, in log entries of 200 commands.
-func soldBook(b testing.TB, skus, orders int) *stock.Book {
-	book, commands := stock.NewBook(), 0
+func soldBook(b testing.TB, skus, orders int) *ledger.Book {
+	book, commands := ledger.NewBook(), 0
 	var at stock.Position
-	apply := func(c stock.Command) {
+	apply := func(c ledger.Command) {
 		if commands%200 == 0 {
-			at = book.Begin(stock.Header{Clock: stock.Time(1_700_000_000_000 + commands)}, book.Index()+1)
+			at = book.Begin(ledger.Header{Clock: stock.Time(1_700_000_000_000 + commands)}, book.Index()+1)
 		}
 		commands++
 		if out := book.Apply(at, c); out.Code != stock.OK {
@@ -159,16 +160,16 @@ func soldBook(b testing.TB, skus, orders int) *stock.Book {
 	for i := range partitions {
 		partitions[i] = stock.Partition(i)
 	}
-	apply(&stock.Init{Partitions: partitions, Settings: stock.DefaultSettings()})
+	apply(&ledger.Init{Partitions: partitions, Settings: stock.DefaultSettings()})
 	for i := range skus {
 		name := fmt.Sprint("sneaker-", i)
 		spec := stock.Spec{SKU: name, Stock: int64(orders), Mode: stock.ModeHold, HoldTTLMS: 600_000, MaxQty: 1}
-		apply(&stock.Create{Meta: stock.Meta{Key: name}, Spec: spec})
+		apply(&ledger.Create{Meta: ledger.Meta{Key: name}, Spec: spec})
 	}
 	zipf := rand.NewZipf(rand.New(rand.NewPCG(1, 2)), 1.1, 1, uint64(skus-1))
 	for i := range uint64(orders) {
 		o := benchmarkOrder(i, 1)
-		apply(&stock.Place{Meta: stock.Meta{Key: o.Key}, SKU: fmt.Sprint("sneaker-", zipf.Uint64()), User: o.User, Qty: 1})
+		apply(&ledger.Place{Meta: ledger.Meta{Key: o.Key}, SKU: fmt.Sprint("sneaker-", zipf.Uint64()), User: o.User, Qty: 1})
 	}
 	return book
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // erase erases users in one log entry, also from the evicted orders that the sink must have.
@@ -47,7 +48,7 @@ func TestErasureCoversTheEarlierOrdersOfItsShard(t *testing.T) {
 		mustClose(t, mustOpen(t, config(sink, m, other)))
 		m.evict(m.at())
 		users := []string{odd, "ada", m.gone[0].User}
-		for len(users) < stock.MaxPendingErasures {
+		for len(users) < ledger.MaxPendingErasures {
 			users = append(users, fmt.Sprint("user-", 2*len(users)))
 		}
 		m.placeFor("ada")

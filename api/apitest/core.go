@@ -11,17 +11,18 @@ import (
 
 	"holdfast/cluster/cart"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
-// Core implements api.Core. It applies commands immediately to one real stock.Book.
+// Core implements api.Core. It applies commands immediately to one real ledger.Book.
 type Core struct {
 	// Before, if set, runs first. If its outcome has a code, Do returns that outcome.
-	Before func(ctx context.Context, r stock.Request) stock.Outcome
+	Before func(ctx context.Context, r ledger.Request) stock.Outcome
 
 	entry *cart.Entry
 
 	mu    sync.Mutex // guards book and index
-	book  *stock.Book
+	book  *ledger.Book
 	index uint64
 	now   func() stock.Time
 	calls atomic.Int64
@@ -32,14 +33,14 @@ const issuer = 20_172_887
 
 // NewCore returns a core without SKUs whose log time is now().
 func NewCore(now func() stock.Time) *Core {
-	c := &Core{book: stock.NewBook(), now: now}
+	c := &Core{book: ledger.NewBook(), now: now}
 	c.entry = cart.New(cart.Config{Forwarder: (*ledgers)(c)})
 	all := make([]stock.Partition, stock.Partitions)
 	for i := range all {
 		all[i] = stock.Partition(i)
 	}
-	c.apply(&stock.Init{Issuer: issuer, Partitions: all, Settings: stock.DefaultSettings()})
-	c.book.Apply(stock.Position{Index: c.index, Now: c.book.Now()}, &stock.RaiseLevel{Level: stock.Level})
+	c.apply(&ledger.Init{Issuer: issuer, Partitions: all, Settings: stock.DefaultSettings()})
+	c.book.Apply(stock.Position{Index: c.index, Now: c.book.Now()}, &ledger.RaiseLevel{Level: stock.Level})
 	return c
 }
 
@@ -47,13 +48,13 @@ func NewCore(now func() stock.Time) *Core {
 func (c *Core) Calls() int64 { return c.calls.Load() }
 
 // Do implements api.Core.
-func (c *Core) Do(ctx context.Context, r stock.Request) stock.Outcome {
+func (c *Core) Do(ctx context.Context, r ledger.Request) stock.Outcome {
 	defer c.awaitDeliveries()
 	return c.entry.Do(ctx, r)
 }
 
 // DoAll implements api.Core.
-func (c *Core) DoAll(ctx context.Context, rs []stock.Request) []stock.Outcome {
+func (c *Core) DoAll(ctx context.Context, rs []ledger.Request) []stock.Outcome {
 	defer c.awaitDeliveries()
 	return c.entry.DoAll(ctx, rs)
 }
@@ -81,7 +82,7 @@ func (c *Core) awaitDeliveries() {
 type ledgers Core
 
 // Do implements cart.Forwarder.
-func (l *ledgers) Do(ctx context.Context, r stock.Request) stock.Outcome {
+func (l *ledgers) Do(ctx context.Context, r ledger.Request) stock.Outcome {
 	c := (*Core)(l)
 	c.calls.Add(1)
 	if c.Before != nil {
@@ -94,17 +95,17 @@ func (l *ledgers) Do(ctx context.Context, r stock.Request) stock.Outcome {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if q, ok := r.(*stock.FindRefunds); ok {
-		var skus stock.RefundSKUs
-		c.book.Each(func(l *stock.Ledger) { skus.Set(l.RefundSKU()) })
+	if q, ok := r.(*ledger.FindRefunds); ok {
+		var skus ledger.RefundSKUs
+		c.book.Each(func(l *ledger.Ledger) { skus.Set(l.RefundSKU()) })
 		return skus.Answer(q)
 	}
-	command, isCommand := r.(stock.Command)
-	if ledger := c.book.Owner(r).Ledger; ledger != nil {
-		var admission stock.Admission
-		action, out := admission.Admit(ledger, c.now(), &stock.Flight{Req: r})
+	command, isCommand := r.(ledger.Command)
+	if target := c.book.Owner(r).Ledger; target != nil {
+		var admission ledger.Admission
+		action, out := admission.Admit(target, c.now(), &ledger.Flight{Req: r})
 		switch {
-		case action != stock.Reply:
+		case action != ledger.Reply:
 		case !isCommand:
 			return out
 		case out.Code == stock.OrderNotFound:
@@ -119,7 +120,7 @@ func (l *ledgers) Do(ctx context.Context, r stock.Request) stock.Outcome {
 }
 
 // DoAll implements cart.Forwarder.
-func (l *ledgers) DoAll(ctx context.Context, rs []stock.Request) []stock.Outcome {
+func (l *ledgers) DoAll(ctx context.Context, rs []ledger.Request) []stock.Outcome {
 	outcomes := make([]stock.Outcome, len(rs))
 	for i, r := range rs {
 		outcomes[i] = l.Do(ctx, r)
@@ -132,7 +133,7 @@ func (c *Core) Availability(sku string) (stock.Availability, bool) {
 	c.calls.Add(1)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	owner := c.book.Owner(&stock.GetSKU{SKU: sku})
+	owner := c.book.Owner(&ledger.GetSKU{SKU: sku})
 	if owner.Ledger == nil {
 		return stock.Availability{}, false
 	}
@@ -163,7 +164,7 @@ func (c *Core) SKUs(ctx context.Context, after string, limit int, filter stock.S
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.book.Each(func(l *stock.Ledger) {
+	c.book.Each(func(l *ledger.Ledger) {
 		if l.Name() > after && !l.Deleted() && filter.Matches(l.View()) {
 			skus = append(skus, *l.View())
 		}
@@ -185,7 +186,7 @@ func (c *Core) Locate(string) (shard uint32, leader string) { return 1, "n1" }
 func (c *Core) RunSteps() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.book.Each(func(l *stock.Ledger) {
+	c.book.Each(func(l *ledger.Ledger) {
 		for at, ok := l.NextStep(); ok && at <= c.now(); at, ok = l.NextStep() {
 			c.apply(l.DueCommand(c.now()))
 		}
@@ -207,7 +208,7 @@ func (c *Core) Index() uint64 {
 }
 
 // apply requires mu.
-func (c *Core) apply(command stock.Command) stock.Outcome {
+func (c *Core) apply(command ledger.Command) stock.Outcome {
 	c.index++
-	return c.book.Apply(c.book.Begin(stock.Header{Clock: c.now()}, c.index), command)
+	return c.book.Apply(c.book.Begin(ledger.Header{Clock: c.now()}, c.index), command)
 }

@@ -12,6 +12,7 @@ import (
 	"holdfast/monitor/explain"
 	"holdfast/monitor/watch"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // Monitor implements api.Monitor. It records the counts and returns fixed sample data.
@@ -90,7 +91,7 @@ func (m *Monitor) Watch(_ context.Context, sku string, _ int64) (*watch.View, er
 	if err := json.Unmarshal([]byte(sampleView), &v); err != nil {
 		return nil, err
 	}
-	v.SKU.Expiring = make([]int64, stock.ExpiringSeconds)
+	v.SKU.Expiring = make([]int64, ledger.ExpiringSeconds)
 	if m.Change != nil {
 		m.Change(&v)
 	}

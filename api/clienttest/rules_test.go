@@ -13,6 +13,7 @@ import (
 	"holdfast/api/apitest"
 	"holdfast/client"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 var update = flag.Bool("update", false, "rewrite the client's sample responses")
@@ -78,7 +79,7 @@ func batchResponse(t testing.TB, orders string) []byte {
 	if err != nil {
 		t.Fatal(err)
 	}
-	core.Do(t.Context(), &stock.Create{Spec: stock.Spec{SKU: "s", Stock: 2, Mode: stock.ModeHold, HoldTTLMS: 600_000, MaxQty: 1}})
+	core.Do(t.Context(), &ledger.Create{Spec: stock.Spec{SKU: "s", Stock: 2, Mode: stock.ModeHold, HoldTTLMS: 600_000, MaxQty: 1}})
 	w, r := httptest.NewRecorder(), httptest.NewRequest("POST", "http://localhost/v1/orders:batch", strings.NewReader(`{"orders":[`+orders+`]}`))
 	r.Header.Set("Content-Type", "application/json")
 	r.Header.Set("X-Request-Id", "sample") // Problems contain it, and the default is random.

@@ -20,6 +20,7 @@ import (
 	"holdfast/internal/logtest"
 	"holdfast/internal/waittest"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // tracedServer is an API server with an exporter.
@@ -91,7 +92,7 @@ func TestSpansOfOrders(t *testing.T) {
 	}
 	accepted := f.order("marker-key", "marker-user", "Traceparent: 00-"+trace1+"-"+parent1+"-01", "Tracestate: vendor=1", "X-Request-Id: r-1")
 	refused := f.order("marker-key-2", "marker-user-2")
-	f.core.Before = func(context.Context, stock.Request) stock.Outcome { return stock.Outcome{Code: stock.OutcomeUnknown} }
+	f.core.Before = func(context.Context, ledger.Request) stock.Outcome { return stock.Outcome{Code: stock.OutcomeUnknown} }
 	unknown := f.order("marker-key-3", "marker-user-3")
 	if accepted != 201 || refused != 409 || unknown != 504 {
 		t.Fatal(accepted, refused, unknown)

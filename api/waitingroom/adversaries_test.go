@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // line simulates individual users of a queue with three nodes. Unlike simulatedSale, it has many
@@ -70,7 +71,7 @@ func (x *line) join(u *lineUser) {
 // run lets ms pass, or less if done returns true. It reports whether done did.
 func (x *line) run(ms int64, done func() bool) bool {
 	for end := x.now.Add(ms); x.now < end; {
-		x.now += stock.ServeIntervalMS
+		x.now += ledger.ServeIntervalMS
 		x.lead()
 		for _, u := range slices.Backward(x.users) { // Users further back win every tie.
 			if u.act != nil && x.now >= u.wakeAt {
@@ -88,7 +89,7 @@ func (x *line) lead() {
 	x.expire(x.now)
 	before := x.state
 	for _, sketch := range x.sketches {
-		x.must(x.now, &stock.SyncQueue{SKU: "tea", Node: "n1", PollRate: x.pollRate, Queue: before.ID, Cohort: before.Open, Users: sketch})
+		x.must(x.now, &ledger.SyncQueue{SKU: "tea", Node: "n1", PollRate: x.pollRate, Queue: before.ID, Cohort: before.Open, Users: sketch})
 	}
 	x.state = x.serve(x.now)
 	x.queue = x.state.ID
@@ -117,19 +118,19 @@ func (x *line) buy(u *lineUser, qty int64) bool {
 	return false
 }
 
-func (x *line) meta() stock.Meta {
+func (x *line) meta() ledger.Meta {
 	x.keys++
-	return stock.Meta{Key: fmt.Sprint("m", x.keys)}
+	return ledger.Meta{Key: fmt.Sprint("m", x.keys)}
 }
 
-func (x *line) pay(u *lineUser) { x.must(x.now, &stock.Confirm{Order: u.held.ID, PaymentID: "p"}) }
+func (x *line) pay(u *lineUser) { x.must(x.now, &ledger.Confirm{Order: u.held.ID, PaymentID: "p"}) }
 
 func (x *line) update(p stock.Patch) {
-	x.must(x.now, &stock.Update{Meta: x.meta(), SKU: "tea", Patch: p})
+	x.must(x.now, &ledger.Update{Meta: x.meta(), SKU: "tea", Patch: p})
 }
 
 func (x *line) freeze(frozen bool) {
-	x.must(x.now, &stock.Freeze{Meta: x.meta(), SKU: "tea", Frozen: frozen})
+	x.must(x.now, &ledger.Freeze{Meta: x.meta(), SKU: "tea", Frozen: frozen})
 }
 
 // changeLeader also loses the polls that the nodes were about to report.
@@ -146,7 +147,7 @@ func honest(x *line, u *lineUser) int64 {
 	}
 	u.act = func(x *line, u *lineUser) int64 {
 		if !x.buy(u, 1) {
-			return stock.RetryIntervalMS + x.rng.Int64N(500)
+			return ledger.RetryIntervalMS + x.rng.Int64N(500)
 		}
 		x.pay(u)
 		return forever
@@ -176,7 +177,7 @@ func joinsAgain(act behavior) behavior {
 
 // lower changes the user's order to one unit.
 func (x *line) lower(u *lineUser) {
-	c := &stock.BeginChange{Meta: x.meta(), Order: u.held.ID, Revision: 1}
+	c := &ledger.BeginChange{Meta: x.meta(), Order: u.held.ID, Revision: 1}
 	c.Plan.Parts = u.held.Parts()
 	c.Plan.Parts[0].Qty = 1
 	x.must(x.now, c)
@@ -188,20 +189,20 @@ var comebacks = map[string]struct {
 	units int
 	do    func(*line, *lineUser)
 }{
-	"cancelled": {false, 2, func(x *line, u *lineUser) { x.must(x.now, &stock.Cancel{Order: u.held.ID}) }},
+	"cancelled": {false, 2, func(x *line, u *lineUser) { x.must(x.now, &ledger.Cancel{Order: u.held.ID}) }},
 	"expired":   {false, 2, func(*line, *lineUser) {}},
 	"lowered": {false, 1, func(x *line, u *lineUser) {
 		x.lower(u)
 		x.pay(u)
 	}},
 	"returned": {true, 1, func(x *line, u *lineUser) {
-		x.must(x.now, &stock.Return{Meta: x.meta(), Order: u.held.ID, Qty: 1, Restock: true})
+		x.must(x.now, &ledger.Return{Meta: x.meta(), Order: u.held.ID, Qty: 1, Restock: true})
 	}},
 	"restocked": {true, 2, func(x *line, _ *lineUser) { x.restock(2) }},
 }
 
 func (x *line) restock(units int64) {
-	x.must(x.now, &stock.Adjust{Meta: x.meta(), SKU: "tea", Delta: units})
+	x.must(x.now, &ledger.Adjust{Meta: x.meta(), SKU: "tea", Delta: units})
 }
 
 // sellOut lets users order two units each, and returns them.
@@ -372,12 +373,12 @@ func TestScriptsDoNotOvertakeActiveUsersOfASoldOutSKU(t *testing.T) {
 
 // What a script does with an order, shortly after it has placed it.
 var abuses = map[string]func(*line, *lineUser){
-	"cancel":     func(x *line, u *lineUser) { x.must(x.now, &stock.Cancel{Order: u.held.ID}) },
+	"cancel":     func(x *line, u *lineUser) { x.must(x.now, &ledger.Cancel{Order: u.held.ID}) },
 	"let expire": func(*line, *lineUser) {},
 	"lower":      (*line).lower,
 	"pay and return": func(x *line, u *lineUser) {
 		x.pay(u)
-		x.must(x.now, &stock.Return{Meta: x.meta(), Order: u.held.ID, Restock: true})
+		x.must(x.now, &ledger.Return{Meta: x.meta(), Order: u.held.ID, Restock: true})
 	},
 }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 const (
@@ -34,7 +35,7 @@ const (
 // Queues exchanges the state of queues with their leaders. A queue has a goroutine only while
 // requests use it. Queues is safe for concurrent use.
 type Queues struct {
-	do       func(context.Context, stock.Request) stock.Outcome
+	do       func(context.Context, ledger.Request) stock.Outcome
 	node     string // identifies this process to the leaders
 	pollRate int64
 
@@ -74,7 +75,7 @@ type exchange struct {
 
 // NewQueues returns an empty set. do executes a request on its leader. pollRate is the number of
 // polls per second that this node can answer.
-func NewQueues(do func(context.Context, stock.Request) stock.Outcome, pollRate int) *Queues {
+func NewQueues(do func(context.Context, ledger.Request) stock.Outcome, pollRate int) *Queues {
 	qs := &Queues{
 		do: do, node: rand.Text(), pollRate: int64(pollRate), bySKU: map[string]*queue{}, lookups: map[string]int{},
 	}
@@ -236,7 +237,7 @@ func (qs *Queues) run(sku string, q *queue, endLookup func()) {
 // sync sends the whole sketch, because a new leader starts without users.
 func (qs *Queues) sync(sku string, q *queue) exchange {
 	q.mu.Lock()
-	r := &stock.SyncQueue{
+	r := &ledger.SyncQueue{
 		SKU: sku, Node: qs.node, PollRate: qs.pollRate, Queue: q.id, Cohort: q.cohort, Users: slices.Clone(q.users),
 		Polling: q.polling,
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // leader answers every exchange with the same state.
@@ -18,12 +19,12 @@ type leader struct {
 	mu       sync.Mutex // guards the fields below
 	state    stock.QueueState
 	delay    time.Duration
-	requests []*stock.SyncQueue
+	requests []*ledger.SyncQueue
 }
 
-func (l *leader) do(_ context.Context, r stock.Request) stock.Outcome {
+func (l *leader) do(_ context.Context, r ledger.Request) stock.Outcome {
 	l.mu.Lock()
-	l.requests = append(l.requests, r.(*stock.SyncQueue))
+	l.requests = append(l.requests, r.(*ledger.SyncQueue))
 	state, delay := l.state, l.delay
 	l.mu.Unlock()
 	if delay > 0 {
@@ -33,7 +34,7 @@ func (l *leader) do(_ context.Context, r stock.Request) stock.Outcome {
 }
 
 // during lets d pass and returns the exchanges since the previous call.
-func (l *leader) during(d time.Duration) (requests []*stock.SyncQueue) {
+func (l *leader) during(d time.Duration) (requests []*ledger.SyncQueue) {
 	<-time.After(d)
 	synctest.Wait()
 	l.mu.Lock()

@@ -7,6 +7,7 @@ import (
 
 	"holdfast/internal/longtest"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // saleScenario describes the users of a simulated sale with holds of one minute.
@@ -111,7 +112,7 @@ func (x *simulatedSale) run() {
 		x.now = opening + stock.Time(tick*saleTickMS)
 		x.lead()
 		for _, id := range x.payments[tick] {
-			x.must(x.now, &stock.Confirm{Order: id, PaymentID: "p"})
+			x.must(x.now, &ledger.Confirm{Order: id, PaymentID: "p"})
 		}
 		if x.now%1000 == 0 {
 			x.pollsInSecond = 0
@@ -133,7 +134,7 @@ func (x *simulatedSale) lead() {
 		x.admission.Clear()
 	}
 	x.expire(x.now)
-	if x.now%stock.ServeIntervalMS == 0 {
+	if x.now%ledger.ServeIntervalMS == 0 {
 		old := x.state
 		x.state = x.serve(x.now)
 		if old.Active(x.state.Serving) {
@@ -167,7 +168,7 @@ func (x *simulatedSale) buy(user int32) {
 			schedule(x.payments, x.now.Add(5000+x.rng.Int64N(54_000)), out.Order.ID)
 		}
 	case stock.SoldOutPending, stock.SoldOut:
-		schedule(x.orders, x.now.Add(stock.RetryIntervalMS+x.rng.Int64N(1000)), user)
+		schedule(x.orders, x.now.Add(ledger.RetryIntervalMS+x.rng.Int64N(1000)), user)
 	default:
 		x.t.Fatalf("an active user got %v", out.Code)
 	}
@@ -188,9 +189,9 @@ const opening stock.Time = 100_000
 // room is a SKU with a queue, and its leader. Commands are applied at once.
 type room struct {
 	t         *testing.T
-	book      *stock.Book
-	ledger    *stock.Ledger
-	admission stock.Admission
+	book      *ledger.Book
+	ledger    *ledger.Ledger
+	admission ledger.Admission
 	queue     uint64
 	keys      int
 	// polling is the next report of polls.
@@ -199,35 +200,35 @@ type room struct {
 }
 
 func newRoom(t *testing.T, units int64) *room {
-	r := &room{t: t, book: stock.NewBook(), pollRate: 20_000}
-	r.apply(0, &stock.Init{Partitions: []stock.Partition{stock.PartitionOf("tea")}, Settings: stock.DefaultSettings()})
+	r := &room{t: t, book: ledger.NewBook(), pollRate: 20_000}
+	r.apply(0, &ledger.Init{Partitions: []stock.Partition{stock.PartitionOf("tea")}, Settings: stock.DefaultSettings()})
 	spec := stock.Spec{
 		SKU: "tea", Stock: units, Mode: stock.ModeHold, HoldTTLMS: 60_000, MaxQty: 3, LimitPerUser: 5, Queue: true, OpensAt: opening,
 	}
-	if out := r.apply(1, &stock.Create{Spec: spec}); out.Code != stock.OK {
+	if out := r.apply(1, &ledger.Create{Spec: spec}); out.Code != stock.OK {
 		t.Fatalf("%v %+v", out.Code, out.Detail)
 	}
-	r.book.Each(func(l *stock.Ledger) { r.ledger = l })
+	r.book.Each(func(l *ledger.Ledger) { r.ledger = l })
 	r.queue = r.sync(1, nil).ID
 	return r
 }
 
-func (r *room) apply(now stock.Time, c stock.Command) stock.Outcome {
-	return r.book.Apply(r.book.Begin(stock.Header{Clock: now}, r.book.Index()+1), c)
+func (r *room) apply(now stock.Time, c ledger.Command) stock.Outcome {
+	return r.book.Apply(r.book.Begin(ledger.Header{Clock: now}, r.book.Index()+1), c)
 }
 
 // do passes a request through admission and the log.
-func (r *room) do(now stock.Time, req stock.Request) stock.Outcome {
-	f := &stock.Flight{Req: req}
+func (r *room) do(now stock.Time, req ledger.Request) stock.Outcome {
+	f := &ledger.Flight{Req: req}
 	action, out := r.admission.Admit(r.ledger, now, f)
-	if action == stock.Propose {
-		out = r.apply(now, req.(stock.Command))
+	if action == ledger.Propose {
+		out = r.apply(now, req.(ledger.Command))
 	}
 	r.admission.Finish(f)
 	return out
 }
 
-func (r *room) must(now stock.Time, req stock.Request) stock.Outcome {
+func (r *room) must(now stock.Time, req ledger.Request) stock.Outcome {
 	r.t.Helper()
 	out := r.do(now, req)
 	if out.Code != stock.OK {
@@ -238,7 +239,7 @@ func (r *room) must(now stock.Time, req stock.Request) stock.Outcome {
 
 // sync reports users of the first cohort.
 func (r *room) sync(now stock.Time, users stock.Sketch) *stock.QueueState {
-	report := &stock.SyncQueue{SKU: "tea", Node: "n1", PollRate: r.pollRate, Queue: r.queue, Users: users, Polling: r.polling}
+	report := &ledger.SyncQueue{SKU: "tea", Node: "n1", PollRate: r.pollRate, Queue: r.queue, Users: users, Polling: r.polling}
 	r.polling = nil
 	return r.must(now, report).Queue
 }
@@ -265,7 +266,7 @@ func (r *room) join(now stock.Time, users int) []stock.QueuePosition {
 
 func (r *room) expire(now stock.Time) {
 	for due, ok := r.ledger.NextDue(); ok && due <= now; due, ok = r.ledger.NextDue() {
-		r.apply(now, &stock.Expire{SKU: "tea"})
+		r.apply(now, &ledger.Expire{SKU: "tea"})
 	}
 }
 
@@ -276,10 +277,10 @@ func (r *room) serve(now stock.Time) *stock.QueueState {
 	return r.sync(now, nil)
 }
 
-func (r *room) order(user string, p stock.QueuePosition) *stock.Place {
+func (r *room) order(user string, p stock.QueuePosition) *ledger.Place {
 	r.keys++
-	return &stock.Place{
-		Meta: stock.Meta{Key: "k" + strconv.Itoa(r.keys)}, SKU: "tea", User: user, Qty: 1,
+	return &ledger.Place{
+		Meta: ledger.Meta{Key: "k" + strconv.Itoa(r.keys)}, SKU: "tea", User: user, Qty: 1,
 		Ticket: &stock.Ticket{Queue: r.queue, QueuePosition: p},
 	}
 }

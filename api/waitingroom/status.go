@@ -6,6 +6,7 @@ import (
 	"math"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // TicketState is the verdict for a ticket.
@@ -40,7 +41,7 @@ const (
 	// the queue can jump ahead.
 	minPollMS, maxPollMS = 1000, 600_000
 	// openingLagMS lets the first step reach the nodes before the first poll.
-	openingLagMS = 2 * stock.ServeIntervalMS
+	openingLagMS = 2 * ledger.ServeIntervalMS
 )
 
 // StatusOf returns the status of the ticket at p. The first polls follow the order of the queue,
@@ -86,7 +87,7 @@ func pollBeforeOpeningMS(remainingMS, ahead, pollRate int64) int64 {
 // users next in line poll often enough to take a returned unit. No state may have a longer delay,
 // because the leader activates users at the speed at which they poll (ADR 69).
 func PollAfterMS(ahead, pollRate int64) int64 {
-	return max(minPollMS, turnMS(stock.PollSlowdown*min(ahead, math.MaxInt64/stock.PollSlowdown), pollRate))
+	return max(minPollMS, turnMS(ledger.PollSlowdown*min(ahead, math.MaxInt64/ledger.PollSlowdown), pollRate))
 }
 
 // turnMS returns the time in which the nodes answer n polls, at most maxPollMS.

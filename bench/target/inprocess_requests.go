@@ -11,6 +11,7 @@ import (
 
 	"holdfast/node"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 	"holdfast/stock/sale"
 )
 
@@ -44,7 +45,7 @@ func (t *InProcess) Place(ctx context.Context, orders []sale.Order, replies []sa
 		return
 	}
 	ctx = t.callContext(ctx)
-	places := make([]stock.Place, len(orders)) // not reused, because the gateway may retain them
+	places := make([]ledger.Place, len(orders)) // not reused, because the gateway may retain them
 	oneSKU := true
 	for i := range orders {
 		o, p := &orders[i], &places[i]
@@ -55,7 +56,7 @@ func (t *InProcess) Place(ctx context.Context, orders []sale.Order, replies []sa
 		replies[0] = t.do(ctx, &places[0])
 		return
 	}
-	requests := make([]stock.Request, len(orders))
+	requests := make([]ledger.Request, len(orders))
 	for i := range places {
 		requests[i] = &places[i]
 	}
@@ -69,7 +70,7 @@ func (t *InProcess) Place(ctx context.Context, orders []sale.Order, replies []sa
 	t.scatter(ctx, requests, func(i int, out *stock.Outcome) { replies[i] = sale.ReplyOf(out) })
 }
 
-func (t *InProcess) do(ctx context.Context, r stock.Request) sale.Reply {
+func (t *InProcess) do(ctx context.Context, r ledger.Request) sale.Reply {
 	leader := t.leader(r.Target().Partition())
 	if leader == nil {
 		return failed(stock.NoLeader.String())
@@ -79,7 +80,7 @@ func (t *InProcess) do(ctx context.Context, r stock.Request) sale.Reply {
 }
 
 // scatter sends each request to its leader, to all leaders concurrently.
-func (t *InProcess) scatter(ctx context.Context, requests []stock.Request, done func(i int, out *stock.Outcome)) {
+func (t *InProcess) scatter(ctx context.Context, requests []ledger.Request, done func(i int, out *stock.Outcome)) {
 	byLeader := make(map[*node.Node][]int, len(t.nodes))
 	for i, r := range requests {
 		if leader := t.leader(r.Target().Partition()); leader != nil {
@@ -91,7 +92,7 @@ func (t *InProcess) scatter(ctx context.Context, requests []stock.Request, done 
 	var wg sync.WaitGroup
 	for leader, indexes := range byLeader {
 		wg.Go(func() {
-			batch := make([]stock.Request, len(indexes))
+			batch := make([]ledger.Request, len(indexes))
 			for k, i := range indexes {
 				batch[k] = requests[i]
 			}
@@ -106,7 +107,7 @@ func (t *InProcess) scatter(ctx context.Context, requests []stock.Request, done 
 
 // retryAll sends n idempotent requests until each is accepted or refused. It builds the requests
 // again for every attempt, because the gateway modifies them.
-func (t *InProcess) retryAll(ctx context.Context, n int, build func(i int) stock.Request) ([]stock.Outcome, error) {
+func (t *InProcess) retryAll(ctx context.Context, n int, build func(i int) ledger.Request) ([]stock.Outcome, error) {
 	outs, pending := make([]stock.Outcome, n), make([]int, n)
 	for i := range pending {
 		pending[i] = i
@@ -114,7 +115,7 @@ func (t *InProcess) retryAll(ctx context.Context, n int, build func(i int) stock
 	return outs, retry(ctx, func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, callTimeout)
 		defer cancel()
-		requests := make([]stock.Request, len(pending))
+		requests := make([]ledger.Request, len(pending))
 		for k, i := range pending {
 			requests[k] = build(i)
 		}
@@ -133,9 +134,9 @@ func (t *InProcess) retryAll(ctx context.Context, n int, build func(i int) stock
 // Create implements Target. An identical SKU without orders counts as newly created.
 func (t *InProcess) Create(ctx context.Context, skus []sale.SKU) error {
 	for chunk := range slices.Chunk(skus, 512) {
-		outs, err := t.retryAll(ctx, len(chunk), func(i int) stock.Request {
+		outs, err := t.retryAll(ctx, len(chunk), func(i int) ledger.Request {
 			s := &chunk[i]
-			return &stock.Create{Spec: stock.Spec{
+			return &ledger.Create{Spec: stock.Spec{
 				SKU: s.Name, Stock: s.Stock, Mode: stock.ModeHold, LimitPerUser: s.LimitPerUser, MaxQty: maxQty,
 				Hot: s.Hot, HoldTTLMS: cmp.Or(s.HoldTTL.Milliseconds(), stock.DefaultHoldTTLMS), Pools: stock.PoolsOf(s.Pools...),
 			}}
@@ -155,7 +156,7 @@ func (t *InProcess) Create(ctx context.Context, skus []sale.SKU) error {
 }
 
 func (t *InProcess) readSKU(ctx context.Context, sku string) (*stock.SKU, error) {
-	outs, err := t.retryAll(ctx, 1, func(int) stock.Request { return &stock.GetSKU{SKU: sku} })
+	outs, err := t.retryAll(ctx, 1, func(int) ledger.Request { return &ledger.GetSKU{SKU: sku} })
 	if err == nil && outs[0].Code != stock.OK {
 		err = fmt.Errorf("refused with %v", outs[0].Code)
 	}
@@ -173,8 +174,8 @@ func (t *InProcess) Counters(ctx context.Context, sku string) (sale.Counters, er
 
 // Resolve implements Target.
 func (t *InProcess) Resolve(ctx context.Context, o sale.Order) (sale.Reply, error) {
-	outs, err := t.retryAll(ctx, 1, func(int) stock.Request {
-		return &stock.Fence{Meta: stock.Meta{Key: o.Key}, SKU: o.SKU}
+	outs, err := t.retryAll(ctx, 1, func(int) ledger.Request {
+		return &ledger.Fence{Meta: ledger.Meta{Key: o.Key}, SKU: o.SKU}
 	})
 	r := sale.ReplyOf(&outs[0])
 	if err == nil && r.Status == sale.Refused {
@@ -191,11 +192,11 @@ func (t *InProcess) Update(ctx context.Context, u sale.Update) sale.Reply {
 	case !ok:
 		return refused(stock.OrderNotFound.String())
 	case u.Step == sale.Pay:
-		return t.do(ctx, &stock.Confirm{Order: id, PaymentID: u.Payment})
+		return t.do(ctx, &ledger.Confirm{Order: id, PaymentID: u.Payment})
 	case u.Step == sale.Cancel:
-		return t.do(ctx, &stock.Cancel{Order: id})
+		return t.do(ctx, &ledger.Cancel{Order: id})
 	}
-	return t.do(ctx, &stock.Return{Meta: stock.Meta{Key: u.Order.Key}, Order: id, Restock: true})
+	return t.do(ctx, &ledger.Return{Meta: ledger.Meta{Key: u.Order.Key}, Order: id, Restock: true})
 }
 
 // Sources implements Target.
@@ -221,8 +222,8 @@ func (t *InProcess) readOrders(ctx context.Context, sku string, visit func(sale.
 	}
 	issuer, partition := t.issuer(), stock.PartitionOf(sku)
 	for first, n := 1, 16; ; first, n = first+n, min(4*n, 4096) {
-		outs, err := t.retryAll(ctx, n, func(i int) stock.Request {
-			return &stock.GetOrder{Order: stock.OrderID{Issuer: issuer, Partition: partition, SKU: s.Number, Counter: uint64(first + i)}}
+		outs, err := t.retryAll(ctx, n, func(i int) ledger.Request {
+			return &ledger.GetOrder{Order: stock.OrderID{Issuer: issuer, Partition: partition, SKU: s.Number, Counter: uint64(first + i)}}
 		})
 		if err != nil {
 			return err

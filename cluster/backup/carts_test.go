@@ -9,6 +9,7 @@ import (
 
 	"holdfast/internal/longtest"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // Backups under load restore whole orders, and keep the orders that did not change meanwhile (R37).
@@ -35,7 +36,7 @@ func TestRestoreCarts(t *testing.T) {
 					t.Fatalf("seed %d, cut %v", seed, c)
 				}
 				cancelled, entries = cancelled+len(next.cancelled), max(entries, next.entries)
-				next.each(func(l *stock.Ledger) { refunded += len(l.Refunds()) })
+				next.each(func(l *ledger.Ledger) { refunded += len(l.Refunds()) })
 			}
 			s = next
 			s.checkChangeable()
@@ -57,7 +58,7 @@ func (s *shop) checkWhole() {
 		sku   string
 	}
 	rows := map[line]stock.Order{}
-	s.each(func(l *stock.Ledger) {
+	s.each(func(l *ledger.Ledger) {
 		s.checkCounters(l)
 		for _, o := range l.Orders() {
 			key := line{o.Link().Cart, o.SKU}
@@ -88,7 +89,7 @@ func (s *shop) checkWhole() {
 }
 
 // checkCounters compares sold_total and the users' limits with the rows.
-func (s *shop) checkCounters(l *stock.Ledger) {
+func (s *shop) checkCounters(l *ledger.Ledger) {
 	s.t.Helper()
 	var held, sold, total int64
 	used := map[string]int64{}
@@ -107,8 +108,8 @@ func (s *shop) checkCounters(l *stock.Ledger) {
 		s.t.Errorf("%+v has rows with %d held, %d sold and %d ever sold, and %v in progress", v, held, sold, total, l.InProgress())
 	}
 	for _, user := range shopUsers {
-		check := &stock.Check{SKU: l.Name(), Ask: stock.Ask{User: user, Qty: shopLimit + 1}}
-		_, out := new(stock.Admission).Admit(l, 0, &stock.Flight{Req: check})
+		check := &ledger.Check{SKU: l.Name(), Ask: ledger.Ask{User: user, Qty: shopLimit + 1}}
+		_, out := new(ledger.Admission).Admit(l, 0, &ledger.Flight{Req: check})
 		if out.Code != stock.LimitExceeded || out.Detail.Used != used[user] {
 			s.t.Errorf("%s has %d of %s, but gets %v %+v", user, used[user], l.Name(), out.Code, out.Detail)
 		}
@@ -124,14 +125,14 @@ func (s *shop) checkAgainst(old *shop, c cut) {
 	if again, _ := saved.repairs(); !reflect.DeepEqual(entries, again) {
 		s.t.Error("two restores of one backup write different entries")
 	}
-	s.each(func(l *stock.Ledger) {
+	s.each(func(l *ledger.Ledger) {
 		if now, was := l.View(), saved.ledger(l.Name()).View(); now.Available < was.Available || now.Spec.Stock > was.Spec.Stock {
 			s.t.Errorf("the repairs have taken or created units: %+v was %+v", now, was)
 		}
 	})
 	for _, was := range saved.orders() {
 		got, a, b := s.order(was.ID), first.order(was.ID), last.order(was.ID)
-		i := slices.IndexFunc(s.cancelled, func(p stock.PartialOrder) bool { return p.ID == was.ID })
+		i := slices.IndexFunc(s.cancelled, func(p ledger.PartialOrder) bool { return p.ID == was.ID })
 		if i < 0 {
 			if got.State != was.State || got.PaymentID != was.PaymentID || !reflect.DeepEqual(got.Parts(), was.Parts()) {
 				s.t.Errorf("%+v was %+v, and is not printed", got, was)
@@ -162,9 +163,9 @@ func (s *shop) checkChangeable() {
 		}
 		trial := s.at(cut{n, n, n})
 		plan := trial.plan(lines{skuA: 1, skuB: 1, skuC: 1, skuD: 1})
-		tx := trial.do(&stock.BeginChange{Meta: trial.meta(), Order: o.ID, Revision: o.Link().Revision, Plan: plan}).Transaction
+		tx := trial.do(&ledger.BeginChange{Meta: trial.meta(), Order: o.ID, Revision: o.Link().Revision, Plan: plan}).Transaction
 		for i := 0; tx != nil && i < len(tx.Voters); i++ {
-			if trial.do(tx.Prepare(tx.Voters[i], o.User, nil)).Code == stock.Outdated {
+			if trial.do(ledger.NewPrepare(tx, tx.Voters[i], o.User, nil)).Code == stock.Outdated {
 				s.t.Fatalf("%s refuses a change of %v as outdated", tx.Voters[i].SKU, o.ID)
 			}
 		}
@@ -186,14 +187,14 @@ func (s *shop) sell() (m moments) {
 	m.held = s.settle()
 	s.pay(m.order)
 	m.paid = s.settle()
-	s.send(&stock.Return{Meta: stock.Meta{Key: "return"}, Order: m.order, SKU: skuB, Qty: 1, Restock: true}, "")
+	s.send(&ledger.Return{Meta: ledger.Meta{Key: "return"}, Order: m.order, SKU: skuB, Qty: 1, Restock: true}, "")
 	m.returned = s.settle()
 	return m
 }
 
 func (s *shop) delete(sku string) {
-	s.must(&stock.Freeze{Meta: s.meta(), SKU: sku, Frozen: true})
-	s.must(&stock.Delete{Meta: s.meta(), SKU: sku, Purge: true})
+	s.must(&ledger.Freeze{Meta: s.meta(), SKU: sku, Frozen: true})
+	s.must(&ledger.Delete{Meta: s.meta(), SKU: sku, Purge: true})
 }
 
 // describe returns the order's state, the held/sold/sold_total of a and b, and the refunds.
@@ -208,7 +209,7 @@ func (s *shop) describe(id stock.OrderID) string {
 			text += fmt.Sprintf(" %d/%d/%d", v.Held, v.Sold, v.SoldTotal)
 		}
 	}
-	s.each(func(l *stock.Ledger) {
+	s.each(func(l *ledger.Ledger) {
 		for _, f := range l.Refunds() {
 			text += " refund " + f.Reason.String()
 		}
@@ -236,14 +237,14 @@ var cartCuts = map[string]struct {
 	"the return is newer":      {func(_ *shop, m moments) (int, int) { return m.paid, m.returned }, "confirmed 0/2/2 0/2/3"},
 	"a held line has a return": {func(_ *shop, m moments) (int, int) { return m.held, m.returned }, "cancelled 0/0/0 0/0/0"},
 	"a returned order is not refunded twice": {func(s *shop, m moments) (int, int) {
-		s.send(&stock.Return{Meta: s.meta(), Order: m.order, Restock: true}, "")
+		s.send(&ledger.Return{Meta: s.meta(), Order: m.order, Restock: true}, "")
 		return s.settle(), m.before
 	}, "returned 0/0/2 0/0/0"},
 	"the row is evicted":   {func(s *shop, m moments) (int, int) { return m.returned, s.evict(1) }, "confirmed 0/2/2 0/2/3"},
 	"the order is evicted": {func(s *shop, m moments) (int, int) { return s.evict(0), m.returned }, "gone 0/2/2 0/2/3"},
 	"an old sale and an older participant": {func(s *shop, m moments) (int, int) {
 		s.now += shopRetention
-		s.must(&stock.Expire{SKU: skuA})
+		s.must(&ledger.Expire{SKU: skuA})
 		return len(s.log), m.before
 	}, "cancelled 0/0/0 0/0/0 refund cancelled"},
 	"a held line is deleted": {func(s *shop, _ moments) (int, int) {
@@ -258,7 +259,7 @@ var cartCuts = map[string]struct {
 		s.delete(skuB)
 		s.create(skuB)
 		for range 2 {
-			s.apply(logged{1, s.now, &stock.FlushSpan{Index: s.books[1].Index(), First: 1, Last: 99}})
+			s.apply(logged{1, s.now, &ledger.FlushSpan{Index: s.books[1].Index(), First: 1, Last: 99}})
 		}
 		return m.returned, len(s.log)
 	}, "confirmed 0/2/2 0/0/0"},
@@ -266,12 +267,12 @@ var cartCuts = map[string]struct {
 	"the coordinator's shard is lost": {func(_ *shop, m moments) (int, int) { return shopShards, m.paid }, "gone 0/0/0"},
 	"an old sale of a lost coordinator": {func(s *shop, _ moments) (int, int) {
 		s.now += shopRetention
-		s.must(&stock.Expire{SKU: skuB})
+		s.must(&ledger.Expire{SKU: skuB})
 		return shopShards, len(s.log)
 	}, "gone 0/2/3"},
 	"an old sale on a lost shard": {func(s *shop, _ moments) (int, int) {
 		s.now += shopRetention
-		s.must(&stock.Expire{SKU: skuA})
+		s.must(&ledger.Expire{SKU: skuA})
 		return len(s.log), shopShards
 	}, "confirmed 0/2/2"},
 }
@@ -299,20 +300,20 @@ func TestRestoreCartsCountsRepeatedCallsOnce(t *testing.T) {
 	for _, c := range []cut{{m.held, m.paid, m.paid}, {m.paid, m.returned, m.paid}} {
 		s := old.restore(c)
 		s.pay(m.order)
-		s.send(&stock.Return{Meta: stock.Meta{Key: "return"}, Order: m.order, SKU: skuB, Qty: 1, Restock: true}, "")
+		s.send(&ledger.Return{Meta: ledger.Meta{Key: "return"}, Order: m.order, SKU: skuB, Qty: 1, Restock: true}, "")
 		s.settle()
 		if got, want := s.describe(m.order), old.describe(m.order); got != want {
 			t.Errorf("cut %v: got %q, want %q", c, got, want)
 		}
 	}
 	s := old.restore(cut{m.returned, m.before, m.before})
-	want := stock.PartialOrder{
+	want := ledger.PartialOrder{
 		ID: m.order, State: stock.StateConfirmed, ClientRef: "ref", PaymentID: "pay-" + m.order.String(), Returned: true, Lacking: []string{skuB},
 	}
-	if !reflect.DeepEqual(s.cancelled, []stock.PartialOrder{want}) {
+	if !reflect.DeepEqual(s.cancelled, []ledger.PartialOrder{want}) {
 		t.Errorf("printed %+v", s.cancelled)
 	}
-	confirm := s.do(&stock.Confirm{Order: m.order, PaymentID: want.PaymentID})
+	confirm := s.do(&ledger.Confirm{Order: m.order, PaymentID: want.PaymentID})
 	if out := s.pay(m.order); out.Refund == nil || len(s.ledger(skuA).Refunds()) != 1 || confirm.Code != stock.InvalidState {
 		t.Errorf("the payment of a cancelled order gets %+v, and confirm gets %v", out, confirm.Code)
 	}
@@ -325,7 +326,7 @@ func TestRestoreCartsLowersShortfall(t *testing.T) {
 	old := newShop(t)
 	m := old.sell()
 	old.now++
-	old.must(&stock.Upsert{Meta: old.meta(), SKU: skuB, Count: &stock.Count{OnHand: 2, At: old.now}})
+	old.must(&ledger.Upsert{Meta: old.meta(), SKU: skuB, Count: &ledger.Count{OnHand: 2, At: old.now}})
 	before := old.ledger(skuB).View()
 	v := old.restore(cut{m.before, len(old.log), m.before}).ledger(skuB).View()
 	if before.Shortfall != 1 || v.Shortfall != 0 || v.Available != 1 || v.Spec.Stock != 1 {

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 var raffleSeed = stock.Hash{0xfe, 0xed, 0x5e, 0xed}
@@ -17,7 +18,7 @@ var raffleSeed = stock.Hash{0xfe, 0xed, 0x5e, 0xed}
 // of the wins shows the whole ranking.
 func (s *shop) openRaffle() string {
 	sku := shopSKU("raffle", 0)
-	s.must(&stock.Create{Meta: s.meta(), Seed: raffleSeed, Spec: stock.Spec{
+	s.must(&ledger.Create{Meta: s.meta(), Seed: raffleSeed, Spec: stock.Spec{
 		SKU: sku, Stock: shopStock, Mode: stock.ModeHold, HoldTTLMS: shopHoldMS, MaxQty: 1, LimitPerUser: 1,
 		Allocation: stock.AllocationRaffle, DrawAt: s.now.Add(1000), ClosesAt: s.now.Add(shopHoldMS),
 	}})
@@ -27,7 +28,7 @@ func (s *shop) openRaffle() string {
 func (s *shop) enter(sku string, users int) (ids []stock.OrderID) {
 	for range users {
 		m := s.meta()
-		ids = append(ids, s.must(&stock.Place{Meta: m, SKU: sku, User: m.Key, Qty: 1}).Order.ID)
+		ids = append(ids, s.must(&ledger.Place{Meta: m, SKU: sku, User: m.Key, Qty: 1}).Order.ID)
 	}
 	return ids
 }
@@ -38,7 +39,7 @@ func (s *shop) allocate(sku string) (winners []stock.OrderID) {
 	b := s.books[shardOf(stock.PartitionOf(sku))]
 	b.RecordEvents()
 	for at, ok := s.ledger(sku).NextStep(); ok && at <= s.now; at, ok = s.ledger(sku).NextStep() {
-		s.must(&stock.Expire{SKU: sku})
+		s.must(&ledger.Expire{SKU: sku})
 	}
 	err := stock.ReadEvents(b.TakeEvents(), stock.Position{}, 0, func(e *stock.Event) bool {
 		if e.Won {
@@ -70,7 +71,7 @@ func publishedRanking(ids []stock.OrderID) []stock.OrderID {
 func (s *shop) reload() *shop {
 	s.t.Helper()
 	for i, b := range s.books {
-		loaded, err := stock.ReadSnapshot(bytes.NewReader(snapshotOf(s.t, b)))
+		loaded, err := ledger.ReadSnapshot(bytes.NewReader(snapshotOf(s.t, b)))
 		if err != nil {
 			s.t.Fatal(err)
 		}
@@ -85,7 +86,7 @@ func TestRestoreRepeatsTheDraw(t *testing.T) {
 	old := newShop(t)
 	settings := old.books[0].Settings()
 	settings.ExpiryBatch = 7
-	old.apply(logged{0, old.now, &stock.SetSettings{Meta: old.meta(), Settings: settings}})
+	old.apply(logged{0, old.now, &ledger.SetSettings{Meta: old.meta(), Settings: settings}})
 	sku := old.openRaffle()
 	early := old.enter(sku, 10)
 	partial := len(old.log)
@@ -116,7 +117,7 @@ func TestRestoreRepeatsTheDraw(t *testing.T) {
 // The archive must have the seed. What Verify returns is printed, and must not.
 func TestContentsOmitTheSeed(t *testing.T) {
 	w, book := newWorld(t, "a"), bookOf(t, 1, 3)
-	run(book, 7, 6_000, &stock.Create{Meta: stock.Meta{Key: "c3"}, Seed: raffleSeed, Spec: stock.Spec{
+	run(book, 7, 6_000, &ledger.Create{Meta: ledger.Meta{Key: "c3"}, Seed: raffleSeed, Spec: stock.Spec{
 		SKU: skuOf(1, 3), Mode: stock.ModeHold, HoldTTLMS: 1000, MaxQty: 1, LimitPerUser: 1,
 		Allocation: stock.AllocationRaffle, WindowMS: 1000, ClosesAt: 60_000,
 	}})
@@ -143,8 +144,8 @@ func TestRestoreGivesRepairedUnitsToTheWaitlist(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			old := newShop(t)
-			old.must(&stock.Adjust{Meta: old.meta(), SKU: c.sku, Delta: 2 - shopStock})
-			old.must(&stock.Update{Meta: old.meta(), SKU: c.sku, Patch: stock.Patch{ClosesAt: new(old.now.Add(shopRetention))}})
+			old.must(&ledger.Adjust{Meta: old.meta(), SKU: c.sku, Delta: 2 - shopStock})
+			old.must(&ledger.Update{Meta: old.meta(), SKU: c.sku, Patch: stock.Patch{ClosesAt: new(old.now.Add(shopRetention))}})
 			before := len(old.log)
 			id := old.place("ann", lines{skuA: 2, skuB: 2})
 			old.settle()
@@ -152,14 +153,14 @@ func TestRestoreGivesRepairedUnitsToTheWaitlist(t *testing.T) {
 				old.pay(id)
 				old.settle()
 			}
-			waiting := old.must(&stock.Place{
-				Meta: old.meta(), SKU: c.sku, User: "bob", Qty: 2, Options: &stock.PlaceOptions{Waitlist: true},
+			waiting := old.must(&ledger.Place{
+				Meta: old.meta(), SKU: c.sku, User: "bob", Qty: 2, Options: &ledger.PlaceOptions{Waitlist: true},
 			}).Order
 			moments := cut{before, before, before}
 			moments[shardOf(stock.PartitionOf(c.sku))] = len(old.log)
 
 			s := old.restore(moments)
-			if out := s.do(&stock.Place{Meta: s.meta(), SKU: c.sku, User: "cy", Qty: 1}); out.Code != stock.EntriesWaiting {
+			if out := s.do(&ledger.Place{Meta: s.meta(), SKU: c.sku, User: "cy", Qty: 1}); out.Code != stock.EntriesWaiting {
 				t.Errorf("an order after the repair: %v", out.Code)
 			}
 			if got := s.allocate(c.sku); !slices.Equal(got, []stock.OrderID{waiting.ID}) {

@@ -13,6 +13,7 @@ import (
 	"slices"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // maxUncommittedMS is how far a standby can be ahead of a majority of the voters: a leader without
@@ -101,13 +102,13 @@ func (o *Offline) Lost(ctx context.Context, archive io.Reader) (*Loss, error) {
 }
 
 // readBooks returns the shards of an archive, which together own every partition.
-func readBooks(r *reader) (books []*stock.Book, err error) {
+func readBooks(r *reader) (books []*ledger.Book, err error) {
 	owned := make(map[stock.Partition]bool)
 	_, err = r.readStates(func(group uint32, state io.Reader) error {
 		if group == 0 {
 			return nil
 		}
-		book, err := stock.ReadSnapshot(state)
+		book, err := ledger.ReadSnapshot(state)
 		if err != nil {
 			return undecodable(err)
 		}
@@ -128,7 +129,7 @@ func (l *Loss) addGap(shard uint32, format string, args ...any) {
 }
 
 // compare adds the differences of one shard.
-func (l *Loss) compare(shard uint32, old, promoted *stock.Book) {
+func (l *Loss) compare(shard uint32, old, promoted *ledger.Book) {
 	if old.Index() < promoted.Flushed() || old.Now().Add(maxUncommittedMS) < promoted.Now() {
 		l.addGap(shard, "the directories end %d ms before the archive; pass the current ones, and not older copies",
 			promoted.Now()-old.Now())
@@ -138,26 +139,26 @@ func (l *Loss) compare(shard uint32, old, promoted *stock.Book) {
 		l.addGap(shard, "the old site ran on for %d ms and retention_ms is %d; look for evicted orders in its database",
 			old.Now()-promoted.Now(), retention)
 	}
-	promoted.EachReal(func(kept *stock.Ledger) {
+	promoted.EachReal(func(kept *ledger.Ledger) {
 		if !kept.Deleted() && old.Ledger(kept.Number()) == nil {
 			l.addGap(shard, "the old site no longer has SKU %q; look for its orders in the old database", kept.Name())
 		}
 	})
-	old.EachReal(func(ledger *stock.Ledger) {
-		l.compareOrders(ledger, promoted)
-		l.compareRefunds(ledger, promoted)
+	old.EachReal(func(target *ledger.Ledger) {
+		l.compareOrders(target, promoted)
+		l.compareRefunds(target, promoted)
 	})
 	l.compareSKUs(countersOf(old), countersOf(promoted))
 }
 
 // evicted reports whether a row that a book lacks has only left its memory. A flush mark covers
 // committed entries, so both sites agree up to that index.
-func evicted(b *stock.Book, version uint64) bool { return version <= b.Flushed() }
+func evicted(b *ledger.Book, version uint64) bool { return version <= b.Flushed() }
 
-func (l *Loss) compareOrders(old *stock.Ledger, promoted *stock.Book) {
+func (l *Loss) compareOrders(old *ledger.Ledger, promoted *ledger.Book) {
 	var kept []stock.Order // sorted by counter
-	if ledger := promoted.Ledger(old.Number()); ledger != nil {
-		kept = ledger.Orders()
+	if target := promoted.Ledger(old.Number()); target != nil {
+		kept = target.Orders()
 	}
 	for _, o := range old.Orders() {
 		i, found := slices.BinarySearchFunc(kept, o.ID, func(k stock.Order, id stock.OrderID) int { return k.ID.Compare(id) })
@@ -182,14 +183,14 @@ func sameContent(a, b *stock.Order) bool {
 		slices.EqualFunc(a.Parts(), b.Parts(), samePart)
 }
 
-func (l *Loss) compareRefunds(old *stock.Ledger, promoted *stock.Book) {
+func (l *Loss) compareRefunds(old *ledger.Ledger, promoted *ledger.Book) {
 	type key struct {
 		order          stock.OrderID
 		owner, payment string
 	}
 	unpaid := make(map[key]bool)
-	if ledger := promoted.Ledger(old.Number()); ledger != nil {
-		for _, f := range ledger.Refunds() {
+	if target := promoted.Ledger(old.Number()); target != nil {
+		for _, f := range target.Refunds() {
 			unpaid[key{f.Order, f.Owner, f.PaymentID}] = f.RefundedAt == 0
 		}
 	}
@@ -202,9 +203,9 @@ func (l *Loss) compareRefunds(old *stock.Ledger, promoted *stock.Book) {
 	}
 }
 
-func countersOf(b *stock.Book) map[string]*Counters {
+func countersOf(b *ledger.Book) map[string]*Counters {
 	all := make(map[string]*Counters)
-	b.EachReal(func(l *stock.Ledger) {
+	b.EachReal(func(l *ledger.Ledger) {
 		if v := l.View(); !l.Deleted() {
 			all[l.Name()] = &Counters{v.Spec.Stock, v.Held, v.Sold}
 		}

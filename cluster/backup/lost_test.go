@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // standby returns a copy of the shop that gets no further entries.
@@ -64,7 +65,7 @@ var losses = map[string]struct {
 	"an old copy of the disks": {func(s *shop) *shop {
 		standby := s.standby()
 		standby.now += 2 * maxUncommittedMS
-		standby.must(&stock.Expire{SKU: skuA})
+		standby.must(&ledger.Expire{SKU: skuA})
 		return standby
 	}, "incomplete"},
 	"a cart is listed once": {func(s *shop) *shop {
@@ -103,37 +104,37 @@ var losses = map[string]struct {
 		standby := s.standby()
 		standby.buy("ann")
 		s.now++
-		s.must(&stock.Expire{SKU: skuA})
+		s.must(&ledger.Expire{SKU: skuA})
 		s.buy("ann")
 		return standby
 	}, ""},
 	"another amount": {func(s *shop) *shop {
 		standby := s.standby()
 		for i, site := range []*shop{s, standby} {
-			site.must(&stock.Place{Meta: site.meta(), SKU: skuA, User: "ann", Qty: 1, Amount: stock.AmountOf(int64(i))})
+			site.must(&ledger.Place{Meta: site.meta(), SKU: skuA, User: "ann", Qty: 1, Amount: stock.AmountOf(int64(i))})
 		}
 		return standby
 	}, "ann held was held"},
 	"another payment": {func(s *shop) *shop {
 		id := s.place("ann", lines{skuA: 1})
 		standby := s.standby()
-		standby.must(&stock.Pay{Order: id, PaymentID: "other"})
+		standby.must(&ledger.Pay{Order: id, PaymentID: "other"})
 		s.pay(id)
 		return standby
 	}, "ann confirmed was confirmed"},
 	"an erased user": {func(s *shop) *shop {
 		s.buy("ann")
 		standby := s.standby()
-		s.must(&stock.EraseUser{Meta: s.meta(), Partition: stock.PartitionOf(skuA), User: "ann"})
+		s.must(&ledger.EraseUser{Meta: s.meta(), Partition: stock.PartitionOf(skuA), User: "ann"})
 		return standby
 	}, " confirmed was confirmed"},
 	"refunds": {func(s *shop) *shop {
 		id := s.buy("ann")
-		s.do(&stock.Pay{Order: id, PaymentID: "unchanged"})
-		s.do(&stock.Pay{Order: id, PaymentID: "paid"})
+		s.do(&ledger.Pay{Order: id, PaymentID: "unchanged"})
+		s.do(&ledger.Pay{Order: id, PaymentID: "paid"})
 		standby := s.standby()
-		s.must(&stock.MarkRefunded{Order: id, PaymentID: "paid"})
-		s.do(&stock.Pay{Order: id, PaymentID: "new"})
+		s.must(&ledger.MarkRefunded{Order: id, PaymentID: "paid"})
+		s.do(&ledger.Pay{Order: id, PaymentID: "new"})
 		return standby
 	}, "refund paid still due true; refund new still due false"},
 	"a deleted SKU and a new one": {func(s *shop) *shop {
@@ -156,7 +157,7 @@ var losses = map[string]struct {
 		s.buy("ann")
 		s.delete(skuA)
 		for range 2 {
-			s.apply(logged{0, s.now, &stock.FlushSpan{Index: s.books[0].Index(), First: 1, Last: 99}})
+			s.apply(logged{0, s.now, &ledger.FlushSpan{Index: s.books[0].Index(), First: 1, Last: 99}})
 		}
 		return standby
 	}, "a <nil> was {40 0 0}; incomplete"},
@@ -167,11 +168,11 @@ var losses = map[string]struct {
 		return standby
 	}, "a {40 0 2} was {40 0 0}; incomplete"},
 	"only the standby has evicted an order and a refund": {func(s *shop) *shop {
-		s.must(&stock.MarkRefunded{Order: s.buy("ann"), PaymentID: "second"})
+		s.must(&ledger.MarkRefunded{Order: s.buy("ann"), PaymentID: "second"})
 		standby := s.standby()
 		standby.evict(0, 0)
 		s.now = standby.now
-		s.must(&stock.Expire{SKU: skuA})
+		s.must(&ledger.Expire{SKU: skuA})
 		return standby
 	}, ""},
 }

@@ -13,6 +13,7 @@ import (
 	"holdfast/cluster/meta"
 	"holdfast/cluster/raftgroup"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // ErrIncomplete reports that the disks lack all or part of a shard.
@@ -256,7 +257,7 @@ func newGroupState(group uint32, number uint64) groupState {
 	if group == 0 {
 		return &metaReplay{meta.New()}
 	}
-	return &shardReplay{shard: group, book: stock.NewBook(), number: number, hashes: make(map[uint64]uint64)}
+	return &shardReplay{shard: group, book: ledger.NewBook(), number: number, hashes: make(map[uint64]uint64)}
 }
 
 type metaReplay struct{ *meta.State }
@@ -278,7 +279,7 @@ func (*metaReplay) suspect() error { return nil }
 
 type shardReplay struct {
 	shard uint32
-	book  *stock.Book
+	book  *ledger.Book
 	// number identifies the replica on the disk.
 	number uint64
 	// hashes holds the state's hash at each replayed hash mark, by index.
@@ -287,7 +288,7 @@ type shardReplay struct {
 }
 
 func (s *shardReplay) restore(from io.Reader) (err error) {
-	s.book, err = stock.ReadSnapshot(from)
+	s.book, err = ledger.ReadSnapshot(from)
 	return err
 }
 
@@ -297,14 +298,14 @@ func (s *shardReplay) apply(e raftgroup.Entry) error {
 	if e.Data == nil {
 		return nil
 	}
-	p, err := stock.DecodeProposal(e.Data)
+	p, err := ledger.DecodeProposal(e.Data)
 	if err != nil || p.Term != e.Term {
 		return err
 	}
 	at, marked := s.book.Begin(p.Header, e.Index), false
 	for _, c := range p.Commands {
 		s.book.Apply(at, c)
-		if m, ok := c.(*stock.HashMark); ok {
+		if m, ok := c.(*ledger.HashMark); ok {
 			marked = true
 			s.compare(m)
 		}
@@ -318,13 +319,13 @@ func (s *shardReplay) apply(e raftgroup.Entry) error {
 // compare checks the hash at an earlier mark against the replicas' reports, of which the majority
 // counts as correct (R24). A replica that was stopped as diverged is usable if its replay matches
 // the majority: only its memory was corrupt.
-func (s *shardReplay) compare(m *stock.HashMark) {
+func (s *shardReplay) compare(m *ledger.HashMark) {
 	diverged := m.Diverged()
 	if len(m.Reports) < 2 {
 		return
 	}
 	hash, known := s.hashes[m.Index]
-	agreed := slices.IndexFunc(m.Reports, func(r stock.HashReport) bool { return !slices.Contains(diverged, r.Replica) })
+	agreed := slices.IndexFunc(m.Reports, func(r ledger.HashReport) bool { return !slices.Contains(diverged, r.Replica) })
 	switch {
 	case known && agreed >= 0 && m.Reports[agreed].Hash == hash:
 	case known && agreed >= 0, !known && slices.ContainsFunc(diverged, s.isLocal):
@@ -341,10 +342,10 @@ func (s *shardReplay) isLocal(id string) bool {
 
 func (s *shardReplay) suspect() error { return s.diverged }
 
-func emptyShard(table *meta.Table, shard uint32) *stock.Book {
+func emptyShard(table *meta.Table, shard uint32) *ledger.Book {
 	settings := table.Settings.ForShard(stock.DefaultSettings())
-	book := stock.NewBook()
-	first := &stock.Init{Epoch: table.Epoch, Issuer: stock.IssuerOf(table.ID), Partitions: table.Owned(shard), Settings: settings}
-	book.Apply(book.Begin(stock.Header{}, 1), first)
+	book := ledger.NewBook()
+	first := &ledger.Init{Epoch: table.Epoch, Issuer: stock.IssuerOf(table.ID), Partitions: table.Owned(shard), Settings: settings}
+	book.Apply(book.Begin(ledger.Header{}, 1), first)
 	return book
 }

@@ -6,13 +6,14 @@ import (
 
 	"holdfast/cluster/raftgroup"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // entryOf returns a log entry with commands, of the term in which they were proposed.
-func entryOf(t *testing.T, index, term, proposed uint64, commands ...stock.Command) raftgroup.Entry {
+func entryOf(t *testing.T, index, term, proposed uint64, commands ...ledger.Command) raftgroup.Entry {
 	t.Helper()
-	w := stock.NewProposalWriter(0)
-	w.Reset(stock.Header{Term: proposed})
+	w := ledger.NewProposalWriter(0)
+	w.Reset(ledger.Header{Term: proposed})
 	for _, c := range commands {
 		if err := w.Add(c); err != nil {
 			t.Fatal(err)
@@ -26,7 +27,7 @@ func replayedShard(t *testing.T) (s *shardReplay, hash uint64) {
 	t.Helper()
 	s = newGroupState(1, 7).(*shardReplay)
 	s.book = bookOf(t, 1, 3)
-	if err := s.apply(entryOf(t, 10, 2, 2, &stock.HashMark{})); err != nil {
+	if err := s.apply(entryOf(t, 10, 2, 2, &ledger.HashMark{})); err != nil {
 		t.Fatal(err)
 	}
 	return s, s.book.Hash()
@@ -36,22 +37,22 @@ func replayedShard(t *testing.T) (s *shardReplay, hash uint64) {
 // replica if nothing on the disk can be compared.
 func TestReplayComparesHashes(t *testing.T) {
 	_, hash := replayedShard(t)
-	report := func(replica string, hash uint64) stock.HashReport {
-		return stock.HashReport{Replica: replica, Hash: hash}
+	report := func(replica string, hash uint64) ledger.HashReport {
+		return ledger.HashReport{Replica: replica, Hash: hash}
 	}
 	for name, row := range map[string]struct {
-		mark    stock.HashMark
+		mark    ledger.HashMark
 		suspect bool
 	}{
-		"all agree":                   {stock.HashMark{Index: 10, Reports: []stock.HashReport{report("n1#5", hash), report("n2#6", hash), report("n3#7", hash)}}, false},
-		"another replica differs":     {stock.HashMark{Index: 10, Reports: []stock.HashReport{report("n1#5", 1), report("n2#6", hash), report("n3#7", hash)}}, false},
-		"only its memory differed":    {stock.HashMark{Index: 10, Reports: []stock.HashReport{report("n1#5", hash), report("n2#6", hash), report("n3#7", 1)}}, false},
-		"its disk differs":            {stock.HashMark{Index: 10, Reports: []stock.HashReport{report("n1#5", 1), report("n2#6", 1), report("n3#7", hash)}}, true},
-		"no majority":                 {stock.HashMark{Index: 10, Reports: []stock.HashReport{report("n1#5", 1), report("n3#7", hash)}}, true},
-		"stopped before a snapshot":   {stock.HashMark{Index: 5, Reports: []stock.HashReport{report("n1#5", 1), report("n2#6", 1), report("n3#7", 2)}}, true},
-		"another one before it":       {stock.HashMark{Index: 5, Reports: []stock.HashReport{report("n1#5", 1), report("n2#6", 2), report("n3#7", 2)}}, false},
-		"one report":                  {stock.HashMark{Index: 10, Reports: []stock.HashReport{report("n1#5", 1)}}, false},
-		"a mark that reports nothing": {stock.HashMark{}, false},
+		"all agree":                   {ledger.HashMark{Index: 10, Reports: []ledger.HashReport{report("n1#5", hash), report("n2#6", hash), report("n3#7", hash)}}, false},
+		"another replica differs":     {ledger.HashMark{Index: 10, Reports: []ledger.HashReport{report("n1#5", 1), report("n2#6", hash), report("n3#7", hash)}}, false},
+		"only its memory differed":    {ledger.HashMark{Index: 10, Reports: []ledger.HashReport{report("n1#5", hash), report("n2#6", hash), report("n3#7", 1)}}, false},
+		"its disk differs":            {ledger.HashMark{Index: 10, Reports: []ledger.HashReport{report("n1#5", 1), report("n2#6", 1), report("n3#7", hash)}}, true},
+		"no majority":                 {ledger.HashMark{Index: 10, Reports: []ledger.HashReport{report("n1#5", 1), report("n3#7", hash)}}, true},
+		"stopped before a snapshot":   {ledger.HashMark{Index: 5, Reports: []ledger.HashReport{report("n1#5", 1), report("n2#6", 1), report("n3#7", 2)}}, true},
+		"another one before it":       {ledger.HashMark{Index: 5, Reports: []ledger.HashReport{report("n1#5", 1), report("n2#6", 2), report("n3#7", 2)}}, false},
+		"one report":                  {ledger.HashMark{Index: 10, Reports: []ledger.HashReport{report("n1#5", 1)}}, false},
+		"a mark that reports nothing": {ledger.HashMark{}, false},
 	} {
 		s, _ := replayedShard(t)
 		if err := s.apply(entryOf(t, 11, 2, 2, &row.mark)); err != nil {

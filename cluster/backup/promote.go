@@ -5,7 +5,7 @@ package backup
 import (
 	"fmt"
 
-	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // withholdEntryBytes keeps the events of one entry few, however many SKUs a shard has.
@@ -13,7 +13,7 @@ const withholdEntryBytes = 16 << 10
 
 // Guard keeps a promoted site from selling the units that the lost site sold last.
 type Guard struct {
-	// Freeze and Margin apply to each SKU; see stock.Withhold.
+	// Freeze and Margin apply to each SKU; see ledger.Withhold.
 	Freeze bool
 	Margin int64
 	// Changed is called for each SKU that the guard changes. It omits SKUs that were frozen
@@ -22,11 +22,11 @@ type Guard struct {
 }
 
 // write adds a Withhold for each SKU that it changes. The books must have applied their repairs.
-func (g *Guard) write(books []*stock.Book, entries *entryWriter) error {
+func (g *Guard) write(books []*ledger.Book, entries *entryWriter) error {
 	for _, book := range books {
-		book.EachReal(func(l *stock.Ledger) {
+		book.EachReal(func(l *ledger.Ledger) {
 			sku := l.View()
-			c := &stock.Withhold{SKU: sku.Spec.SKU, Freeze: g.Freeze, Margin: g.Margin}
+			c := &ledger.Withhold{SKU: sku.Spec.SKU, Freeze: g.Freeze, Margin: g.Margin}
 			freezes, units := c.Effect(l)
 			if !freezes && units == 0 {
 				return

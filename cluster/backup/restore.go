@@ -13,6 +13,7 @@ import (
 	"holdfast/cluster/meta"
 	"holdfast/cluster/raftgroup"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 var (
@@ -113,7 +114,7 @@ func (c *Contents) verifyMeta(from io.Reader) (*meta.Table, error) {
 }
 
 func (c *Contents) verifyShard(id uint32, owned []stock.Partition, from io.Reader) error {
-	book, err := stock.ReadSnapshot(from)
+	book, err := ledger.ReadSnapshot(from)
 	if err != nil {
 		return undecodable(err)
 	}
@@ -121,7 +122,7 @@ func (c *Contents) verifyShard(id uint32, owned []stock.Partition, from io.Reade
 		return fmt.Errorf("%w: the shard's partitions differ from the cluster table", ErrUnsound)
 	}
 	s := ShardSummary{ID: id, Index: book.Index(), Epoch: book.Epoch(), Level: book.Level(), Clock: book.Now()}
-	book.EachReal(func(l *stock.Ledger) {
+	book.EachReal(func(l *ledger.Ledger) {
 		s.Orders += l.Live()
 		s.hasCarts = s.hasCarts || l.HasCarts()
 		if l.Deleted() {
@@ -161,7 +162,7 @@ func (c *Contents) NextEpoch() (uint16, error) {
 	for _, s := range c.Shards {
 		highest = max(highest, s.Epoch)
 	}
-	if highest >= stock.MaxEpoch {
+	if highest >= ledger.MaxEpoch {
 		return 0, fmt.Errorf("%w above %d", ErrEpochs, highest)
 	}
 	return highest + 1, nil
@@ -189,7 +190,7 @@ type Destination struct {
 // order ids never repeat (R6). The next entries repair the carts, and Restore returns the orders
 // that they cancel (R37). The entries of a Guard come last. The meta group stays empty. After an
 // error, discard the destination.
-func Restore(from io.Reader, c *Contents, to *Destination) ([]stock.PartialOrder, error) {
+func Restore(from io.Reader, c *Contents, to *Destination) ([]ledger.PartialOrder, error) {
 	if err := seed(from, c, to); err != nil {
 		return nil, err
 	}
@@ -197,7 +198,7 @@ func Restore(from io.Reader, c *Contents, to *Destination) ([]stock.PartialOrder
 		return nil, nil
 	}
 	// These states fit in memory, because the first node of the new cluster loads them all too.
-	var books []*stock.Book
+	var books []*ledger.Book
 	for _, s := range c.Shards {
 		book, err := readSeed(to.Dir, s.ID)
 		if err != nil {
@@ -208,7 +209,7 @@ func Restore(from io.Reader, c *Contents, to *Destination) ([]stock.PartialOrder
 	extend := func(s *ShardSummary, proposal []byte) error {
 		return raftgroup.ExtendSeed(to.Log(s.ID), s.Term, proposal)
 	}
-	cancelled, err := writeRepairs(books, c, stock.MaxProposalBytes, extend)
+	cancelled, err := writeRepairs(books, c, ledger.MaxProposalBytes, extend)
 	if err != nil || to.Guard == nil {
 		return cancelled, err
 	}
@@ -232,9 +233,9 @@ func seed(from io.Reader, c *Contents, to *Destination) error {
 		if group == 0 {
 			return nil
 		}
-		s, first := c.Shards[group-1], stock.NewProposalWriter(0)
-		first.Reset(stock.Header{Term: s.Term})
-		if err := first.Add(&stock.RaiseEpoch{Epoch: epoch, Issuer: stock.IssuerOf(to.ClusterID)}); err != nil {
+		s, first := c.Shards[group-1], ledger.NewProposalWriter(0)
+		first.Reset(ledger.Header{Term: s.Term})
+		if err := first.Add(&ledger.RaiseEpoch{Epoch: epoch, Issuer: stock.IssuerOf(to.ClusterID)}); err != nil {
 			return err
 		}
 		return raftgroup.Seed(&raftgroup.SeedConfig{
@@ -249,21 +250,21 @@ func seed(from io.Reader, c *Contents, to *Destination) error {
 	return err
 }
 
-func readSeed(dir string, shard uint32) (*stock.Book, error) {
+func readSeed(dir string, shard uint32) (*ledger.Book, error) {
 	state, _, err := raftgroup.ReadSnapshot(nil, dir, shard)
 	if err != nil || state == nil {
 		return nil, cmp.Or(err, fs.ErrNotExist)
 	}
 	defer state.Close()
-	return stock.ReadSnapshot(state)
+	return ledger.ReadSnapshot(state)
 }
 
 // writeRepairs passes the repairs of each shard to write, in proposals of at most maxBytes.
 func writeRepairs(
-	books []*stock.Book, c *Contents, maxBytes int, write func(*ShardSummary, []byte) error,
-) (cancelled []stock.PartialOrder, err error) {
+	books []*ledger.Book, c *Contents, maxBytes int, write func(*ShardSummary, []byte) error,
+) (cancelled []ledger.PartialOrder, err error) {
 	entries := newEntryWriter(c, maxBytes, write)
-	cancelled = stock.PlanRepairs(books, func(r *stock.Repair) { entries.add(r) })
+	cancelled = ledger.PlanRepairs(books, func(r *ledger.Repair) { entries.add(r) })
 	if err := entries.close(); err != nil {
 		return nil, fmt.Errorf("backup: write the repairs of carts: %w", err)
 	}
@@ -272,11 +273,11 @@ func writeRepairs(
 
 // repairInMemory gives the books the balances that their replicas have after the entries of
 // writeRepairs (R37).
-func repairInMemory(books []*stock.Book) {
-	var repairs []*stock.Repair
-	stock.PlanRepairs(books, func(r *stock.Repair) { repairs = append(repairs, r) })
+func repairInMemory(books []*ledger.Book) {
+	var repairs []*ledger.Repair
+	ledger.PlanRepairs(books, func(r *ledger.Repair) { repairs = append(repairs, r) })
 	for _, b := range books {
-		at := b.Begin(stock.Header{Clock: b.Now()}, b.Index()+1)
+		at := b.Begin(ledger.Header{Clock: b.Now()}, b.Index()+1)
 		for _, r := range repairs {
 			if b.Owns(r.Target().Partition()) {
 				b.Apply(at, r)
@@ -288,7 +289,7 @@ func repairInMemory(books []*stock.Book) {
 // entryWriter batches commands into proposals for the shards of their SKUs.
 type entryWriter struct {
 	contents *Contents
-	batches  []*stock.ProposalWriter // in the order of contents.Shards
+	batches  []*ledger.ProposalWriter // in the order of contents.Shards
 	write    func(*ShardSummary, []byte) error
 	err      error // the first one; nothing is written after it
 }
@@ -296,14 +297,14 @@ type entryWriter struct {
 func newEntryWriter(c *Contents, maxBytes int, write func(*ShardSummary, []byte) error) *entryWriter {
 	w := &entryWriter{contents: c, write: write}
 	for _, s := range c.Shards {
-		batch := stock.NewProposalWriter(maxBytes)
-		batch.Reset(stock.Header{Term: s.Term})
+		batch := ledger.NewProposalWriter(maxBytes)
+		batch.Reset(ledger.Header{Term: s.Term})
 		w.batches = append(w.batches, batch)
 	}
 	return w
 }
 
-func (w *entryWriter) add(c stock.Command) {
+func (w *entryWriter) add(c ledger.Command) {
 	i := int(w.contents.Partitions[c.Target().Partition()]) - 1
 	err := w.batches[i].Add(c)
 	if errors.Is(err, stock.ErrTooLarge) {
@@ -317,7 +318,7 @@ func (w *entryWriter) flush(i int) {
 	s, batch := &w.contents.Shards[i], w.batches[i]
 	if w.err == nil && batch.Count() > 0 {
 		w.err = w.write(s, batch.Seal(s.Clock))
-		batch.Reset(stock.Header{Term: s.Term})
+		batch.Reset(ledger.Header{Term: s.Term})
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 	"holdfast/cluster/raftgroup"
 	"holdfast/internal/waittest"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // memLog is a group's log in memory.
@@ -33,12 +34,12 @@ func (l memLog) Drop() error {
 
 func (memLog) BytesSince(uint64) int64 { return 0 }
 
-// bookMachine applies entries to a stock.Book.
+// bookMachine applies entries to a ledger.Book.
 type bookMachine struct {
 	mu   sync.Mutex
-	book *stock.Book
+	book *ledger.Book
 	// first is the first command after the restored state.
-	first stock.Command
+	first ledger.Command
 	leads bool
 }
 
@@ -50,7 +51,7 @@ func (k *bookMachine) Apply(index, _ uint64, data []byte) error {
 	if data == nil {
 		return nil
 	}
-	p, err := stock.DecodeProposal(data)
+	p, err := ledger.DecodeProposal(data)
 	if err != nil {
 		return err
 	}
@@ -69,7 +70,7 @@ func (k *bookMachine) Snapshot() (io.WriterTo, error) { return nil, errors.New("
 func (k *bookMachine) Restore(r io.Reader) (err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.book, err = stock.ReadSnapshot(r)
+	k.book, err = ledger.ReadSnapshot(r)
 	return err
 }
 
@@ -125,7 +126,7 @@ func TestGoldenArchiveRestoresInNextEpoch(t *testing.T) {
 		Port: port, Dir: to.Dir, Shards: testShards, Replicas: map[uint32]uint64{1: 1, 2: 1},
 		Log: func(id uint32) raftgroup.Log { return logs[id] },
 		NewMachine: func(s *raftgroup.Group) (raftgroup.Machine, error) {
-			machines[s.ID()] = &bookMachine{book: stock.NewBook()}
+			machines[s.ID()] = &bookMachine{book: ledger.NewBook()}
 			return machines[s.ID()], nil
 		},
 	})
@@ -144,14 +145,14 @@ func TestGoldenArchiveRestoresInNextEpoch(t *testing.T) {
 }
 
 func checkRestored(t *testing.T, id uint32, k *bookMachine, issuer stock.Issuer) {
-	first, raised := k.first.(*stock.RaiseEpoch)
+	first, raised := k.first.(*ledger.RaiseEpoch)
 	if !raised || first.Epoch != 4 || k.book.Index() != 71+uint64(id) || k.book.Now() != 6_000 {
 		t.Errorf("shard %d begins with %+v at index %d, log time %d", id, k.first, k.book.Index(), k.book.Now())
 	}
 	lost := bookOf(t, id, 3)
 	of := run(lost, 90, 7_000, place(skuOf(id, 1), "lost", 1))
-	out := run(k.book, 90, 7_000, place(skuOf(id, 1), "k1", 3), place(skuOf(id, 1), "new", 1), &stock.Cancel{
-		Meta: stock.Meta{Key: "x"}, Order: of[0].Order.ID,
+	out := run(k.book, 90, 7_000, place(skuOf(id, 1), "k1", 3), place(skuOf(id, 1), "new", 1), &ledger.Cancel{
+		Meta: ledger.Meta{Key: "x"}, Order: of[0].Order.ID,
 	})
 	switch {
 	case !out[0].Replayed || out[0].Order.ID.Issuer != 3:
@@ -212,7 +213,7 @@ func TestARestoreIsRefused(t *testing.T) {
 	if _, err := Restore(bytes.NewReader(b), c, to); !errors.Is(err, raftgroup.ErrReplicaOther) {
 		t.Errorf("over another replica: %v", err)
 	}
-	c.Shards[0].Epoch = stock.MaxEpoch
+	c.Shards[0].Epoch = ledger.MaxEpoch
 	if _, err := Restore(bytes.NewReader(b), c, to); !errors.Is(err, ErrEpochs) {
 		t.Errorf("in the last epoch: %v", err)
 	}

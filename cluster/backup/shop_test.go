@@ -10,6 +10,7 @@ import (
 
 	"holdfast/cluster/meta"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 const (
@@ -40,21 +41,21 @@ func shopSKU(prefix string, shard int) string {
 // shop runs carts on real books, and keeps the history from which backups are cut.
 type shop struct {
 	t     *testing.T
-	books [shopShards]*stock.Book
+	books [shopShards]*ledger.Book
 	log   []logged
 	now   stock.Time
 	keys  int
 	// steps are the messages of carts that have not arrived yet.
 	steps []func()
 	// cancelled is the result of the restore that created the shop.
-	cancelled []stock.PartialOrder
+	cancelled []ledger.PartialOrder
 	entries   int
 }
 
 type logged struct {
 	shard   int
 	now     stock.Time
-	command stock.Command
+	command ledger.Command
 }
 
 // cut has, for each shard, the length of shop.log at which a backup reads it.
@@ -63,7 +64,7 @@ type cut [shopShards]int
 func emptyShop(t *testing.T) *shop {
 	s := &shop{t: t, now: 1_000}
 	for i := range s.books {
-		s.books[i] = stock.NewBook()
+		s.books[i] = ledger.NewBook()
 	}
 	return s
 }
@@ -73,7 +74,7 @@ func newShop(t *testing.T) *shop {
 	settings := stock.DefaultSettings()
 	settings.RetentionMS, settings.SoldRetentionMS = shopRetention, shopRetention
 	for i := range s.books {
-		first := &stock.Init{Issuer: 7, Settings: settings}
+		first := &ledger.Init{Issuer: 7, Settings: settings}
 		for p := range stock.Partition(stock.Partitions) {
 			if shardOf(p) == i {
 				first.Partitions = append(first.Partitions, p)
@@ -88,27 +89,27 @@ func newShop(t *testing.T) *shop {
 }
 
 func (s *shop) create(sku string) {
-	s.must(&stock.Create{Meta: s.meta(), Spec: stock.Spec{
+	s.must(&ledger.Create{Meta: s.meta(), Spec: stock.Spec{
 		SKU: sku, Stock: shopStock, Mode: stock.ModeHold, HoldTTLMS: shopHoldMS, MaxQty: 100, LimitPerUser: shopLimit,
 	}})
 }
 
-func (s *shop) meta() stock.Meta {
+func (s *shop) meta() ledger.Meta {
 	s.keys++
-	return stock.Meta{Key: fmt.Sprint("k", s.keys)}
+	return ledger.Meta{Key: fmt.Sprint("k", s.keys)}
 }
 
 func (s *shop) apply(e logged) stock.Outcome {
 	s.log = append(s.log, e)
 	b := s.books[e.shard]
-	return b.Apply(b.Begin(stock.Header{Clock: e.now}, b.Index()+1), e.command)
+	return b.Apply(b.Begin(ledger.Header{Clock: e.now}, b.Index()+1), e.command)
 }
 
-func (s *shop) do(c stock.Command) stock.Outcome {
+func (s *shop) do(c ledger.Command) stock.Outcome {
 	return s.apply(logged{shardOf(c.Target().Partition()), s.now, c})
 }
 
-func (s *shop) must(c stock.Command) stock.Outcome {
+func (s *shop) must(c ledger.Command) stock.Outcome {
 	s.t.Helper()
 	out := s.do(c)
 	if out.Code != stock.OK {
@@ -118,8 +119,8 @@ func (s *shop) must(c stock.Command) stock.Outcome {
 }
 
 // ledger returns the newest ledger of a name.
-func (s *shop) ledger(sku string) (found *stock.Ledger) {
-	s.books[shardOf(stock.PartitionOf(sku))].Each(func(l *stock.Ledger) {
+func (s *shop) ledger(sku string) (found *ledger.Ledger) {
+	s.books[shardOf(stock.PartitionOf(sku))].Each(func(l *ledger.Ledger) {
 		if l.Name() == sku {
 			found = l
 		}
@@ -127,7 +128,7 @@ func (s *shop) ledger(sku string) (found *stock.Ledger) {
 	return found
 }
 
-func (s *shop) each(visit func(*stock.Ledger)) {
+func (s *shop) each(visit func(*ledger.Ledger)) {
 	for _, b := range s.books {
 		b.Each(visit)
 	}
@@ -135,7 +136,7 @@ func (s *shop) each(visit func(*stock.Ledger)) {
 
 // orders returns the orders without the rows of participants.
 func (s *shop) orders() (list []stock.Order) {
-	s.each(func(l *stock.Ledger) { list = append(list, l.Orders()...) })
+	s.each(func(l *ledger.Ledger) { list = append(list, l.Orders()...) })
 	return slices.DeleteFunc(list, func(o stock.Order) bool { return o.IsParticipant() })
 }
 
@@ -151,8 +152,8 @@ func (s *shop) order(id stock.OrderID) stock.Order {
 type lines map[string]int64
 
 // plan lets the SKUs c and d draw from the pool.
-func (s *shop) plan(want lines) stock.Plan {
-	p := stock.Plan{HoldTTLMS: shopHoldMS, MaxHoldMS: 10 * shopHoldMS}
+func (s *shop) plan(want lines) ledger.Plan {
+	p := ledger.Plan{HoldTTLMS: shopHoldMS, MaxHoldMS: 10 * shopHoldMS}
 	part := func(sku string, qty int64) stock.Part {
 		return stock.Part{Address: stock.Address{SKU: sku, Number: s.ledger(sku).Number()}, Qty: qty, Pool: sku == skuPool}
 	}
@@ -174,9 +175,9 @@ func (s *shop) plan(want lines) stock.Plan {
 // place begins a cart, or places a single order.
 func (s *shop) place(user string, want lines) stock.OrderID {
 	p := s.plan(want)
-	var c stock.Command = &stock.BeginPlace{Meta: s.meta(), SKU: p.Parts[0].SKU, User: user, ClientRef: "ref", Plan: p}
+	var c ledger.Command = &ledger.BeginPlace{Meta: s.meta(), SKU: p.Parts[0].SKU, User: user, ClientRef: "ref", Plan: p}
 	if len(p.Parts) == 1 {
-		c = &stock.Place{Meta: s.meta(), SKU: p.Parts[0].SKU, User: user, Qty: p.Parts[0].Qty}
+		c = &ledger.Place{Meta: s.meta(), SKU: p.Parts[0].SKU, User: user, Qty: p.Parts[0].Qty}
 	}
 	out := s.send(c, user)
 	switch {
@@ -189,25 +190,25 @@ func (s *shop) place(user string, want lines) stock.OrderID {
 }
 
 func (s *shop) change(o stock.Order, want lines) {
-	s.send(&stock.BeginChange{Meta: s.meta(), Order: o.ID, Revision: o.Link().Revision, Plan: s.plan(want)}, o.User)
+	s.send(&ledger.BeginChange{Meta: s.meta(), Order: o.ID, Revision: o.Link().Revision, Plan: s.plan(want)}, o.User)
 }
 
 func (s *shop) pay(id stock.OrderID) stock.Outcome {
-	return s.send(&stock.Pay{Meta: s.meta(), Order: id, PaymentID: "pay-" + id.String()}, "")
+	return s.send(&ledger.Pay{Meta: s.meta(), Order: id, PaymentID: "pay-" + id.String()}, "")
 }
 
 // send applies a command, and queues the steps that an entry node would send next.
-func (s *shop) send(c stock.Command, user string) stock.Outcome {
+func (s *shop) send(c ledger.Command, user string) stock.Outcome {
 	out := s.do(c)
 	if tx := out.Transaction; tx != nil {
 		waiting, commit := len(tx.Voters), true
 		for _, voter := range tx.Voters {
 			s.steps = append(s.steps, func() {
-				vote := s.do(tx.Prepare(voter, user, nil)).Code
+				vote := s.do(ledger.NewPrepare(tx, voter, user, nil)).Code
 				commit = commit && vote == stock.OK
 				waiting--
 				if waiting == 0 {
-					s.steps = append(s.steps, func() { s.send(tx.Decide(commit), user) })
+					s.steps = append(s.steps, func() { s.send(ledger.NewDecide(tx, commit), user) })
 				}
 			})
 		}
@@ -223,10 +224,10 @@ func (s *shop) deliver(d *stock.Decision) {
 	waiting := len(d.To)
 	for _, to := range d.To {
 		s.steps = append(s.steps, func() {
-			s.do(d.Resolve(to))
+			s.do(ledger.NewResolve(d, to))
 			waiting--
 			if waiting == 0 {
-				s.steps = append(s.steps, func() { s.do(d.Done()) })
+				s.steps = append(s.steps, func() { s.do(ledger.NewDone(d)) })
 			}
 		})
 	}
@@ -244,7 +245,7 @@ func (s *shop) settle() int {
 		for len(s.steps) > 0 {
 			s.step(0)
 		}
-		s.each(func(l *stock.Ledger) {
+		s.each(func(l *ledger.Ledger) {
 			for _, id := range l.InProgress() {
 				s.deliver(l.Decision(id))
 			}
@@ -257,7 +258,7 @@ func (s *shop) settle() int {
 func (s *shop) evict(shards ...int) int {
 	s.now += shopRetention
 	for _, i := range shards {
-		s.apply(logged{i, s.now, &stock.FlushSpan{Index: s.books[i].Index(), First: 1, Last: 99}})
+		s.apply(logged{i, s.now, &ledger.FlushSpan{Index: s.books[i].Index(), First: 1, Last: 99}})
 	}
 	return len(s.log)
 }
@@ -285,22 +286,22 @@ func (s *shop) load(r *rand.Rand, actions int) {
 		o, sku := live[r.IntN(len(live))], skus[r.IntN(len(skus))]
 		switch n := r.IntN(20); {
 		case o.State == stock.StateConfirmed && n < 2:
-			s.send(&stock.Return{Meta: s.meta(), Order: o.ID, Restock: true}, "")
+			s.send(&ledger.Return{Meta: s.meta(), Order: o.ID, Restock: true}, "")
 		case o.State == stock.StateConfirmed:
-			s.send(&stock.Return{Meta: s.meta(), Order: o.ID, SKU: sku, Qty: 1, Restock: n%2 == 0}, "")
+			s.send(&ledger.Return{Meta: s.meta(), Order: o.ID, SKU: sku, Qty: 1, Restock: n%2 == 0}, "")
 		case n < 9:
 			s.change(o, draw())
 		case n < 14:
 			s.pay(o.ID)
 		case n < 16:
-			s.send(&stock.Cancel{Meta: s.meta(), Order: o.ID}, "")
+			s.send(&ledger.Cancel{Meta: s.meta(), Order: o.ID}, "")
 		case n < 18:
-			s.send(&stock.Amend{Meta: s.meta(), Order: o.ID, ExpiresAt: o.ExpiresAt + 1}, "")
+			s.send(&ledger.Amend{Meta: s.meta(), Order: o.ID, ExpiresAt: o.ExpiresAt + 1}, "")
 		case n < 19:
-			s.must(&stock.EraseUser{Meta: s.meta(), Partition: stock.PartitionOf(sku), User: "cy"})
+			s.must(&ledger.EraseUser{Meta: s.meta(), Partition: stock.PartitionOf(sku), User: "cy"})
 		default:
 			s.now += shopHoldMS / 2
-			s.must(&stock.Expire{SKU: o.SKU})
+			s.must(&ledger.Expire{SKU: o.SKU})
 		}
 	}
 }
@@ -321,12 +322,12 @@ func (s *shop) at(c cut) *shop {
 
 // repairs returns the entries that a restore writes for each shard. They are small, so that some
 // shards need several.
-func (s *shop) repairs() (entries [shopShards][][]byte, cancelled []stock.PartialOrder) {
+func (s *shop) repairs() (entries [shopShards][][]byte, cancelled []ledger.PartialOrder) {
 	c := &Contents{Partitions: shopTable}
-	var books []*stock.Book
+	var books []*ledger.Book
 	for i, b := range s.books {
 		c.Shards = append(c.Shards, ShardSummary{ID: uint32(i + 1), Term: testTerm, Clock: b.Now()})
-		loaded, err := stock.ReadSnapshot(bytes.NewReader(snapshotOf(s.t, b)))
+		loaded, err := ledger.ReadSnapshot(bytes.NewReader(snapshotOf(s.t, b)))
 		if err != nil || loaded.Hash() != b.Hash() {
 			s.t.Fatalf("the snapshot of shard %d differs from its state: %v", i, err)
 		}
@@ -349,10 +350,10 @@ func (s *shop) restore(c cut) *shop {
 	entries, cancelled := next.repairs()
 	next.cancelled = cancelled
 	for i, b := range next.books {
-		next.apply(logged{i, b.Now(), &stock.RaiseEpoch{Epoch: b.Epoch() + 1, Issuer: stock.Issuer(b.Epoch() + 8)}})
+		next.apply(logged{i, b.Now(), &ledger.RaiseEpoch{Epoch: b.Epoch() + 1, Issuer: stock.Issuer(b.Epoch() + 8)}})
 		next.entries = max(next.entries, len(entries[i]))
 		for _, entry := range entries[i] {
-			p, err := stock.DecodeProposal(entry)
+			p, err := ledger.DecodeProposal(entry)
 			if err != nil || p.Term != testTerm {
 				s.t.Fatalf("an entry of term %d: %v", p.Term, err)
 			}

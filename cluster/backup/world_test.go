@@ -17,6 +17,7 @@ import (
 	"holdfast/cluster/peer"
 	"holdfast/cluster/raftgroup"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -164,31 +165,31 @@ func skuOf(id uint32, n int) string {
 }
 
 // run applies commands from an index on and returns the outcomes.
-func run(book *stock.Book, index uint64, now stock.Time, commands ...stock.Command) (outcomes []stock.Outcome) {
+func run(book *ledger.Book, index uint64, now stock.Time, commands ...ledger.Command) (outcomes []stock.Outcome) {
 	for _, c := range commands {
-		at := book.Begin(stock.Header{Clock: now}, index)
+		at := book.Begin(ledger.Header{Clock: now}, index)
 		outcomes = append(outcomes, book.Apply(at, c))
 		index++
 	}
 	return outcomes
 }
 
-func place(sku, key string, qty int64) *stock.Place {
-	return &stock.Place{Meta: stock.Meta{Key: key}, SKU: sku, User: "u-" + key, Qty: qty}
+func place(sku, key string, qty int64) *ledger.Place {
+	return &ledger.Place{Meta: ledger.Meta{Key: key}, SKU: sku, User: "u-" + key, Qty: qty}
 }
 
 // bookOf is a shard's state with orders in it: 2 SKUs with 40 units in all, of which 3 are held and
 // 1 is sold.
-func bookOf(t testing.TB, id uint32, epoch uint16) *stock.Book {
+func bookOf(t testing.TB, id uint32, epoch uint16) *ledger.Book {
 	t.Helper()
-	book := stock.NewBook()
+	book := ledger.NewBook()
 	cup, pot := skuOf(id, 1), skuOf(id, 2)
 	spec := stock.Spec{SKU: cup, Stock: 30, Mode: stock.ModeHold, HoldTTLMS: 60_000, MaxQty: 5}
 	out := run(book, 1, 5_000,
-		&stock.Init{Epoch: epoch, Issuer: stock.Issuer(epoch), Partitions: owned(id), Settings: stock.DefaultSettings()}, &stock.OpenTerm{Term: 1},
-		&stock.Create{Meta: stock.Meta{Key: "c1"}, Spec: spec}, place(cup, "k1", 3))
+		&ledger.Init{Epoch: epoch, Issuer: stock.Issuer(epoch), Partitions: owned(id), Settings: stock.DefaultSettings()}, &ledger.OpenTerm{Term: 1},
+		&ledger.Create{Meta: ledger.Meta{Key: "c1"}, Spec: spec}, place(cup, "k1", 3))
 	spec.SKU, spec.Stock, spec.Mode = pot, 10, stock.ModeOnOrder
-	out = append(out, run(book, 5, 6_000, &stock.Create{Meta: stock.Meta{Key: "c2"}, Spec: spec}, place(pot, "k2", 1))...)
+	out = append(out, run(book, 5, 6_000, &ledger.Create{Meta: ledger.Meta{Key: "c2"}, Spec: spec}, place(pot, "k2", 1))...)
 	for i, o := range out {
 		if o.Code == 0 || !o.Code.Executed() && o.Code != stock.OK {
 			t.Fatalf("command %d: %+v", i, o)
@@ -197,7 +198,7 @@ func bookOf(t testing.TB, id uint32, epoch uint16) *stock.Book {
 	return book
 }
 
-func snapshotOf(t testing.TB, book *stock.Book) []byte {
+func snapshotOf(t testing.TB, book *ledger.Book) []byte {
 	t.Helper()
 	var b bytes.Buffer
 	if _, err := book.Cut().WriteTo(&b); err != nil {

@@ -9,6 +9,7 @@ import (
 
 	"holdfast/internal/share"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 const (
@@ -25,12 +26,12 @@ const (
 // call is the state of one request across its attempts.
 type call struct {
 	*Entry
-	meta stock.Meta
+	meta ledger.Meta
 	goal goal
 	// change is nil for a placement.
 	change *Change
 	// newBegin returns a new command each time, because an actor may still read the previous copy.
-	newBegin func(stock.Meta, *stock.Plan) stock.Command
+	newBegin func(ledger.Meta, *ledger.Plan) ledger.Command
 
 	lines   []Line
 	verify  Verifier
@@ -47,7 +48,7 @@ type call struct {
 	mayHaveCommitted bool
 }
 
-func (e *Entry) newCall(m stock.Meta, lines []Line, verify Verifier) *call {
+func (e *Entry) newCall(m ledger.Meta, lines []Line, verify Verifier) *call {
 	m.Deadline = 0 // The forwarder derives it from the context.
 	return &call{
 		Entry: e, meta: m, lines: lines, verify: verify, tickets: make(map[string]*stock.Ticket),
@@ -57,11 +58,11 @@ func (e *Entry) newCall(m stock.Meta, lines []Line, verify Verifier) *call {
 // shadow is valid once the goal has its coordinator, which precedes every use of a slot.
 func (c *call) shadow() bool { return stock.IsShadow(c.goal.coordinator) }
 
-func (c *call) party() stock.Party {
+func (c *call) party() ledger.Party {
 	if c.shadow() {
 		return share.Shadow
 	}
-	return stock.Party(c.meta.Caller)
+	return ledger.Party(c.meta.Caller)
 }
 
 // runAfter is run for an order whose Place returned HasPools.
@@ -111,12 +112,12 @@ func (c *call) attempt(ctx context.Context, repeated bool) stock.Outcome {
 			return out
 		}
 		if !c.goal.changeable(c.change.Revision) {
-			return c.follow(ctx, c.begin(ctx, &stock.Plan{}))
+			return c.follow(ctx, c.begin(ctx, &ledger.Plan{}))
 		}
 	}
 	// If the key is likely to have an order, step 1 would only wait for the order's own units.
 	if c.meta.Retry || c.undecided {
-		if out := c.begin(ctx, &stock.Plan{}); out.Code != stock.Outdated && out.Code != stock.SKUNotFound {
+		if out := c.begin(ctx, &ledger.Plan{}); out.Code != stock.Outdated && out.Code != stock.SKUNotFound {
 			return c.follow(ctx, out)
 		}
 	}
@@ -134,7 +135,7 @@ func (c *call) attempt(ctx context.Context, repeated bool) stock.Outcome {
 
 // readOrder loads the order that a change is based on.
 func (c *call) readOrder(ctx context.Context) stock.Outcome {
-	out := c.cfg.Forwarder.Do(ctx, &stock.GetOrder{Order: c.change.Order, Caller: c.meta.Caller})
+	out := c.cfg.Forwarder.Do(ctx, &ledger.GetOrder{Order: c.change.Order, Caller: c.meta.Caller})
 	switch {
 	case out.Code != stock.OK:
 		return failedQuery(out)
@@ -155,7 +156,7 @@ func (c *call) check(ctx context.Context, repeated bool) verdict {
 	}
 	p := newPlanner(&c.goal)
 	for checks := p.next(); len(checks) > 0; checks = p.next() {
-		requests := make([]stock.Request, len(checks))
+		requests := make([]ledger.Request, len(checks))
 		for i, check := range checks {
 			check.Ticket = c.ticket(check.SKU, check.Pool)
 			// A queue's retry interval concerns the client's requests, and not our repetitions.
@@ -181,7 +182,7 @@ func (c *call) ticket(sku string, pool bool) *stock.Ticket {
 }
 
 // begin is step 2. A plan without parts takes nothing: it only looks up the key.
-func (c *call) begin(ctx context.Context, plan *stock.Plan) stock.Outcome {
+func (c *call) begin(ctx context.Context, plan *ledger.Plan) stock.Outcome {
 	m := c.meta
 	m.Retry = m.Retry || c.copyInFlight
 	out := c.cfg.Forwarder.Do(ctx, c.newBegin(m, plan))
@@ -209,7 +210,7 @@ func (c *call) finishLostBegin() {
 	}
 	c.hasSlot = false
 	rest := &call{Entry: c.Entry, goal: c.goal, tickets: c.tickets}
-	lookup := c.newBegin(c.meta, &stock.Plan{})
+	lookup := c.newBegin(c.meta, &ledger.Plan{})
 	c.start(c.party(), func() {
 		ctx, cancel := context.WithTimeout(rest.ctx, voteTimeout)
 		defer cancel()
@@ -256,10 +257,10 @@ func (c *call) follow(ctx context.Context, begun stock.Outcome) stock.Outcome {
 
 // prepares returns step 3 for the stored lines. They differ from the plan if a duplicate has opened
 // the transaction, and a line that only this plan dropped needs a vote too (R32).
-func (c *call) prepares(t *stock.Transaction) []stock.Request {
-	prepares := make([]stock.Request, len(t.Voters))
+func (c *call) prepares(t *stock.Transaction) []ledger.Request {
+	prepares := make([]ledger.Request, len(t.Voters))
 	for i, voter := range t.Voters {
-		prepares[i] = t.Prepare(voter, c.goal.user, c.ticket(voter.SKU, voter.Pool))
+		prepares[i] = ledger.NewPrepare(t, voter, c.goal.user, c.ticket(voter.SKU, voter.Pool))
 	}
 	return prepares
 }
@@ -272,7 +273,7 @@ type decision struct {
 }
 
 // decide runs steps 3 and 4, regardless of the request's deadline.
-func (e *Entry) decide(t *stock.Transaction, prepares []stock.Request) (d decision) {
+func (e *Entry) decide(t *stock.Transaction, prepares []ledger.Request) (d decision) {
 	voting, cancel := context.WithTimeout(e.ctx, voteTimeout)
 	votes := e.cfg.Forwarder.DoAll(voting, prepares)
 	cancel()
@@ -282,7 +283,7 @@ func (e *Entry) decide(t *stock.Transaction, prepares []stock.Request) (d decisi
 	}
 	deciding, cancel := context.WithTimeout(e.ctx, decideTimeout)
 	defer cancel()
-	d.Outcome = e.cfg.Forwarder.Do(deciding, t.Decide(commit))
+	d.Outcome = e.cfg.Forwarder.Do(deciding, ledger.NewDecide(t, commit))
 	metrics := e.metricsOf(t.Order.Shadow())
 	switch d.Code {
 	case stock.OK:
@@ -324,7 +325,7 @@ func (c *call) takeSlot() stock.Outcome {
 	code := c.acquire(c.party())
 	c.hasSlot = code == 0
 	if code == stock.Overloaded && c.shadow() {
-		return overloaded(stock.BoundShadowPending)
+		return overloaded(ledger.BoundShadowPending)
 	}
 	if code == stock.Overloaded {
 		c.metrics.overloaded.Inc()

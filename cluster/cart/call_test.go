@@ -14,6 +14,7 @@ import (
 
 	"holdfast/internal/longtest"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 func threeSKUs(t *testing.T, test func(*testing.T, *ledgers)) {
@@ -47,7 +48,7 @@ func TestKeyOfAPlacement(t *testing.T) {
 		}
 		w.want(w.place("single", "c"), "ok c=1")
 		w.want(w.place("single", "c=2"), "idempotency_key_reused lines")
-		w.commit(&stock.Fence{Meta: stock.Meta{Caller: shop, Key: "fenced"}, SKU: "a"})
+		w.commit(&ledger.Fence{Meta: ledger.Meta{Caller: shop, Key: "fenced"}, SKU: "a"})
 		w.want(w.place("fenced", "a b"), "fenced")
 		w.want(w.place("fenced", "a"), "fenced")
 	})
@@ -70,13 +71,13 @@ func TestChangeLooksAtStateAndRevisionFirst(t *testing.T) {
 		third := w.want(w.Change(w.request(), foreign), "ok a=1 c=1")
 
 		var row stock.Order
-		w.each(func(l *stock.Ledger) {
+		w.each(func(l *ledger.Ledger) {
 			if l.Name() == "c" {
 				row = l.Orders()[0]
 			}
 		})
 		w.want(w.change(&row, "c"), "invalid_state")
-		w.Do(w.request(), &stock.Cancel{Meta: stock.Meta{Caller: shop}, Order: third.ID})
+		w.Do(w.request(), &ledger.Cancel{Meta: ledger.Meta{Caller: shop}, Order: third.ID})
 		w.want(w.change(third, "a=9"), "invalid_state")
 		w.idle()
 	})
@@ -85,7 +86,7 @@ func TestChangeLooksAtStateAndRevisionFirst(t *testing.T) {
 func TestAcceptedCartReplaysWithoutItsParticipants(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		fault func(context.Context, stock.Request) stock.Outcome
+		fault func(context.Context, ledger.Request) stock.Outcome
 		want  string
 	}{
 		"down":       {shardDown, "no_leader"},
@@ -115,16 +116,16 @@ func TestRefusalOfARetryIsRemembered(t *testing.T) {
 		retry := placement("k", "a b")
 		retry.Retry = true
 		w.want(w.Place(w.request(), retry), "sold_out_pending b [b:sold_out_pending]")
-		w.commit(&stock.Cancel{Meta: stock.Meta{Caller: shop}, Order: rival.ID})
+		w.commit(&ledger.Cancel{Meta: ledger.Meta{Caller: shop}, Order: rival.ID})
 		// The original request arrives late.
 		w.want(w.place("k", "a b"), "sold_out_pending b [b:sold_out_pending]")
 	})
 }
 
 // takenFirst lets another buyer order a SKU just before a request.
-func (w *ledgers) takenFirst(sku string, qty int64) func(context.Context, stock.Request) stock.Outcome {
-	return func(ctx context.Context, r stock.Request) stock.Outcome {
-		w.commit(&stock.Place{SKU: sku, User: "bob", Qty: qty})
+func (w *ledgers) takenFirst(sku string, qty int64) func(context.Context, ledger.Request) stock.Outcome {
+	return func(ctx context.Context, r ledger.Request) stock.Outcome {
+		w.commit(&ledger.Place{SKU: sku, User: "bob", Qty: qty})
 		return w.execute(ctx, r)
 	}
 }
@@ -160,9 +161,9 @@ func TestCoordinatorChangesAfterItsCheck(t *testing.T) {
 	})
 	t.Run("created again with a pool", func(t *testing.T) {
 		threeSKUs(t, func(_ *testing.T, w *ledgers) {
-			w.once("BeginPlace", func(ctx context.Context, r stock.Request) stock.Outcome {
-				w.commit(&stock.Freeze{SKU: "a", Frozen: true})
-				w.want(w.commit(&stock.Delete{SKU: "a"}), "ok")
+			w.once("BeginPlace", func(ctx context.Context, r ledger.Request) stock.Outcome {
+				w.commit(&ledger.Freeze{SKU: "a", Frozen: true})
+				w.want(w.commit(&ledger.Delete{SKU: "a"}), "ok")
 				w.create("a=1/c", func(*stock.Spec) {})
 				return w.execute(ctx, r)
 			})
@@ -174,7 +175,7 @@ func TestCoordinatorChangesAfterItsCheck(t *testing.T) {
 func TestVotes(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		vote     func(context.Context, stock.Request) stock.Outcome
+		vote     func(context.Context, ledger.Request) stock.Outcome
 		want     string
 		attempts int
 		took     time.Duration
@@ -197,8 +198,8 @@ func TestVotes(t *testing.T) {
 }
 
 // slow executes a request at once and delays its response, like the forwarder with a slow leader.
-func (w *ledgers) slow(delay time.Duration) func(context.Context, stock.Request) stock.Outcome {
-	return func(ctx context.Context, r stock.Request) stock.Outcome {
+func (w *ledgers) slow(delay time.Duration) func(context.Context, ledger.Request) stock.Outcome {
+	return func(ctx context.Context, r ledger.Request) stock.Outcome {
 		out := w.execute(ctx, r)
 		select {
 		case <-time.After(delay):
@@ -271,7 +272,7 @@ func TestTimeoutIsNotExecutedOnlyAfterAnAbort(t *testing.T) {
 }
 
 // resent executes the forwarder's second copy of a command, while the first has no outcome.
-func (w *ledgers) resent(ctx context.Context, r stock.Request) stock.Outcome {
+func (w *ledgers) resent(ctx context.Context, r ledger.Request) stock.Outcome {
 	out := w.execute(ctx, r)
 	out.Resent = out.Transaction != nil || out.Code == stock.HasPools || out.Code == stock.Outdated
 	return out
@@ -279,9 +280,9 @@ func (w *ledgers) resent(ctx context.Context, r stock.Request) stock.Outcome {
 
 func TestDelayedBeginCannotFollowARefusal(t *testing.T) {
 	threeSKUs(t, func(_ *testing.T, w *ledgers) {
-		var delayed stock.Command
-		w.once("BeginPlace", func(ctx context.Context, r stock.Request) stock.Outcome {
-			delayed = r.(stock.Command)
+		var delayed ledger.Command
+		w.once("BeginPlace", func(ctx context.Context, r ledger.Request) stock.Outcome {
+			delayed = r.(ledger.Command)
 			return w.resent(ctx, r)
 		})
 		w.once("Prepare b", w.takenFirst("b", 1))
@@ -292,8 +293,8 @@ func TestDelayedBeginCannotFollowARefusal(t *testing.T) {
 
 func TestOwnCommitIsNoReplay(t *testing.T) {
 	t.Parallel()
-	twice := func(w *ledgers, second func(context.Context, stock.Request) stock.Outcome) {
-		w.once("Decide", func(ctx context.Context, r stock.Request) stock.Outcome {
+	twice := func(w *ledgers, second func(context.Context, ledger.Request) stock.Outcome) {
+		w.once("Decide", func(ctx context.Context, r ledger.Request) stock.Outcome {
 			w.execute(ctx, r)
 			return second(ctx, r)
 		})
@@ -317,7 +318,7 @@ func TestOwnCommitIsNoReplay(t *testing.T) {
 }
 
 // begin runs steps 1 and 2 for an entry node that then stops.
-func (w *ledgers) begin(c *call) (stock.Command, stock.Outcome) {
+func (w *ledgers) begin(c *call) (ledger.Command, stock.Outcome) {
 	v := c.check(w.request(), false)
 	command := c.newBegin(c.meta, &v.plan)
 	return command, w.admit(command)
@@ -344,8 +345,8 @@ func TestCrossingCartsSellTheLastUnits(t *testing.T) {
 		var pauses atomic.Int64
 		w.cfg.Random = func(time.Duration) time.Duration { return time.Duration(pauses.Add(50)) * time.Millisecond }
 		// Each cart gets one of the two SKUs first.
-		w.on("Prepare", func(ctx context.Context, r stock.Request) stock.Outcome {
-			if p := r.(*stock.Prepare); (p.User == "ann") == (p.To.SKU == "b") {
+		w.on("Prepare", func(ctx context.Context, r ledger.Request) stock.Outcome {
+			if p := r.(*ledger.Prepare); (p.User == "ann") == (p.To.SKU == "b") {
 				<-time.After(time.Millisecond)
 			}
 			return w.slow(time.Millisecond)(ctx, r)
@@ -375,7 +376,7 @@ func TestRandomFaults(t *testing.T) {
 				defer mu.Unlock()
 				return source.IntN(n)
 			}
-			w.on("", func(ctx context.Context, r stock.Request) stock.Outcome {
+			w.on("", func(ctx context.Context, r ledger.Request) stock.Outcome {
 				switch draw(25) {
 				case 0:
 					return shardDown(ctx, r)
@@ -395,7 +396,7 @@ func TestRandomFaults(t *testing.T) {
 			buyers.Wait()
 			w.recover()
 			orders := make(map[string]int)
-			w.each(func(l *stock.Ledger) {
+			w.each(func(l *ledger.Ledger) {
 				for _, o := range l.Orders() {
 					orders[o.Key]++
 				}
@@ -427,9 +428,9 @@ func (w *ledgers) randomBuyer(key string, draw func(int) int) stock.Outcome {
 		return placed
 	}
 	public(w.change(placed.Order, carts[draw(len(carts))]))
-	meta := stock.Meta{Caller: shop, Key: key}
-	endings := []stock.Request{
-		&stock.Cancel{Meta: meta, Order: placed.Order.ID}, &stock.Pay{Meta: meta, Order: placed.Order.ID, PaymentID: key},
+	meta := ledger.Meta{Caller: shop, Key: key}
+	endings := []ledger.Request{
+		&ledger.Cancel{Meta: meta, Order: placed.Order.ID}, &ledger.Pay{Meta: meta, Order: placed.Order.ID, PaymentID: key},
 	}
 	public(w.Do(w.request(), endings[draw(len(endings))]))
 	return placed

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 func closing(s *stock.Spec) { s.ClosesAt = stock.TimeOf(time.Now().Add(time.Hour)) }
@@ -31,9 +32,9 @@ func offers(t *testing.T, test func(*testing.T, *ledgers)) {
 }
 
 // enter places a single order.
-func (w *ledgers) enter(user, sku string, qty int64, options stock.PlaceOptions) *stock.Order {
+func (w *ledgers) enter(user, sku string, qty int64, options ledger.PlaceOptions) *stock.Order {
 	w.t.Helper()
-	out := w.Do(w.request(), &stock.Place{Meta: stock.Meta{Caller: shop, Key: user}, SKU: sku, User: user, Qty: qty, Options: &options})
+	out := w.Do(w.request(), &ledger.Place{Meta: ledger.Meta{Caller: shop, Key: user}, SKU: sku, User: user, Qty: qty, Options: &options})
 	if out.Code != stock.OK {
 		w.t.Fatalf("%s: %s", user, show(out))
 	}
@@ -42,8 +43,8 @@ func (w *ledgers) enter(user, sku string, qty int64, options stock.PlaceOptions)
 
 // fillWaitlist leaves one unit of the SKU list available, which is kept for the returned entry.
 func (w *ledgers) fillWaitlist() *stock.Order {
-	w.enter("bob", "list", 1, stock.PlaceOptions{})
-	return w.enter("cy", "list", 2, stock.PlaceOptions{Waitlist: true})
+	w.enter("bob", "list", 1, ledger.PlaceOptions{})
+	return w.enter("cy", "list", 2, ledger.PlaceOptions{Waitlist: true})
 }
 
 func TestLinesAndPoolsHaveNoRanksOrWaves(t *testing.T) {
@@ -74,8 +75,8 @@ func TestSKUThatIsRecreatedWithRanksGetsNoLine(t *testing.T) {
 	} {
 		t.Run(c.sku+" before "+c.step, func(t *testing.T) {
 			offers(t, func(_ *testing.T, w *ledgers) {
-				w.once(c.step, func(ctx context.Context, r stock.Request) stock.Outcome {
-					w.commit(&stock.Delete{SKU: c.sku})
+				w.once(c.step, func(ctx context.Context, r ledger.Request) stock.Outcome {
+					w.commit(&ledger.Delete{SKU: c.sku})
 					w.create(c.sku+"=5", ranked)
 					return w.execute(ctx, r)
 				})
@@ -115,7 +116,7 @@ func TestEntryOvertakesACheckedLine(t *testing.T) {
 	} {
 		t.Run(lines, func(t *testing.T) {
 			offers(t, func(_ *testing.T, w *ledgers) {
-				w.once(c.step, func(ctx context.Context, r stock.Request) stock.Outcome {
+				w.once(c.step, func(ctx context.Context, r ledger.Request) stock.Outcome {
 					w.fillWaitlist()
 					return w.execute(ctx, r)
 				})
@@ -127,13 +128,13 @@ func TestEntryOvertakesACheckedLine(t *testing.T) {
 
 func TestChangesOfEntriesAndWinners(t *testing.T) {
 	offers(t, func(_ *testing.T, w *ledgers) {
-		inRaffle, waiting := w.enter("dee", "raffle", 2, stock.PlaceOptions{}), w.fillWaitlist()
+		inRaffle, waiting := w.enter("dee", "raffle", 2, ledger.PlaceOptions{}), w.fillWaitlist()
 		w.want(w.change(inRaffle, "raffle"), "invalid_state")
 		w.want(w.change(waiting, "a list=2"), "invalid_state")
-		w.commit(&stock.Adjust{SKU: "list", Delta: 1})
+		w.commit(&ledger.Adjust{SKU: "list", Delta: 1})
 		<-time.After(time.Second)
 		for _, sku := range []string{"raffle", "list"} {
-			w.commit(&stock.Expire{SKU: sku})
+			w.commit(&ledger.Expire{SKU: sku})
 		}
 		w.want(w.change(inRaffle, "raffle=3"), "invalid_value raffle qty [raffle:invalid_value]")
 		w.want(w.change(inRaffle, "raffle=3?"), "invalid_value raffle qty [raffle:invalid_value]")

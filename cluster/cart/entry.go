@@ -1,5 +1,5 @@
 // Package cart sends the steps of the two-phase commit that holds, changes and sells an order with
-// several SKUs whole or not at all. stock/cart.go lists the steps, and the ledgers decide them.
+// several SKUs whole or not at all. stock/ledger/cart.go lists the steps; ledgers decide them.
 //
 // The node with the client's connection is the entry node. It sends each step as an ordinary
 // request for one SKU, so actors never wait for each other, and the forwarder handles leader
@@ -28,6 +28,7 @@ import (
 
 	"holdfast/internal/share"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 const (
@@ -47,8 +48,8 @@ const (
 // Forwarder is implemented by *forward.Forwarder, which documents the methods. Tests substitute
 // ledgers that lose, repeat and delay requests.
 type Forwarder interface {
-	Do(ctx context.Context, r stock.Request) stock.Outcome
-	DoAll(ctx context.Context, rs []stock.Request) []stock.Outcome
+	Do(ctx context.Context, r ledger.Request) stock.Outcome
+	DoAll(ctx context.Context, rs []ledger.Request) []stock.Outcome
 }
 
 // Config configures an Entry. Only Forwarder is required.
@@ -78,7 +79,7 @@ type Entry struct {
 	mu sync.Mutex // guards the fields below and orders cancel with wg.Go
 	// slots counts the transactions and deliveries in progress, and is the sum of slotsBy.
 	slots    int64
-	slotsBy  map[stock.Party]int64
+	slotsBy  map[ledger.Party]int64
 	draining bool
 }
 
@@ -93,7 +94,7 @@ func New(cfg Config) *Entry {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
-	e := &Entry{cfg: cfg, slotsBy: make(map[stock.Party]int64)}
+	e := &Entry{cfg: cfg, slotsBy: make(map[ledger.Party]int64)}
 	e.metrics = newEntryMetrics(cfg.Registerer, e.Pending)
 	e.discarded = newEntryMetrics(nil, e.Pending)
 	e.ctx, e.cancel = context.WithCancel(context.Background())
@@ -125,7 +126,7 @@ func (e *Entry) Close() {
 
 // Do executes one request. An order for a SKU with pools becomes a cart, and a decision about a
 // cart is delivered to its participants.
-func (e *Entry) Do(ctx context.Context, r stock.Request) stock.Outcome {
+func (e *Entry) Do(ctx context.Context, r ledger.Request) stock.Outcome {
 	out := e.cfg.Forwarder.Do(ctx, r)
 	if unfinished(&out) {
 		return e.finish(ctx, r, out)
@@ -134,7 +135,7 @@ func (e *Entry) Do(ctx context.Context, r stock.Request) stock.Outcome {
 }
 
 // DoAll is like Do for independent requests. It returns their outcomes in the same order.
-func (e *Entry) DoAll(ctx context.Context, rs []stock.Request) []stock.Outcome {
+func (e *Entry) DoAll(ctx context.Context, rs []ledger.Request) []stock.Outcome {
 	outs := e.cfg.Forwarder.DoAll(ctx, rs)
 	for i := range outs {
 		if unfinished(&outs[i]) {
@@ -149,7 +150,7 @@ func unfinished(out *stock.Outcome) bool {
 	return out.Decision != nil || out.Code == stock.HasPools || out.Code == stock.Busy
 }
 
-func (e *Entry) finishAll(ctx context.Context, rs []stock.Request, outs []stock.Outcome) {
+func (e *Entry) finishAll(ctx context.Context, rs []ledger.Request, outs []stock.Outcome) {
 	var carts errgroup.Group
 	carts.SetLimit(maxBatchCarts)
 	for i := range outs {
@@ -163,19 +164,19 @@ func (e *Entry) finishAll(ctx context.Context, rs []stock.Request, outs []stock.
 	_ = carts.Wait() // No function returns an error.
 }
 
-func (e *Entry) finish(ctx context.Context, r stock.Request, out stock.Outcome) stock.Outcome {
-	if order, ok := r.(*stock.Place); ok && out.Code == stock.HasPools {
-		c := e.newPlacement(placementOf(order), []stock.Line{{SKU: order.SKU, Qty: order.Qty, Amount: order.Amount}})
+func (e *Entry) finish(ctx context.Context, r ledger.Request, out stock.Outcome) stock.Outcome {
+	if order, ok := r.(*ledger.Place); ok && out.Code == stock.HasPools {
+		c := e.newPlacement(placementOf(order), []ledger.Line{{SKU: order.SKU, Qty: order.Qty, Amount: order.Amount}})
 		c.tickets[order.SKU] = order.Ticket
 		return c.runAfter(ctx, &out)
 	}
-	caller, _ := stock.CallerOf(r)
-	return e.settle(ctx, stock.Party(caller), out)
+	caller, _ := ledger.CallerOf(r)
+	return e.settle(ctx, ledger.Party(caller), out)
 }
 
 // settle delivers the outcome's decision, and waits for step 5, so that a buyer who cancels can
 // order again at once. Without a free slot, it leaves the delivery to the resolver.
-func (e *Entry) settle(ctx context.Context, party stock.Party, out stock.Outcome) stock.Outcome {
+func (e *Entry) settle(ctx context.Context, party ledger.Party, out stock.Outcome) stock.Outcome {
 	d := out.Decision
 	out.Decision = nil
 	if out.Code == stock.Busy { // The time ended while the forwarder was repeating the request.
@@ -204,7 +205,7 @@ func (e *Entry) deliver(d *stock.Decision, resolved chan<- struct{}) {
 	if complete {
 		ctx, cancel := context.WithTimeout(e.ctx, deliveryTimeout)
 		defer cancel()
-		e.cfg.Forwarder.Do(ctx, d.Done()) // The resolver repeats a Done that fails.
+		e.cfg.Forwarder.Do(ctx, ledger.NewDone(d)) // The resolver repeats a Done that fails.
 	}
 }
 
@@ -212,9 +213,9 @@ func (e *Entry) deliver(d *stock.Decision, resolved chan<- struct{}) {
 func (e *Entry) resolve(d *stock.Decision) bool {
 	ctx, cancel := context.WithTimeout(e.ctx, deliveryTimeout)
 	defer cancel()
-	steps := make([]stock.Request, len(d.To))
+	steps := make([]ledger.Request, len(d.To))
 	for i, to := range d.To {
-		steps[i] = d.Resolve(to)
+		steps[i] = ledger.NewResolve(d, to)
 	}
 	all := true
 	for i, out := range e.cfg.Forwarder.DoAll(ctx, steps) {
@@ -224,13 +225,13 @@ func (e *Entry) resolve(d *stock.Decision) bool {
 }
 
 // acquire takes a slot from the party's share. It returns 0, or the reason why it cannot.
-func (e *Entry) acquire(party stock.Party) stock.Code {
+func (e *Entry) acquire(party ledger.Party) stock.Code {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	switch {
 	case e.draining:
 		return stock.Draining
-	case party == share.Shadow && e.slots >= int64(stock.ShadowLimit(e.cfg.MaxCarts)):
+	case party == share.Shadow && e.slots >= int64(ledger.ShadowLimit(e.cfg.MaxCarts)):
 		return stock.Overloaded
 	case e.slots >= party.Ceiling(e.slotsBy[party], e.slots, int64(e.cfg.MaxCarts)):
 		return stock.Overloaded
@@ -240,7 +241,7 @@ func (e *Entry) acquire(party stock.Party) stock.Code {
 	return 0
 }
 
-func (e *Entry) release(party stock.Party) {
+func (e *Entry) release(party ledger.Party) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.slots--
@@ -252,7 +253,7 @@ func (e *Entry) release(party stock.Party) {
 
 // start passes the party's slot to a goroutine that Close waits for. After Close, it releases the
 // slot and returns false.
-func (e *Entry) start(party stock.Party, run func()) bool {
+func (e *Entry) start(party ledger.Party, run func()) bool {
 	e.mu.Lock()
 	open := e.ctx.Err() == nil
 	if open {

@@ -10,10 +10,11 @@ import (
 
 	"holdfast/internal/logtest"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
-func cancelOf(o *stock.Order) *stock.Cancel {
-	return &stock.Cancel{Meta: stock.Meta{Caller: shop}, Order: o.ID}
+func cancelOf(o *stock.Order) *ledger.Cancel {
+	return &ledger.Cancel{Meta: ledger.Meta{Caller: shop}, Order: o.ID}
 }
 
 func TestResponseWaitsOnlyForStep5(t *testing.T) {
@@ -48,13 +49,13 @@ func TestEvictedRowOfAReturnIsLogged(t *testing.T) {
 		var log logtest.Journal
 		w.cfg.Logger = log.Logger()
 		o := w.place("k", "a b c").Order
-		w.Do(w.request(), &stock.Confirm{Meta: stock.Meta{Caller: shop}, Order: o.ID, PaymentID: "p"})
+		w.Do(w.request(), &ledger.Confirm{Meta: ledger.Meta{Caller: shop}, Order: o.ID, PaymentID: "p"})
 		w.forget()
-		w.on("Resolve b", func(ctx context.Context, r stock.Request) stock.Outcome {
+		w.on("Resolve b", func(ctx context.Context, r ledger.Request) stock.Outcome {
 			w.execute(ctx, r)
 			return stock.Outcome{Code: stock.OrderNotFound}
 		})
-		w.Do(w.request(), &stock.Return{Meta: stock.Meta{Caller: shop, Key: "r"}, Order: o.ID, Restock: true})
+		w.Do(w.request(), &ledger.Return{Meta: ledger.Meta{Caller: shop, Key: "r"}, Order: o.ID, Restock: true})
 		w.wantSteps("Return, Resolve b, Resolve c, Done")
 		if text := log.String(); strings.Count(text, "not restocked") != 1 || !strings.Contains(text, `"sku":"b"`) {
 			t.Errorf("logged %s", text)
@@ -66,10 +67,10 @@ func TestBatchWithPools(t *testing.T) {
 	t.Parallel()
 	const orders = 2*maxBatchCarts + 1
 	withLedgers(t, "plain=1 pool=999 seat=999/pool late=1/none none=0", func(_ *testing.T, w *ledgers) {
-		order := func(sku string, key int) *stock.Place {
-			return &stock.Place{Meta: stock.Meta{Caller: shop, Key: strconv.Itoa(key)}, SKU: sku, User: buyer, Qty: 1}
+		order := func(sku string, key int) *ledger.Place {
+			return &ledger.Place{Meta: ledger.Meta{Caller: shop, Key: strconv.Itoa(key)}, SKU: sku, User: buyer, Qty: 1}
 		}
-		batch := []stock.Request{order("plain", 0), order("late", 0)}
+		batch := []ledger.Request{order("plain", 0), order("late", 0)}
 		for i := range orders {
 			batch = append(batch, order("seat", i))
 		}
@@ -89,7 +90,7 @@ func TestBatchWithPools(t *testing.T) {
 func TestOrderKeepsItsTicketAsACart(t *testing.T) {
 	threeSKUs(t, func(_ *testing.T, w *ledgers) {
 		ticket := w.queues("q=1/a")("ann/q", "q", buyer)
-		w.want(w.Do(w.request(), &stock.Place{SKU: "q", User: buyer, Qty: 1, Ticket: ticket}), "ok (a=1) q=1")
+		w.want(w.Do(w.request(), &ledger.Place{SKU: "q", User: buyer, Qty: 1, Ticket: ticket}), "ok (a=1) q=1")
 	})
 }
 
@@ -143,13 +144,13 @@ func TestCloseEndsAllSteps(t *testing.T) {
 // fixedOutcomes is a Forwarder that allocates nothing.
 type fixedOutcomes []stock.Outcome
 
-func (f fixedOutcomes) Do(context.Context, stock.Request) stock.Outcome        { return f[0] }
-func (f fixedOutcomes) DoAll(context.Context, []stock.Request) []stock.Outcome { return f }
+func (f fixedOutcomes) Do(context.Context, ledger.Request) stock.Outcome        { return f[0] }
+func (f fixedOutcomes) DoAll(context.Context, []ledger.Request) []stock.Outcome { return f }
 
 func TestSingleOrdersAllocateNothing(t *testing.T) {
 	e := New(Config{Forwarder: fixedOutcomes{{Code: stock.OK}}})
 	defer e.Close()
-	ctx, orders := t.Context(), []stock.Request{&stock.Place{}}
+	ctx, orders := t.Context(), []ledger.Request{&ledger.Place{}}
 	if n := testing.AllocsPerRun(100, func() { e.Do(ctx, orders[0]); e.DoAll(ctx, orders) }); n != 0 {
 		t.Errorf("%v allocations", n)
 	}
@@ -160,7 +161,7 @@ func TestBusyDoesNotReachTheClient(t *testing.T) {
 	e := New(Config{Forwarder: fixedOutcomes{{Code: stock.Busy}}})
 	defer e.Close()
 	for _, out := range []stock.Outcome{
-		e.Do(t.Context(), &stock.Place{}), e.Place(t.Context(), placement("k", "a")), e.DoAll(t.Context(), []stock.Request{&stock.Pay{}})[0],
+		e.Do(t.Context(), &ledger.Place{}), e.Place(t.Context(), placement("k", "a")), e.DoAll(t.Context(), []ledger.Request{&ledger.Pay{}})[0],
 	} {
 		if out.Code != stock.DeadlineExceeded {
 			t.Errorf("got %s", out.Code)

@@ -16,6 +16,7 @@ import (
 	dto "github.com/prometheus/client_model/go"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 const (
@@ -25,7 +26,7 @@ const (
 	requestTimeout = 10 * time.Second
 )
 
-// ledgers is a Forwarder with a real stock.Book for each partition. It has no resolver, and works
+// ledgers is a Forwarder with a real ledger.Book for each partition. It has no resolver, and works
 // only in a synctest bubble, whose time is its log time.
 type ledgers struct {
 	t *testing.T
@@ -33,12 +34,12 @@ type ledgers struct {
 
 	mu sync.Mutex // guards the fields below
 	// intercept, if set, replaces execute.
-	intercept  func(ctx context.Context, r stock.Request) stock.Outcome
-	books      map[stock.Partition]*stock.Book
-	admissions map[*stock.Ledger]*stock.Admission
+	intercept  func(ctx context.Context, r ledger.Request) stock.Outcome
+	books      map[stock.Partition]*ledger.Book
+	admissions map[*ledger.Ledger]*ledger.Admission
 	index      uint64
 	// sent has all requests to the Forwarder, and logged counts their log entries.
-	sent   []stock.Request
+	sent   []ledger.Request
 	logged int
 }
 
@@ -47,7 +48,7 @@ type ledgers struct {
 func withLedgers(t *testing.T, skus string, test func(t *testing.T, w *ledgers)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		w := &ledgers{t: t, books: make(map[stock.Partition]*stock.Book), admissions: make(map[*stock.Ledger]*stock.Admission)}
+		w := &ledgers{t: t, books: make(map[stock.Partition]*ledger.Book), admissions: make(map[*ledger.Ledger]*ledger.Admission)}
 		w.Entry = New(Config{Forwarder: faultyNetwork{w}, Random: func(time.Duration) time.Duration { return 0 }})
 		defer w.Close()
 		for text := range strings.FieldsSeq(skus) {
@@ -67,13 +68,13 @@ func (w *ledgers) create(text string, edit func(*stock.Spec)) {
 	spec.Stock, _ = strconv.ParseInt(fields[0], 10, 64)
 	spec.MaxQty, spec.Pools = 100, stock.PoolsOf(fields[1:]...)
 	edit(&spec)
-	w.want(w.commit(&stock.Create{Spec: spec, Seed: stock.Hash{1}}), "ok")
+	w.want(w.commit(&ledger.Create{Spec: spec, Seed: stock.Hash{1}}), "ok")
 }
 
 // faultyNetwork has the methods of Forwarder, whose names ledgers uses for the Entry.
 type faultyNetwork struct{ *ledgers }
 
-func (n faultyNetwork) Do(ctx context.Context, r stock.Request) stock.Outcome {
+func (n faultyNetwork) Do(ctx context.Context, r ledger.Request) stock.Outcome {
 	n.mu.Lock()
 	n.sent = append(n.sent, r)
 	intercept := n.intercept
@@ -84,7 +85,7 @@ func (n faultyNetwork) Do(ctx context.Context, r stock.Request) stock.Outcome {
 	return n.execute(ctx, r)
 }
 
-func (n faultyNetwork) DoAll(ctx context.Context, rs []stock.Request) []stock.Outcome {
+func (n faultyNetwork) DoAll(ctx context.Context, rs []ledger.Request) []stock.Outcome {
 	outs := make([]stock.Outcome, len(rs))
 	var all sync.WaitGroup
 	for i, r := range rs {
@@ -95,14 +96,14 @@ func (n faultyNetwork) DoAll(ctx context.Context, rs []stock.Request) []stock.Ou
 }
 
 // on replaces the execution of each request whose description starts with the prefix.
-func (w *ledgers) on(prefix string, run func(ctx context.Context, r stock.Request) stock.Outcome) {
+func (w *ledgers) on(prefix string, run func(ctx context.Context, r ledger.Request) stock.Outcome) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	others := w.intercept
 	if others == nil {
 		others = w.execute
 	}
-	w.intercept = func(ctx context.Context, r stock.Request) stock.Outcome {
+	w.intercept = func(ctx context.Context, r ledger.Request) stock.Outcome {
 		if strings.HasPrefix(describe(r), prefix) {
 			return run(ctx, r)
 		}
@@ -111,10 +112,10 @@ func (w *ledgers) on(prefix string, run func(ctx context.Context, r stock.Reques
 }
 
 // once is like on for the first such request.
-func (w *ledgers) once(prefix string, run func(ctx context.Context, r stock.Request) stock.Outcome) {
+func (w *ledgers) once(prefix string, run func(ctx context.Context, r ledger.Request) stock.Outcome) {
 	first := make(chan bool, 1)
 	first <- true
-	w.on(prefix, func(ctx context.Context, r stock.Request) stock.Outcome {
+	w.on(prefix, func(ctx context.Context, r ledger.Request) stock.Outcome {
 		select {
 		case <-first:
 			return run(ctx, r)
@@ -131,20 +132,20 @@ func (w *ledgers) heal() {
 }
 
 // shardDown is what the forwarder does without a leader.
-func shardDown(ctx context.Context, _ stock.Request) stock.Outcome {
+func shardDown(ctx context.Context, _ ledger.Request) stock.Outcome {
 	<-ctx.Done()
 	return stock.Outcome{Code: stock.NoLeader}
 }
 
-func answer(out stock.Outcome) func(context.Context, stock.Request) stock.Outcome {
-	return func(context.Context, stock.Request) stock.Outcome { return out }
+func answer(out stock.Outcome) func(context.Context, ledger.Request) stock.Outcome {
+	return func(context.Context, ledger.Request) stock.Outcome { return out }
 }
 
 // execute is the forwarder without faults: it sets the deadline and repeats a Busy request.
-func (w *ledgers) execute(ctx context.Context, r stock.Request) stock.Outcome {
+func (w *ledgers) execute(ctx context.Context, r ledger.Request) stock.Outcome {
 	if deadline, bounded := ctx.Deadline(); bounded {
-		r = stock.Clone(r)
-		if c, ok := r.(stock.Command); ok {
+		r = ledger.Clone(r)
+		if c, ok := r.(ledger.Command); ok {
 			c.Head().Deadline = stock.TimeOf(deadline).Add(1)
 		}
 	}
@@ -161,32 +162,32 @@ func (w *ledgers) execute(ctx context.Context, r stock.Request) stock.Outcome {
 }
 
 // admit passes a request through the wire format and the leader's admission.
-func (w *ledgers) admit(r stock.Request) stock.Outcome {
-	if _, err := stock.AppendRequest(nil, r); err != nil {
+func (w *ledgers) admit(r ledger.Request) stock.Outcome {
+	if _, err := ledger.AppendRequest(nil, r); err != nil {
 		w.t.Errorf("%s cannot be forwarded: %v", describe(r), err)
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	book := w.book(r.Target().Partition())
-	ledger := book.Owner(r).Ledger
-	if ledger == nil {
+	l := book.Owner(r).Ledger
+	if l == nil {
 		return book.NotFound(r)
 	}
-	if w.admissions[ledger] == nil {
-		w.admissions[ledger] = new(stock.Admission)
+	if w.admissions[l] == nil {
+		w.admissions[l] = new(ledger.Admission)
 	}
-	flight := &stock.Flight{Req: r}
-	action, out := w.admissions[ledger].Admit(ledger, stock.TimeOf(time.Now()), flight)
-	if action == stock.Reply {
+	flight := &ledger.Flight{Req: r}
+	action, out := w.admissions[l].Admit(l, stock.TimeOf(time.Now()), flight)
+	if action == ledger.Reply {
 		return out
 	}
-	defer w.admissions[ledger].Finish(flight)
+	defer w.admissions[l].Finish(flight)
 	w.logged++
-	return w.apply(book, r.(stock.Command))
+	return w.apply(book, r.(ledger.Command))
 }
 
 // commit applies a command without admission, like a copy that an earlier leader had proposed.
-func (w *ledgers) commit(c stock.Command) stock.Outcome {
+func (w *ledgers) commit(c ledger.Command) stock.Outcome {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if c.Head() != nil && c.Head().Key == "" {
@@ -196,28 +197,28 @@ func (w *ledgers) commit(c stock.Command) stock.Outcome {
 }
 
 // book returns a partition's book after its due expiries. It requires mu.
-func (w *ledgers) book(p stock.Partition) *stock.Book {
+func (w *ledgers) book(p stock.Partition) *ledger.Book {
 	book := w.books[p]
 	if book == nil {
-		book = stock.NewBook()
+		book = ledger.NewBook()
 		w.books[p] = book
-		w.apply(book, &stock.Init{Issuer: 7, Partitions: []stock.Partition{p}, Settings: stock.DefaultSettings()})
-		w.apply(book, &stock.RaiseLevel{Level: stock.Level})
+		w.apply(book, &ledger.Init{Issuer: 7, Partitions: []stock.Partition{p}, Settings: stock.DefaultSettings()})
+		w.apply(book, &ledger.RaiseLevel{Level: stock.Level})
 	}
-	book.Each(func(l *stock.Ledger) {
+	book.Each(func(l *ledger.Ledger) {
 		if due, ok := l.NextDue(); ok && due <= stock.TimeOf(time.Now()) {
-			w.apply(book, &stock.Expire{SKU: l.Name()})
+			w.apply(book, &ledger.Expire{SKU: l.Name()})
 		}
 	})
 	return book
 }
 
-func (w *ledgers) apply(book *stock.Book, c stock.Command) stock.Outcome {
+func (w *ledgers) apply(book *ledger.Book, c ledger.Command) stock.Outcome {
 	w.index++
-	return book.Apply(book.Begin(stock.Header{Clock: stock.TimeOf(time.Now())}, w.index), c)
+	return book.Apply(book.Begin(ledger.Header{Clock: stock.TimeOf(time.Now())}, w.index), c)
 }
 
-func (w *ledgers) each(visit func(*stock.Ledger)) {
+func (w *ledgers) each(visit func(*ledger.Ledger)) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for p := range w.books {
@@ -230,7 +231,7 @@ func (w *ledgers) recover() {
 	w.heal()
 	<-time.After(2 * decideTimeout)
 	var decisions []*stock.Decision
-	w.each(func(l *stock.Ledger) {
+	w.each(func(l *ledger.Ledger) {
 		for _, id := range l.InProgress() {
 			decisions = append(decisions, l.Decision(id))
 		}
@@ -243,7 +244,7 @@ func (w *ledgers) recover() {
 // units returns the units that each SKU has taken, and the units that the orders need of it.
 func (w *ledgers) units() (taken, needed map[string]int64) {
 	taken, needed = make(map[string]int64), make(map[string]int64)
-	w.each(func(l *stock.Ledger) {
+	w.each(func(l *ledger.Ledger) {
 		taken[l.Name()] += l.View().Held + l.View().Sold
 		if l.Broken() {
 			w.t.Errorf("%s is broken", l.Name())
@@ -263,7 +264,7 @@ func (w *ledgers) units() (taken, needed map[string]int64) {
 func (w *ledgers) audit() {
 	w.t.Helper()
 	taken, needed := w.units()
-	w.each(func(l *stock.Ledger) {
+	w.each(func(l *ledger.Ledger) {
 		if l.Prepared() != 0 || len(l.InProgress()) > 0 || taken[l.Name()] != needed[l.Name()] {
 			w.t.Errorf("%s has %d units for orders of %d, %d prepared units and %d orders in progress",
 				l.Name(), taken[l.Name()], needed[l.Name()], l.Prepared(), len(l.InProgress()))
@@ -304,11 +305,11 @@ func parseLines(text string) (lines []Line) {
 }
 
 func placement(key, lines string) *Placement {
-	return &Placement{Meta: stock.Meta{Caller: shop, Key: key}, User: buyer, Lines: parseLines(lines)}
+	return &Placement{Meta: ledger.Meta{Caller: shop, Key: key}, User: buyer, Lines: parseLines(lines)}
 }
 
 func changeOf(o *stock.Order, lines string) *Change {
-	return &Change{Meta: stock.Meta{Caller: shop}, Order: o.ID, Revision: o.Link().Revision, Lines: parseLines(lines)}
+	return &Change{Meta: ledger.Meta{Caller: shop}, Order: o.ID, Revision: o.Link().Revision, Lines: parseLines(lines)}
 }
 
 func (w *ledgers) within(timeout time.Duration) context.Context {
@@ -366,8 +367,8 @@ func (w *ledgers) want(out stock.Outcome, want string) *stock.Order {
 
 // describe renders a request, such as "Prepare b" or "BeginPlace retry". A Begin without a plan is
 // a "Lookup".
-func describe(r stock.Request) string {
-	begin := func(m *stock.Meta, plan *stock.Plan) string {
+func describe(r ledger.Request) string {
+	begin := func(m *ledger.Meta, plan *ledger.Plan) string {
 		name := r.Kind().String()
 		if len(plan.Parts) == 0 && plan.Refusal == nil {
 			name = "Lookup"
@@ -378,17 +379,17 @@ func describe(r stock.Request) string {
 		return name
 	}
 	switch r := r.(type) {
-	case *stock.Check:
+	case *ledger.Check:
 		return fmt.Sprintf("Check %s=%d", r.SKU, r.Qty)
-	case *stock.BeginPlace:
+	case *ledger.BeginPlace:
 		return begin(&r.Meta, &r.Plan)
-	case *stock.BeginChange:
+	case *ledger.BeginChange:
 		return begin(&r.Meta, &r.Plan)
-	case *stock.Prepare:
+	case *ledger.Prepare:
 		return "Prepare " + r.To.SKU
-	case *stock.Decide:
+	case *ledger.Decide:
 		return "Decide " + strconv.FormatBool(r.Commit)
-	case *stock.Resolve:
+	case *ledger.Resolve:
 		return "Resolve " + r.Part.SKU
 	}
 	return r.Kind().String()

@@ -12,6 +12,7 @@ import (
 	"strconv"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 const fieldLines, fieldAmount = "lines", "amount"
@@ -24,15 +25,15 @@ func invalidLines(reason string) stock.Outcome { return invalid(fieldLines, reas
 
 // addUp returns one line for each SKU, sorted, or else the reason why the lines are invalid. Lines
 // that were checked separately could each fit, and together exceed the stock.
-func addUp(requested []Line) (lines []stock.Line, problem string) {
+func addUp(requested []Line) (lines []ledger.Line, problem string) {
 	if len(requested) == 0 || len(requested) > stock.MaxLines {
 		return nil, "must have 1 to " + strconv.Itoa(stock.MaxLines) + " lines"
 	}
-	lines = make([]stock.Line, 0, len(requested))
+	lines = make([]ledger.Line, 0, len(requested))
 	for _, line := range requested {
-		i, found := slices.BinarySearchFunc(lines, line.SKU, func(l stock.Line, sku string) int { return cmp.Compare(l.SKU, sku) })
+		i, found := slices.BinarySearchFunc(lines, line.SKU, func(l ledger.Line, sku string) int { return cmp.Compare(l.SKU, sku) })
 		if !found {
-			lines = slices.Insert(lines, i, stock.Line{SKU: line.SKU, Optional: true})
+			lines = slices.Insert(lines, i, ledger.Line{SKU: line.SKU, Optional: true})
 		}
 		switch {
 		case line.Qty < 1:
@@ -56,7 +57,7 @@ type goal struct {
 	coordinator, owner, user string
 	// lines is the result of addUp. A change may instead have the qty, the amount or both of the
 	// order's only line.
-	lines  []stock.Line
+	lines  []ledger.Line
 	qty    int64
 	amount stock.Amount
 	// holdTTLMS is the hold that a placement requests, or 0.
@@ -79,7 +80,7 @@ func (g *goal) changeable(revision int64) bool {
 // item is a line or a pool during step 1.
 type item struct {
 	// Line.Qty falls to held if the line is dropped. For a pool, it is the sum of its lines.
-	stock.Line
+	ledger.Line
 	pool bool
 	// held is the quantity that the order has. Units that it has as a pool do not count for a line,
 	// because max_qty and the hold times have not applied to them.
@@ -125,7 +126,7 @@ func newPlanner(g *goal) *planner {
 	}
 	for _, part := range p.before {
 		if len(g.lines) == 0 && !part.Pool {
-			lines = append(lines, stock.Line{SKU: part.SKU, Qty: cmp.Or(g.qty, part.Qty), Amount: g.amount})
+			lines = append(lines, ledger.Line{SKU: part.SKU, Qty: cmp.Or(g.qty, part.Qty), Amount: g.amount})
 		}
 	}
 	if len(g.lines) == 0 && len(lines) > 1 {
@@ -161,7 +162,7 @@ func (p *planner) keepAmounts() stock.Outcome {
 	return stock.Outcome{}
 }
 
-func (p *planner) add(line stock.Line, pool bool) *item {
+func (p *planner) add(line ledger.Line, pool bool) *item {
 	it := &item{Line: line, pool: pool}
 	p.bySKU[line.SKU] = it
 	if part := p.partBefore(line.SKU); pool || !part.Pool {
@@ -181,7 +182,7 @@ func (p *planner) partBefore(sku string) stock.Part {
 }
 
 // next returns the Checks of the next round, without their tickets.
-func (p *planner) next() []*stock.Check {
+func (p *planner) next() []*ledger.Check {
 	if p.invalid.Code != 0 || p.unavailable.Code != 0 {
 		return nil
 	}
@@ -197,13 +198,13 @@ func (p *planner) next() []*stock.Check {
 	return p.checks(p.pools)
 }
 
-func (p *planner) checks(items []*item) (checks []*stock.Check) {
+func (p *planner) checks(items []*item) (checks []*ledger.Check) {
 	for _, it := range items {
 		if !it.unchecked() {
 			continue
 		}
-		check := &stock.Check{
-			SKU: it.SKU, Caller: p.owner, Ask: stock.Ask{User: p.user, Qty: it.Qty, Pool: it.pool},
+		check := &ledger.Check{
+			SKU: it.SKU, Caller: p.owner, Ask: ledger.Ask{User: p.user, Qty: it.Qty, Pool: it.pool},
 			HoldTTLMS: p.holdTTLMS, Retry: it.asked != 0,
 		}
 		if p.order != nil {
@@ -215,7 +216,7 @@ func (p *planner) checks(items []*item) (checks []*stock.Check) {
 }
 
 // record adds the outcome of a Check.
-func (p *planner) record(check *stock.Check, out stock.Outcome) {
+func (p *planner) record(check *ledger.Check, out stock.Outcome) {
 	it := p.bySKU[check.SKU]
 	it.asked, it.refusal = check.Qty, nil
 	switch {
@@ -269,7 +270,7 @@ func (p *planner) addPools() stock.Outcome {
 		for _, sku := range line.pools {
 			switch known := p.bySKU[sku]; {
 			case known == nil:
-				p.pools = append(p.pools, p.add(stock.Line{SKU: sku}, true))
+				p.pools = append(p.pools, p.add(ledger.Line{SKU: sku}, true))
 			case !known.pool:
 				return invalidLines(fmt.Sprintf("must not have %s together with its pool %s", quoted(line.SKU), quoted(sku)))
 			}
@@ -322,7 +323,7 @@ func (it *item) optionalFor(sku string) bool {
 
 // verdict is the result of step 1.
 type verdict struct {
-	plan stock.Plan
+	plan ledger.Plan
 	// needsVotes is set if the quantity of a participant rises.
 	needsVotes bool
 	// failure is set if the plan has no parts. It is the request's outcome unless the key, the
@@ -389,7 +390,7 @@ func (p *planner) checkSpecs(items []*item) stock.Outcome {
 }
 
 // planOf returns the plan for the sorted items that have units.
-func (p *planner) planOf(items []*item) (plan stock.Plan) {
+func (p *planner) planOf(items []*item) (plan ledger.Plan) {
 	plan.Parts = make([]stock.Part, len(items))
 	for i, it := range items {
 		part := &plan.Parts[i]

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // catalogue has plain SKUs, seats in the pools row and hall, and SKUs that always refuse.
@@ -116,7 +117,7 @@ func TestChanges(t *testing.T) {
 			catalogue(t, func(_ *testing.T, w *ledgers) {
 				placed := w.place("k", c.placed)
 				if w.want(w.change(placed.Order, c.lines), c.want) == nil {
-					w.want(w.Do(w.request(), &stock.GetOrder{Order: placed.Order.ID}), show(placed))
+					w.want(w.Do(w.request(), &ledger.GetOrder{Order: placed.Order.ID}), show(placed))
 				}
 			})
 		})
@@ -168,7 +169,7 @@ func TestRetryMustRepeatTheAmount(t *testing.T) {
 			}
 		}
 		single := func(amount stock.Amount) stock.Outcome {
-			return w.Do(w.request(), &stock.Place{Meta: stock.Meta{Caller: shop, Key: "k"}, SKU: "s2", User: buyer, Qty: 1, Amount: amount})
+			return w.Do(w.request(), &ledger.Place{Meta: ledger.Meta{Caller: shop, Key: "k"}, SKU: "s2", User: buyer, Qty: 1, Amount: amount})
 		}
 		w.want(single(stock.AmountOf(7)), "ok (hall=1) s2=1$7")
 		w.want(single(stock.AmountOf(7)), "ok replayed (hall=1) s2=1$7")
@@ -250,7 +251,7 @@ func (w *ledgers) queues(skus ...string) Verifier {
 		w.book(stock.PartitionOf(name))
 		w.index = id - 1
 		w.create(sku, func(s *stock.Spec) { s.Queue, s.LimitPerUser = true, 100 })
-		w.commit(&stock.AdvanceQueue{SKU: name, Queue: id, Size: 1, Serving: stock.QueuePosition{Cohort: 1}})
+		w.commit(&ledger.AdvanceQueue{SKU: name, Queue: id, Size: 1, Serving: stock.QueuePosition{Cohort: 1}})
 	}
 	return func(ticket, sku, user string) *stock.Ticket {
 		if ticket != user+"/"+sku {
@@ -305,7 +306,7 @@ func TestKeyOfAChange(t *testing.T) {
 		sums, _ := addUp(c.Lines)
 		return c.key(sums)
 	}
-	if key(Change{}, "a=2@x b@y") != key(Change{Meta: stock.Meta{Retry: true}}, "b@y a@x a") {
+	if key(Change{}, "a=2@x b@y") != key(Change{Meta: ledger.Meta{Retry: true}}, "b@y a@x a") {
 		t.Error("the key depends on the order of the lines, or on the retry mark")
 	}
 	seen := make(map[string]bool)

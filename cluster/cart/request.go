@@ -13,6 +13,7 @@ import (
 	"strconv"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // Line is a line as the client sent it. A SKU may be in several lines.
@@ -33,7 +34,7 @@ type Verifier func(ticket, sku, user string) *stock.Ticket
 
 // Placement is a new order. The caller has validated its names and texts.
 type Placement struct {
-	stock.Meta
+	ledger.Meta
 	User      string
 	ClientRef string
 	// HoldTTLMS replaces the shortest hold of the lines, unless it is 0.
@@ -43,13 +44,13 @@ type Placement struct {
 	// ChosenCoordinator is the SKU of a required line, or "" for the default coordinator.
 	ChosenCoordinator string
 	// Single is set if the client sent sku instead of lines. Unless the SKU has pools, the outcome
-	// is then that of a plain stock.Place.
+	// is then that of a plain ledger.Place.
 	Single bool
 }
 
 // Change replaces the lines of an unpaid order. Entry.Change derives Meta.Key.
 type Change struct {
-	stock.Meta
+	ledger.Meta
 	Order stock.OrderID
 	// Revision is the revision that the change replaces.
 	Revision int64
@@ -77,7 +78,7 @@ func (p *Placement) Coordinator() (sku string) {
 }
 
 // onlyLine keeps a cart with one line from becoming an entry. No reader changes it.
-var onlyLine = &stock.PlaceOptions{Line: true}
+var onlyLine = &ledger.PlaceOptions{Line: true}
 
 // Place holds all required lines or none. If lines or pools refuse the order, Detail.Refused lists
 // them, and the outcome is that of Detail.SKU.
@@ -91,7 +92,7 @@ func (e *Entry) Place(ctx context.Context, p *Placement) stock.Outcome {
 	case len(lines) > 1:
 		return e.newPlacement(p, lines).run(ctx)
 	}
-	order := &stock.Place{
+	order := &ledger.Place{
 		Meta: p.Meta, SKU: lines[0].SKU, User: p.User, Qty: lines[0].Qty, ClientRef: p.ClientRef, HoldTTLMS: p.HoldTTLMS,
 		Amount: lines[0].Amount, Ticket: findTicket(p.Lines, p.Verify, p.User, lines[0].SKU, false),
 	}
@@ -103,7 +104,7 @@ func (e *Entry) Place(ctx context.Context, p *Placement) stock.Outcome {
 	case out.Code == stock.HasPools:
 		return e.newPlacement(p, lines).runAfter(ctx, &out)
 	case p.Single:
-		return e.settle(ctx, stock.Party(p.Caller), out)
+		return e.settle(ctx, ledger.Party(p.Caller), out)
 	case out.Code == stock.IdempotencyKeyReused:
 		differs := slices.Clone(out.Detail.Differs)
 		for i, field := range differs {
@@ -113,24 +114,24 @@ func (e *Entry) Place(ctx context.Context, p *Placement) stock.Outcome {
 		}
 		out.Detail = &stock.Detail{Differs: slices.Compact(differs)}
 	}
-	return e.settle(ctx, stock.Party(p.Caller), listRefusal(out, order.SKU))
+	return e.settle(ctx, ledger.Party(p.Caller), listRefusal(out, order.SKU))
 }
 
-func placementOf(o *stock.Place) *Placement {
+func placementOf(o *ledger.Place) *Placement {
 	return &Placement{
 		Meta: o.Meta, User: o.User, ClientRef: o.ClientRef, HoldTTLMS: o.HoldTTLMS,
 		Lines: []Line{{SKU: o.SKU, Qty: o.Qty, Amount: o.Amount}},
 	}
 }
 
-func (e *Entry) newPlacement(p *Placement, lines []stock.Line) *call {
+func (e *Entry) newPlacement(p *Placement, lines []ledger.Line) *call {
 	c := e.newCall(p.Meta, p.Lines, p.Verify)
 	if c.meta.Key == "" { // All attempts need the same key.
 		c.meta.Key = "cart-" + strconv.FormatUint(rand.Uint64(), 36)
 	}
 	c.goal = goal{coordinator: p.Coordinator(), owner: p.Caller, user: p.User, holdTTLMS: p.HoldTTLMS, lines: lines}
-	begin := stock.BeginPlace{SKU: c.goal.coordinator, User: p.User, ClientRef: p.ClientRef, Lines: stock.DigestLines(lines)}
-	c.newBegin = func(m stock.Meta, plan *stock.Plan) stock.Command {
+	begin := ledger.BeginPlace{SKU: c.goal.coordinator, User: p.User, ClientRef: p.ClientRef, Lines: ledger.DigestLines(lines)}
+	c.newBegin = func(m ledger.Meta, plan *ledger.Plan) ledger.Command {
 		next := begin
 		next.Meta, next.Plan = m, *plan
 		return &next
@@ -158,12 +159,12 @@ func (e *Entry) Change(ctx context.Context, change *Change) stock.Outcome {
 	return e.newChange(change, lines).run(ctx)
 }
 
-func (e *Entry) newChange(change *Change, lines []stock.Line) *call {
+func (e *Entry) newChange(change *Change, lines []ledger.Line) *call {
 	c := e.newCall(change.Meta, change.Lines, change.Verify)
 	c.change, c.meta.Key = change, change.key(lines)
 	c.goal = goal{lines: lines, qty: change.Qty, amount: change.Amount}
-	begin := stock.BeginChange{Order: change.Order, Revision: change.Revision, ExpiresAt: change.ExpiresAt}
-	c.newBegin = func(m stock.Meta, plan *stock.Plan) stock.Command {
+	begin := ledger.BeginChange{Order: change.Order, Revision: change.Revision, ExpiresAt: change.ExpiresAt}
+	c.newBegin = func(m ledger.Meta, plan *ledger.Plan) ledger.Command {
 		next := begin
 		next.Meta, next.Plan = m, *plan
 		return &next
@@ -173,7 +174,7 @@ func (e *Entry) newChange(change *Change, lines []stock.Line) *call {
 
 // key is the same for all duplicates of a change, on every node (R36). It covers the tickets, so
 // that a remembered refusal for a missing ticket does not apply to a request that has it (R4).
-func (c *Change) key(lines []stock.Line) string {
+func (c *Change) key(lines []ledger.Line) string {
 	text := fmt.Appendf(nil, "%s %d %d %s %d", c.Order, c.Revision, c.Qty, c.Amount, c.ExpiresAt)
 	for _, line := range lines {
 		text = fmt.Appendf(text, " %q %d %s %t", line.SKU, line.Qty, line.Amount, line.Optional)

@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 const (
@@ -73,7 +74,7 @@ type lane struct {
 // message is a Resolve or a Done.
 type message struct {
 	of      *delivery
-	command stock.Command
+	command ledger.Command
 }
 
 // NewResolver returns a resolver that collects reports, and sends nothing before Start.
@@ -201,7 +202,7 @@ func (r *Resolver) serve(shard uint32, f Forwarder) {
 		}
 		// The forwarder needs an attempt for each run of requests with one caller.
 		slices.SortStableFunc(batch, func(a, b message) int { return cmp.Compare(a.of.Owner, b.of.Owner) })
-		requests := make([]stock.Request, len(batch))
+		requests := make([]ledger.Request, len(batch))
 		for i, m := range batch {
 			requests[i] = m.command
 		}
@@ -234,11 +235,11 @@ func (r *Resolver) nextBatch(shard uint32) (batch []message) {
 
 func (r *Resolver) appendMessages(batch []message, d *delivery, shard uint32) []message {
 	if len(d.unacknowledged) == 0 && r.cfg.ShardOf(d.Order.Partition) == shard {
-		return append(batch, message{d, d.Done()})
+		return append(batch, message{d, ledger.NewDone(d.Decision)})
 	}
 	for _, p := range d.unacknowledged {
 		if r.shardOf(p) == shard {
-			batch = append(batch, message{d, d.Resolve(p)})
+			batch = append(batch, message{d, ledger.NewResolve(d.Decision, p)})
 		}
 	}
 	return batch
@@ -249,7 +250,7 @@ func (r *Resolver) finish(m message, acknowledged bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	d := m.of
-	resolve, isResolve := m.command.(*stock.Resolve)
+	resolve, isResolve := m.command.(*ledger.Resolve)
 	switch {
 	case r.currentLocked(d.Order) != d:
 	case !acknowledged:
@@ -266,12 +267,12 @@ func (r *Resolver) finish(m message, acknowledged bool) {
 
 // acknowledged reports whether a Resolve or Done needs no repetition. It logs a return that found
 // the participant's row evicted, because an operator must then restock by hand.
-func acknowledged(logger *slog.Logger, sent stock.Request, out stock.Outcome) bool {
-	if c, ok := sent.(*stock.Resolve); ok && !c.Order.Shadow() && out.Code == stock.OrderNotFound && c.Part.Returned > c.Part.Discarded {
+func acknowledged(logger *slog.Logger, sent ledger.Request, out stock.Outcome) bool {
+	if c, ok := sent.(*ledger.Resolve); ok && !c.Order.Shadow() && out.Code == stock.OrderNotFound && c.Part.Returned > c.Part.Discarded {
 		logger.Warn("a returned line was not restocked, because its row has left memory; adjust the SKU's stock",
 			"order", c.Order.String(), "sku", c.Part.SKU, "returned_qty", c.Part.Returned)
 	}
-	return stock.Acknowledges(out.Code)
+	return ledger.Acknowledges(out.Code)
 }
 
 // oldest returns the age of the oldest unacknowledged decision of a real order, or 0.

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // recipients are the three shards of a resolver. The coordinators are on shard 1.
@@ -52,11 +53,11 @@ func withResolver(t *testing.T, test func(t *testing.T, r *recipients)) {
 	})
 }
 
-func (r *recipients) Do(ctx context.Context, req stock.Request) stock.Outcome {
-	return r.DoAll(ctx, []stock.Request{req})[0]
+func (r *recipients) Do(ctx context.Context, req ledger.Request) stock.Outcome {
+	return r.DoAll(ctx, []ledger.Request{req})[0]
 }
 
-func (r *recipients) DoAll(ctx context.Context, requests []stock.Request) (outs []stock.Outcome) {
+func (r *recipients) DoAll(ctx context.Context, requests []ledger.Request) (outs []stock.Outcome) {
 	r.mu.Lock()
 	r.largestBatch = max(r.largestBatch, len(requests))
 	dead := r.dead == threeShards(requests[0].Target().Partition())
@@ -71,12 +72,12 @@ func (r *recipients) DoAll(ctx context.Context, requests []stock.Request) (outs 
 	return outs
 }
 
-func (r *recipients) answerLocked(req stock.Request) stock.Code {
-	if c, ok := req.(*stock.Resolve); ok {
+func (r *recipients) answerLocked(req ledger.Request) stock.Code {
+	if c, ok := req.(*ledger.Resolve); ok {
 		r.received[fmt.Sprintf("resolve %d/%d %s", c.Order.Counter, c.Seq, c.Part.SKU)]++
 		return max(r.codes[c.Part.SKU], stock.OK)
 	}
-	c := req.(*stock.Done)
+	c := req.(*ledger.Done)
 	r.received[fmt.Sprintf("done %d/%d", c.Order.Counter, c.Seq)]++
 	if r.doneFails > 0 {
 		r.doneFails--

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // trace sends the steps of carts one by one, in an order that breaks a protocol without one of the
@@ -12,10 +13,10 @@ import (
 type trace struct {
 	*ledgers
 	// deliver is ledgers.admit or ledgers.commit, because both admission and apply need each rule.
-	deliver func(stock.Command) stock.Outcome
+	deliver func(ledger.Command) stock.Outcome
 }
 
-func (tr trace) send(c stock.Command, want stock.Code) stock.Outcome {
+func (tr trace) send(c ledger.Command, want stock.Code) stock.Outcome {
 	tr.t.Helper()
 	out := tr.deliver(c)
 	if out.Code != want {
@@ -42,7 +43,7 @@ func (tr trace) open(lines string) *stock.Transaction {
 }
 
 // openChange begins a change, and returns its Begin too.
-func (tr trace) openChange(o *stock.Order, text string) (stock.Command, *stock.Transaction) {
+func (tr trace) openChange(o *stock.Order, text string) (ledger.Command, *stock.Transaction) {
 	lines, _ := addUp(parseLines(text))
 	c := tr.newChange(changeOf(o, text), lines)
 	c.readOrder(tr.request())
@@ -52,12 +53,12 @@ func (tr trace) openChange(o *stock.Order, text string) (stock.Command, *stock.T
 
 func (tr trace) vote(t *stock.Transaction, sku string, want stock.Code) {
 	tr.t.Helper()
-	tr.send(t.Prepare(tr.partOf(t.Voters, sku), buyer, nil), want)
+	tr.send(ledger.NewPrepare(t, tr.partOf(t.Voters, sku), buyer, nil), want)
 }
 
 func (tr trace) resolve(d *stock.Decision, sku string) {
 	tr.t.Helper()
-	tr.send(d.Resolve(tr.partOf(d.To, sku)), stock.OK)
+	tr.send(ledger.NewResolve(d, tr.partOf(d.To, sku)), stock.OK)
 }
 
 func (tr trace) partOf(parts []stock.Part, sku string) stock.Part {
@@ -77,7 +78,7 @@ func (tr trace) agree(t *stock.Transaction) stock.Outcome {
 	for _, voter := range t.Voters {
 		tr.vote(t, voter.SKU, stock.OK)
 	}
-	return tr.send(t.Decide(true), stock.OK)
+	return tr.send(ledger.NewDecide(t, true), stock.OK)
 }
 
 func (tr trace) agreeChange(o *stock.Order, lines string) stock.Outcome {
@@ -87,7 +88,7 @@ func (tr trace) agreeChange(o *stock.Order, lines string) stock.Outcome {
 }
 
 func (tr trace) extend(o *stock.Order) stock.Outcome {
-	return tr.send(&stock.Amend{Meta: stock.Meta{Caller: shop}, Order: o.ID, ExpiresAt: o.ExpiresAt.Add(60_000)}, stock.OK)
+	return tr.send(&ledger.Amend{Meta: ledger.Meta{Caller: shop}, Order: o.ID, ExpiresAt: o.ExpiresAt.Add(60_000)}, stock.OK)
 }
 
 // modelTraces has the shortest counterexample that an exhaustive search of a model found for each
@@ -102,14 +103,14 @@ var modelTraces = map[string]struct {
 		tr.resolve(placed.Decision, "b")
 		tr.extend(placed.Order)
 		<-time.After(time.Until(placed.Order.ExpiresAt.Std()) + time.Second)
-		tr.send(&stock.Expire{SKU: "b"}, stock.OK)
+		tr.send(&ledger.Expire{SKU: "b"}, stock.OK)
 	}, [4]int64{1, 1, 1}},
 	"R31 an extension aborts an open change": {func(tr trace) {
 		o := tr.agree(tr.open("a=2 b")).Order
 		_, t := tr.openChange(o, "a=2 b=2")
 		tr.vote(t, "b", stock.OK)
 		extended := tr.extend(o)
-		tr.send(t.Decide(true), stock.Outdated)
+		tr.send(ledger.NewDecide(t, true), stock.Outdated)
 		tr.resolve(extended.Decision, "b")
 	}, [4]int64{2, 1}},
 	"R32 a lost Begin is followed by no Prepare": {func(tr trace) {
@@ -124,7 +125,7 @@ var modelTraces = map[string]struct {
 	"R32 an old Decide does not commit a change": {func(tr trace) {
 		first := tr.open("a=2 b")
 		tr.openChange(tr.agree(first).Order, "a=2 b=2")
-		tr.send(first.Decide(true), stock.Outdated)
+		tr.send(ledger.NewDecide(first, true), stock.Outdated)
 	}, [4]int64{2, 1}},
 	"R32 an abandoned transaction is aborted": {func(tr trace) { tr.open("a b c") }, [4]int64{}},
 	"R33 a Begin releases nothing": {func(tr trace) {
@@ -137,7 +138,7 @@ var modelTraces = map[string]struct {
 		<-time.After(time.Duration(stock.DefaultSettings().RetentionMS) * time.Millisecond)
 		tr.evictRecords("b")
 		tr.want(tr.place("other", "b c"), "ok b=1 c=1")
-		if out := tr.deliver(raised.Decision.Resolve(tr.partOf(raised.Decision.To, "b"))); out.Code != stock.OrderNotFound {
+		if out := tr.deliver(ledger.NewResolve(raised.Decision, tr.partOf(raised.Decision.To, "b"))); out.Code != stock.OrderNotFound {
 			tr.t.Errorf("got %s, want an acknowledgement without a record", out.Code)
 		}
 	}, [4]int64{0, 1, 1}},
@@ -151,13 +152,13 @@ var modelTraces = map[string]struct {
 	"R34 an abort without an entry node is delivered": {func(tr trace) { tr.vote(tr.open("a b c"), "b", stock.OK) }, [4]int64{}},
 	"R34 a vote after the abort is released": {func(tr trace) {
 		t := tr.open("a b c")
-		tr.send(t.Decide(false), stock.Aborted)
+		tr.send(ledger.NewDecide(t, false), stock.Aborted)
 		tr.vote(t, "b", stock.OK)
 	}, [4]int64{}},
 	"R34 a removed line is released": {func(tr trace) {
 		placed := tr.agree(tr.open("a b"))
 		tr.resolve(placed.Decision, "b")
-		tr.send(placed.Decision.Done(), stock.OK)
+		tr.send(ledger.NewDone(placed.Decision), stock.OK)
 		tr.agreeChange(placed.Order, "a c")
 	}, [4]int64{1, 0, 1}},
 	"R34 an old Done does not end a delivery": {func(tr trace) {
@@ -165,12 +166,12 @@ var modelTraces = map[string]struct {
 		tr.resolve(placed.Decision, "b")
 		tr.resolve(placed.Decision, "c")
 		tr.send(cancelOf(placed.Order), stock.OK)
-		tr.send(placed.Decision.Done(), stock.OK)
+		tr.send(ledger.NewDone(placed.Decision), stock.OK)
 	}, [4]int64{}},
 	"R35 prepared units delay another cart": {func(tr trace) {
 		t := tr.open("a c d")
 		tr.vote(t, "c", stock.OK)
-		time.AfterFunc(100*time.Millisecond, func() { tr.ledgers.deliver(tr.admit(t.Decide(false)).Decision, make(chan struct{})) })
+		time.AfterFunc(100*time.Millisecond, func() { tr.ledgers.deliver(tr.admit(ledger.NewDecide(t, false)).Decision, make(chan struct{})) })
 		tr.want(tr.place("other", "b c d"), "ok b=1 c=1 d=1")
 	}, [4]int64{0, 1, 1, 1}},
 	"R35 a duplicate is not refused by its own order": {func(tr trace) {
@@ -185,14 +186,14 @@ var modelTraces = map[string]struct {
 	"R36 an old change does not replace a newer one": {func(tr trace) {
 		o := tr.agree(tr.open("a=2 b")).Order
 		begin, t := tr.openChange(o, "a=2 b=2")
-		tr.send(t.Decide(false), stock.Aborted)
+		tr.send(ledger.NewDecide(t, false), stock.Aborted)
 		tr.agreeChange(o, "a b=2")
 		tr.send(begin, stock.RevisionMismatch)
 	}, [4]int64{1, 2}},
 	"R36 a payment buys only its revision": {func(tr trace) {
 		o := tr.agree(tr.open("a=2 b")).Order
 		tr.agreeChange(o, "a=2 b=2")
-		paid := tr.send(&stock.Pay{Meta: stock.Meta{Caller: shop}, Order: o.ID, PaymentID: "p", Revision: 1}, stock.OK)
+		paid := tr.send(&ledger.Pay{Meta: ledger.Meta{Caller: shop}, Order: o.ID, PaymentID: "p", Revision: 1}, stock.OK)
 		if paid.Order.State != stock.StateHeld || paid.Refund == nil || paid.Refund.Reason != stock.RefundChanged {
 			tr.t.Errorf("the order is %s, with the refund %+v", paid.Order.State, paid.Refund)
 		}
@@ -202,7 +203,7 @@ var modelTraces = map[string]struct {
 // prepareAfterAbort lets an abort overtake a Prepare by the given time.
 func (tr trace) prepareAfterAbort(delay time.Duration) {
 	t := tr.open("a b c")
-	d := tr.send(t.Decide(false), stock.Aborted).Decision
+	d := tr.send(ledger.NewDecide(t, false), stock.Aborted).Decision
 	tr.resolve(d, "b")
 	if delay > 0 {
 		<-time.After(delay)
@@ -210,7 +211,7 @@ func (tr trace) prepareAfterAbort(delay time.Duration) {
 	}
 	tr.vote(t, "b", stock.Outdated)
 	tr.resolve(d, "c")
-	tr.send(d.Done(), stock.OK)
+	tr.send(ledger.NewDone(d), stock.OK)
 }
 
 // evictRecords removes from a SKU all that may leave memory early.
@@ -218,8 +219,8 @@ func (tr trace) evictRecords(sku string) {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
 	book := tr.book(stock.PartitionOf(sku))
-	number := book.Owner(&stock.GetSKU{SKU: sku}).Ledger.Number()
-	tr.apply(book, &stock.FlushSpan{Index: tr.index, First: number, Last: number, Early: true})
+	number := book.Owner(&ledger.GetSKU{SKU: sku}).Ledger.Number()
+	tr.apply(book, &ledger.FlushSpan{Index: tr.index, First: number, Last: number, Early: true})
 }
 
 func TestModelTraces(t *testing.T) {
@@ -234,7 +235,7 @@ func TestModelTraces(t *testing.T) {
 					}
 					tr := trace{w, w.commit}
 					if path == "admitted" {
-						tr.deliver = func(c stock.Command) stock.Outcome {
+						tr.deliver = func(c ledger.Command) stock.Outcome {
 							if c.Head() == nil {
 								return w.commit(c)
 							}

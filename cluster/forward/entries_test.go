@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // raffle creates a SKU without units on the shard that n1 leads. It opens in half a second.
@@ -20,16 +21,16 @@ func (w *world) raffle(edit func(*stock.Spec)) stock.Spec {
 	}
 	edit(&spec)
 	w.lead(w.shardOfSKU(spec.SKU), "n1")
-	w.must(&stock.Create{Spec: spec, Seed: stock.Hash{1}})
+	w.must(&ledger.Create{Spec: spec, Seed: stock.Hash{1}})
 	return spec
 }
 
-func entry(user string, options *stock.PlaceOptions) *stock.Place {
-	return &stock.Place{Meta: stock.Meta{Key: user}, SKU: "raffle", User: user, Qty: 1, Options: options}
+func entry(user string, options *ledger.PlaceOptions) *ledger.Place {
+	return &ledger.Place{Meta: ledger.Meta{Key: user}, SKU: "raffle", User: user, Qty: 1, Options: options}
 }
 
 // wantCode sends orders through a follower and through the node without a replica.
-func (w *world) wantCode(when string, options *stock.PlaceOptions, want stock.Code) {
+func (w *world) wantCode(when string, options *ledger.PlaceOptions, want stock.Code) {
 	w.t.Helper()
 	for i := range 20 {
 		for _, name := range []string{"n2", "n4"} {
@@ -58,10 +59,10 @@ func TestOrdersThatCouldBecomeEntriesReachTheLeader(t *testing.T) {
 			w.nodes[name].ahead = 0
 		}
 		pass(time.Until(spec.DrawAt.Std()))
-		w.must(&stock.Expire{SKU: spec.SKU})
+		w.must(&ledger.Expire{SKU: spec.SKU})
 		w.wantCode("drawn", nil, stock.SoldOut)
 		before := w.asked("n2") + w.asked("n3")
-		w.wantCode("waiting", &stock.PlaceOptions{Waitlist: true}, stock.OK)
+		w.wantCode("waiting", &ledger.PlaceOptions{Waitlist: true}, stock.OK)
 		if w.asked("n2")+w.asked("n3") != before {
 			t.Error("orders for the waitlist took a detour through a follower")
 		}
@@ -70,7 +71,7 @@ func TestOrdersThatCouldBecomeEntriesReachTheLeader(t *testing.T) {
 
 func TestLargestDrawPageTravelsBetweenNodes(t *testing.T) {
 	soldOutWorld(t, func(t *testing.T, w *world) {
-		options := &stock.PlaceOptions{Score: math.MinInt32, Wave: strings.Repeat("w", stock.MaxWaveNameBytes)}
+		options := &ledger.PlaceOptions{Score: math.MinInt32, Wave: strings.Repeat("w", stock.MaxWaveNameBytes)}
 		spec := w.raffle(func(s *stock.Spec) {
 			s.Allocation, s.OpensAt, s.PublicSource = stock.AllocationScore, 0, "dice"
 			s.Waves = stock.WavesOf(stock.Wave{Name: options.Wave, Relative: true})
@@ -80,18 +81,18 @@ func TestLargestDrawPageTravelsBetweenNodes(t *testing.T) {
 		}
 		pass(time.Until(spec.DrawAt.Std()))
 		value := strings.Repeat("v", stock.MaxPublicValueBytes)
-		submitted := w.nodes["n4"].do(time.Second, &stock.SubmitDraw{SKU: spec.SKU, PublicValue: value})
+		submitted := w.nodes["n4"].do(time.Second, &ledger.SubmitDraw{SKU: spec.SKU, PublicValue: value})
 		if d := submitted.Draw; d == nil || d.Seed != (stock.Hash{1}) || d.PublicValue != value {
 			t.Fatalf("the public value: %v %+v", submitted.Code, d)
 		}
-		query := &stock.GetDraw{SKU: spec.SKU, Limit: stock.MaxDrawPage}
+		query := &ledger.GetDraw{SKU: spec.SKU, Limit: stock.MaxDrawPage}
 		for _, want := range []int{stock.MaxDrawPage, 1} {
 			local, remote := w.nodes["n1"].do(time.Second, query), w.nodes["n4"].do(time.Second, query)
 			if local.Draw == nil || len(local.Draw.Entries) != want || !reflect.DeepEqual(local, remote) {
 				t.Fatalf("a page of %d entries: %v at the leader, and %v or another page elsewhere", want, local.Code, remote.Code)
 			}
 			frame := must(t)((&response{verdict: verdictAnswered, outcomes: []stock.Outcome{local}}).append(nil))
-			if bound := stock.MaxPageBytes(query); len(frame) > bound || bound > maxPageBytes {
+			if bound := ledger.MaxPageBytes(query); len(frame) > bound || bound > maxPageBytes {
 				t.Errorf("the page has %d bytes, and the outbox expects %d", len(frame), bound)
 			}
 			query.After = local.Draw.Next

@@ -34,14 +34,15 @@ import (
 	"holdfast/cluster/membership"
 	"holdfast/cluster/peer"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // Gateway is implemented by *actors.Gateway, which documents the methods. Gateway, Routes and Peers
 // are interfaces so that the tests can substitute leaders that stall or break the protocol.
 type Gateway interface {
-	Do(ctx context.Context, r stock.Request) stock.Outcome
-	DoAll(ctx context.Context, rs []stock.Request) []stock.Outcome
-	Refuse(ctx context.Context, rs []stock.Request) []stock.Outcome
+	Do(ctx context.Context, r ledger.Request) stock.Outcome
+	DoAll(ctx context.Context, rs []ledger.Request) []stock.Outcome
+	Refuse(ctx context.Context, rs []ledger.Request) []stock.Outcome
 	List(ctx context.Context, shards []uint32, after string, limit int, filter stock.SKUFilter) ([]stock.SKU, error)
 	Availability(sku string) (stock.Availability, bool)
 	HasReplica(sku string) bool
@@ -88,7 +89,8 @@ type Config struct {
 
 const (
 	// MaxRequestBytes is an upper bound for the size of one encoded request. The exceptions are a
-	// stock.SyncQueue of up to 10 KiB, which uses the room of operatorRequests, and a cart's Begin.
+	// ledger.SyncQueue of up to 10 KiB, which uses the room of operatorRequests, and a cart's
+	// Begin.
 	MaxRequestBytes = 2048
 	// MinForwardedBytes lets one caller forward the largest Begin of a cart.
 	MinForwardedBytes = 64 << 10
@@ -149,7 +151,7 @@ func New(cfg Config) *Forwarder {
 	f.waiting = [endOfWaits]waitCount{
 		forLeader:   newWaitCount(boundLeaderless, cfg.MaxLeaderless, f.metrics.leaderless),
 		forDecision: newWaitCount(boundBusy, cfg.maxBusy, f.metrics.busy),
-		toComplete:  newWaitCount(boundLeaderless, stock.CompletionLimit(cfg.MaxLeaderless), f.metrics.leaderless),
+		toComplete:  newWaitCount(boundLeaderless, ledger.CompletionLimit(cfg.MaxLeaderless), f.metrics.leaderless),
 	}
 	f.outbox = &outbox{f: f, lanes: make(map[laneKey]*lane), loads: make(map[string]load), parts: make(map[loadKey]load)}
 	f.ctx, f.cancel = context.WithCancel(context.Background())
@@ -180,9 +182,9 @@ func (f *Forwarder) start(run func()) bool {
 }
 
 // Do executes one request.
-func (f *Forwarder) Do(ctx context.Context, r stock.Request) stock.Outcome {
+func (f *Forwarder) Do(ctx context.Context, r ledger.Request) stock.Outcome {
 	if _, bounded := ctx.Deadline(); !bounded || f.draining.Load() || f.isRemote(r) {
-		return f.DoAll(ctx, []stock.Request{r})[0]
+		return f.DoAll(ctx, []ledger.Request{r})[0]
 	}
 	began := f.now()
 	out := f.cfg.Gateway.Do(ctx, r)
@@ -198,9 +200,9 @@ func (f *Forwarder) Do(ctx context.Context, r stock.Request) stock.Outcome {
 }
 
 // DoAll executes independent requests and returns their outcomes in the same order. Requests of
-// the class stock.Completion must not share a call with other classes.
-func (f *Forwarder) DoAll(ctx context.Context, rs []stock.Request) (outs []stock.Outcome) {
-	if f.draining.Load() && (len(rs) == 0 || stock.TraitsOf(rs[0]).Class != stock.Completion) {
+// the class ledger.Completion must not share a call with other classes.
+func (f *Forwarder) DoAll(ctx context.Context, rs []ledger.Request) (outs []stock.Outcome) {
+	if f.draining.Load() && (len(rs) == 0 || ledger.TraitsOf(rs[0]).Class != ledger.Completion) {
 		return slices.Repeat([]stock.Outcome{{Code: stock.Draining}}, len(rs))
 	}
 	ctx, cancel := withDeadline(ctx)
@@ -235,7 +237,7 @@ func timedOut(out stock.Outcome) stock.Outcome {
 	return out
 }
 
-func (f *Forwarder) isRemote(r stock.Request) bool {
+func (f *Forwarder) isRemote(r ledger.Request) bool {
 	return !f.cfg.Gateway.Leads(r.Target().Partition())
 }
 
@@ -383,17 +385,17 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	return m
 }
 
-func (f *Forwarder) metricsOf(r stock.Request) *metrics {
-	if stock.IsShadowRequest(r) {
+func (f *Forwarder) metricsOf(r ledger.Request) *metrics {
+	if ledger.IsShadowRequest(r) {
 		return f.discarded
 	}
 	return f.metrics
 }
 
 // overload counts a request that reached a bound and returns its outcome.
-func (f *Forwarder) overload(r stock.Request, bound string) stock.Outcome {
-	if stock.IsShadowRequest(r) {
-		bound = stock.BoundShadowPending
+func (f *Forwarder) overload(r ledger.Request, bound string) stock.Outcome {
+	if ledger.IsShadowRequest(r) {
+		bound = ledger.BoundShadowPending
 	}
 	f.metricsOf(r).overloaded.WithLabelValues(bound).Inc()
 	return stock.Outcome{Code: stock.Overloaded, Detail: &stock.Detail{Bound: bound}}

@@ -10,6 +10,7 @@ import (
 	"holdfast/cluster/meta"
 	"holdfast/cluster/peer"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // A frame is a MessagePack array in the canonical encoding of stock.Codec, version first:
@@ -52,7 +53,7 @@ type route struct {
 
 type requests struct {
 	shard uint32
-	list  []stock.Request
+	list  []ledger.Request
 }
 
 func appendRequestsHead(b []byte, shard uint32, count int) []byte {
@@ -70,7 +71,7 @@ func requestsHead(c *stock.Codec, shard *uint32) {
 func readRequests(body []byte) (q requests, err error) {
 	c := stock.NewDecoder(body)
 	requestsHead(c, &q.shard)
-	c.Requests(stock.Slice(c, &q.list, maxFrameItems))
+	ledger.CodeRequests(c, stock.Slice(c, &q.list, maxFrameItems))
 	return q, endFrame(c)
 }
 
@@ -240,7 +241,7 @@ func (f *Forwarder) validate(q *requests, by caller, execute bool) error {
 		return fmt.Errorf("%w: no requests", errFrame)
 	}
 	for _, r := range q.list {
-		switch c, isCommand := r.(stock.Command); {
+		switch c, isCommand := r.(ledger.Command); {
 		case f.cfg.Gateway.ShardOf(r.Target().Partition()) != q.shard:
 			return fmt.Errorf("%w: %T does not belong to shard %d", errFrame, r, q.shard)
 		case callerOf(r).name != by.name:
@@ -257,7 +258,7 @@ func (f *Forwarder) validate(q *requests, by caller, execute bool) error {
 // execute runs forwarded requests if this node is their leader and their deadlines are plausible.
 // An early deadline would cost the caller half of its time. A late deadline could outlive the
 // remembered refusal of another copy, and the refused order would then succeed.
-func (f *Forwarder) execute(ctx context.Context, rs []stock.Request) response {
+func (f *Forwarder) execute(ctx context.Context, rs []ledger.Request) response {
 	clock, leads := f.cfg.Gateway.Clock(rs[0].Target().Partition())
 	if !leads {
 		return response{verdict: verdictNoLeader}
@@ -267,7 +268,7 @@ func (f *Forwarder) execute(ctx context.Context, rs []stock.Request) response {
 		earliest := clock.Add(left.Milliseconds() / 2)
 		latest := clock.Add((2*left + 3*f.cfg.MaxClockSkew).Milliseconds())
 		for _, r := range rs {
-			if c, ok := r.(stock.Command); ok && (c.Head().Deadline < earliest || c.Head().Deadline > latest) {
+			if c, ok := r.(ledger.Command); ok && (c.Head().Deadline < earliest || c.Head().Deadline > latest) {
 				return response{verdict: verdictClock, clock: clock}
 			}
 		}

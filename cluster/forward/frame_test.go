@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden files of the present format version")
@@ -23,7 +24,7 @@ func (q *requests) encoded(t testing.TB) []byte {
 	b := appendRequestsHead(nil, q.shard, len(q.list))
 	for _, r := range q.list {
 		var err error
-		b, err = stock.AppendRequest(b, r)
+		b, err = ledger.AppendRequest(b, r)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -43,12 +44,12 @@ func must(t testing.TB) func([]byte, error) []byte {
 
 // goldenFrames are one frame of each kind.
 func goldenFrames() (requests, response, listRequest, []stock.SKU) {
-	m := stock.Meta{Caller: "shop", Key: "k-1", Deadline: 1_700_000_005_500, Retry: true}
+	m := ledger.Meta{Caller: "shop", Key: "k-1", Deadline: 1_700_000_005_500, Retry: true}
 	id := stock.OrderID{Issuer: 1, Partition: 7, SKU: 3, Counter: 9}
 	sku := stock.SKU{Spec: stock.Spec{SKU: "shoe", Stock: 5, Mode: stock.ModeHold, HoldTTLMS: 1, MaxQty: 1}, Number: 3, Available: 5, Version: 17}
-	return requests{shard: 3, list: []stock.Request{
-			&stock.Place{Meta: m, SKU: "shoe", User: "zoë", Qty: 1}, &stock.Freeze{Meta: m, SKU: "shoe", Frozen: true},
-			&stock.GetOrder{Order: id}, &stock.GetOutcome{SKU: "shoe", Caller: "shop", Key: "k-1"},
+	return requests{shard: 3, list: []ledger.Request{
+			&ledger.Place{Meta: m, SKU: "shoe", User: "zoë", Qty: 1}, &ledger.Freeze{Meta: m, SKU: "shoe", Frozen: true},
+			&ledger.GetOrder{Order: id}, &ledger.GetOutcome{SKU: "shoe", Caller: "shop", Key: "k-1"},
 		}}, response{
 			verdict: verdictAnswered, leader: route{"n2", "10.0.0.2:8082", 7}, clock: 1_700_000_000_123,
 			outcomes: []stock.Outcome{{Code: stock.OK, Replayed: true, SKU: &sku}, {Code: stock.SoldOut}},

@@ -10,6 +10,7 @@ import (
 	"holdfast/cluster/peer"
 	"holdfast/internal/share"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 const (
@@ -18,7 +19,7 @@ const (
 	// maxPageBytes keeps the response to a frame of listings below the peer port's frame limit.
 	maxPageBytes = 4 << 20
 	// operatorRequests is the extra room for changes of a SKU and for queue state, which must pass
-	// even under overload. stock.Class.Reserved divides it.
+	// even under overload. ledger.Class.Reserved divides it.
 	operatorRequests = 64
 	// maxReplyTime limits the part of a deadline that is reserved for the response. With that
 	// reserve, the leader's "not executed" can arrive before the caller gives up with "unknown".
@@ -65,26 +66,26 @@ type laneKey struct {
 	node, address string
 	shard         uint32
 	caller        caller
-	class         stock.Class
-	party         stock.Party
+	class         ledger.Class
+	party         ledger.Party
 	listings      bool
 	kind          peer.Kind
 }
 
-func laneOf(r stock.Request, to route, shard uint32, kind peer.Kind) laneKey {
+func laneOf(r ledger.Request, to route, shard uint32, kind peer.Kind) laneKey {
 	return laneKey{
 		node: to.node, address: to.address, shard: shard,
-		caller: callerOf(r), class: stock.TraitsOf(r).Class, party: partyOf(r), kind: kind,
+		caller: callerOf(r), class: ledger.TraitsOf(r).Class, party: partyOf(r), kind: kind,
 	}
 }
 
-// partyOf separates the stock.ShedFirst requests, so that they share neither a frame nor a part of
+// partyOf separates the ledger.ShedFirst requests, so that they share neither a frame nor a part of
 // a bound with a real key of the same name.
-func partyOf(r stock.Request) stock.Party {
-	if stock.ShedFirst(r) {
+func partyOf(r ledger.Request) ledger.Party {
+	if ledger.ShedFirst(r) {
 		return share.Shadow
 	}
-	return stock.PartyOf(r)
+	return ledger.PartyOf(r)
 }
 
 // lane exists while it has a sender goroutine. Invariant: 0 < senders <= maxFrames
@@ -105,12 +106,12 @@ type frame struct {
 // loadKey names one party's part of the load for a node.
 type loadKey struct {
 	node  string
-	party stock.Party
+	party ledger.Party
 }
 
-// completions is the party of the class stock.Completion. Its load is not part of the node's load,
+// completions is the party of the class ledger.Completion. Its load is not part of the node's load,
 // so that orders cannot hold it up, and it cannot lock out an operator (R34). No key has this name.
-const completions stock.Party = "(completions)"
+const completions ledger.Party = "(completions)"
 
 // load counts unsent and in-flight requests.
 type load struct {
@@ -135,15 +136,15 @@ func (o *outbox) post(key laneKey, b *batch) (bound string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	used, own := o.loads[key.node], o.parts[owner]
-	if key.class == stock.Completion {
+	if key.class == ledger.Completion {
 		owner.party = completions
-		used, maxRequests = o.parts[owner], int64(stock.CompletionLimit(o.f.cfg.MaxForwarded))
+		used, maxRequests = o.parts[owner], int64(ledger.CompletionLimit(o.f.cfg.MaxForwarded))
 		maxBytes = maxRequests * MaxRequestBytes
 	}
 	switch {
-	case key.party == share.Shadow && used.requests+int64(b.count) > int64(stock.ShadowLimit(o.f.cfg.MaxForwarded)),
-		key.party == share.Shadow && used.bytes+int64(len(b.body)) > stock.ShadowLimit(o.f.cfg.MaxForwardedBytes):
-		return stock.BoundShadowPending
+	case key.party == share.Shadow && used.requests+int64(b.count) > int64(ledger.ShadowLimit(o.f.cfg.MaxForwarded)),
+		key.party == share.Shadow && used.bytes+int64(len(b.body)) > ledger.ShadowLimit(o.f.cfg.MaxForwardedBytes):
+		return ledger.BoundShadowPending
 	case used.requests+int64(b.count) > key.party.Ceiling(own.requests, used.requests, maxRequests):
 		return boundForwarded
 	case used.bytes+int64(len(b.body)) > key.party.Ceiling(own.bytes, used.bytes, maxBytes):

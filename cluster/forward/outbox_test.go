@@ -13,6 +13,7 @@ import (
 	"holdfast/cluster/meta"
 	"holdfast/cluster/peer"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // A frame combines batches in order, up to its size limit and only with similar deadlines.
@@ -59,7 +60,7 @@ func TestFramesBoundTheirPages(t *testing.T) {
 	defer w.close()
 	o := w.nodes["n1"].forward.outbox
 	l := &lane{laneKey: laneKey{node: "n2", shard: 1, listings: true}, senders: 1}
-	pageBytes, deadline := stock.MaxPageBytes(&stock.ListOrders{Limit: stock.MaxPageSize / 2}), time.Now().Add(time.Hour)
+	pageBytes, deadline := ledger.MaxPageBytes(&ledger.ListOrders{Limit: stock.MaxPageSize / 2}), time.Now().Add(time.Hour)
 	for range 5 {
 		l.batches = append(l.batches, &batch{count: 1, pageBytes: pageBytes, deadline: deadline})
 	}
@@ -76,13 +77,13 @@ func TestOperatorRequestsPassFullOutbox(t *testing.T) {
 	o := w.nodes["n1"].forward.outbox
 	const half = operatorRequests / 2
 	for i, row := range []struct {
-		class stock.Class
+		class ledger.Class
 		count int
 		bound string
 	}{
-		{stock.Client, 2, ""}, {stock.Client, 1, boundForwarded}, {stock.Catalogue, 1, boundForwarded},
-		{stock.WaitingRoom, half, ""}, {stock.WaitingRoom, 1, boundForwarded},
-		{stock.Operator, half, ""}, {stock.Client, 1, boundForwarded}, {stock.Operator, 1, boundForwarded},
+		{ledger.Client, 2, ""}, {ledger.Client, 1, boundForwarded}, {ledger.Catalogue, 1, boundForwarded},
+		{ledger.WaitingRoom, half, ""}, {ledger.WaitingRoom, 1, boundForwarded},
+		{ledger.Operator, half, ""}, {ledger.Client, 1, boundForwarded}, {ledger.Operator, 1, boundForwarded},
 	} {
 		key := laneKey{node: "n2", shard: 1, class: row.class}
 		o.lanes[key] = &lane{laneKey: key, senders: o.f.cfg.maxFrames}
@@ -156,10 +157,10 @@ func withHeldPeers(t *testing.T, test func(t *testing.T, w *world, n *node, call
 func TestReadsDoNotDelayReservedRequests(t *testing.T) {
 	withHeldPeers(t, func(t *testing.T, w *world, n *node, calls chan peer.Request) {
 		for range n.forward.cfg.maxFrames + 1 {
-			w.wg.Go(func() { n.do(time.Second, &stock.GetSKU{SKU: "shoe"}) })
+			w.wg.Go(func() { n.do(time.Second, &ledger.GetSKU{SKU: "shoe"}) })
 			synctest.Wait()
 		}
-		for _, r := range []stock.Request{&stock.SyncQueue{SKU: "shoe"}, &stock.Freeze{SKU: "shoe"}} {
+		for _, r := range []ledger.Request{&ledger.SyncQueue{SKU: "shoe"}, &ledger.Freeze{SKU: "shoe"}} {
 			before := len(calls)
 			w.wg.Go(func() { n.do(time.Second, r) })
 			synctest.Wait()
@@ -291,7 +292,7 @@ func TestShadowGetsAQuarterOfTheForwarder(t *testing.T) {
 				w.lead(w.shardOfSKU("shoe"), "n2")
 				w.nodes["n2"].stop()
 			}
-			send := func(r stock.Request) chan stock.Outcome {
+			send := func(r ledger.Request) chan stock.Outcome {
 				answer := make(chan stock.Outcome, 1)
 				w.wg.Go(func() { answer <- w.nodes["n1"].do(time.Minute, r) })
 				synctest.Wait()
@@ -304,10 +305,10 @@ func TestShadowGetsAQuarterOfTheForwarder(t *testing.T) {
 				c.SKU = shadow
 				flood = send(c)
 			}
-			if out := <-flood; sent == 1 || out.Code != stock.Overloaded || out.Detail.Bound != stock.BoundShadowPending {
+			if out := <-flood; sent == 1 || out.Code != stock.Overloaded || out.Detail.Bound != ledger.BoundShadowPending {
 				t.Errorf("%s: shadow order %d ends with %+v", bound, sent, out)
 			}
-			passing := []chan stock.Outcome{send(&stock.Delete{SKU: shadow})}
+			passing := []chan stock.Outcome{send(&ledger.Delete{SKU: shadow})}
 			for i := range 2 * sent {
 				passing = append(passing, send(order(fmt.Sprint("r", i), 1)))
 			}

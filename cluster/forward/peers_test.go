@@ -17,6 +17,7 @@ import (
 	"holdfast/internal/longtest"
 	"holdfast/internal/waittest"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 func TestMain(m *testing.M) {
@@ -115,7 +116,7 @@ func TestInvalidFramesAreNotExecuted(t *testing.T) {
 	w.lead(id, "n2")
 	good := order("k", 1)
 	good.Deadline = stock.TimeOf(time.Now().Add(time.Minute))
-	unkeyed, undated, query := *good, *good, &stock.GetOutcome{SKU: "shoe", Caller: "other", Key: "k"}
+	unkeyed, undated, query := *good, *good, &ledger.GetOutcome{SKU: "shoe", Caller: "other", Key: "k"}
 	unkeyed.Key, undated.Deadline = "", 0
 	ctx := waittest.Context(t)
 	send := func(kind peer.Kind, by string, body []byte) ([]byte, error) {
@@ -125,9 +126,9 @@ func TestInvalidFramesAreNotExecuted(t *testing.T) {
 		by string
 		q  requests
 	}{
-		"another caller": {"other", requests{id, []stock.Request{good}}}, "a query of another caller": {caller1, requests{id, []stock.Request{query}}},
-		"another shard": {caller1, requests{3 - id, []stock.Request{good}}}, "no key": {caller1, requests{id, []stock.Request{&unkeyed}}},
-		"no deadline": {caller1, requests{id, []stock.Request{&undated}}}, "nothing": {caller1, requests{id, nil}},
+		"another caller": {"other", requests{id, []ledger.Request{good}}}, "a query of another caller": {caller1, requests{id, []ledger.Request{query}}},
+		"another shard": {caller1, requests{3 - id, []ledger.Request{good}}}, "no key": {caller1, requests{id, []ledger.Request{&unkeyed}}},
+		"no deadline": {caller1, requests{id, []ledger.Request{&undated}}}, "nothing": {caller1, requests{id, nil}},
 	} {
 		if _, err := send(peer.KindRequests, row.by, row.q.encoded(t)); !errors.Is(err, stock.ErrNotExecuted) {
 			t.Errorf("%s: %v", name, err)
@@ -142,7 +143,7 @@ func TestInvalidFramesAreNotExecuted(t *testing.T) {
 		t.Error("something was executed")
 	}
 	w.lead(id, "n1")
-	q := requests{id, []stock.Request{good}}
+	q := requests{id, []ledger.Request{good}}
 	body, err := send(peer.KindRequests, caller1, q.encoded(t))
 	if err != nil {
 		t.Fatal(err)
@@ -162,8 +163,8 @@ func TestFrameCarriesAdminRights(t *testing.T) {
 	id := w.shardOfSKU("shoe")
 	w.lead(id, "n2")
 	rights := make(map[string]bool)
-	w.broken = func(r stock.Request) stock.Request {
-		if c, ok := r.(stock.Command); ok && c.Head() != nil {
+	w.broken = func(r ledger.Request) ledger.Request {
+		if c, ok := r.(ledger.Command); ok && c.Head() != nil {
 			rights[c.Head().Key] = c.Head().Admin
 		}
 		return r
@@ -172,7 +173,7 @@ func TestFrameCarriesAdminRights(t *testing.T) {
 	defer cancel()
 	admin, other := order("admin", 1), order("other", 1)
 	admin.Admin = true
-	for _, out := range w.nodes["n1"].forward.DoAll(ctx, []stock.Request{admin, other}) {
+	for _, out := range w.nodes["n1"].forward.DoAll(ctx, []ledger.Request{admin, other}) {
 		if out.Code != stock.OK {
 			t.Error(out.Code)
 		}
@@ -209,9 +210,9 @@ type idle struct{ *node }
 
 func (idle) Leads(stock.Partition) bool { return true }
 
-func (idle) Do(context.Context, stock.Request) stock.Outcome { return stock.Outcome{Code: stock.OK} }
+func (idle) Do(context.Context, ledger.Request) stock.Outcome { return stock.Outcome{Code: stock.OK} }
 
-func (idle) DoAll(_ context.Context, rs []stock.Request) []stock.Outcome {
+func (idle) DoAll(_ context.Context, rs []ledger.Request) []stock.Outcome {
 	return slices.Repeat([]stock.Outcome{{Code: stock.OK}}, len(rs))
 }
 
@@ -223,7 +224,7 @@ func BenchmarkLocalLeader(b *testing.B) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Hour)
 	defer cancel()
 	for _, n := range []int{1, 100} {
-		rs := make([]stock.Request, n)
+		rs := make([]ledger.Request, n)
 		for i := range rs {
 			rs[i] = order(fmt.Sprint(i), 1)
 		}
@@ -248,7 +249,7 @@ func TestLocalLeaderAddsNoAllocation(t *testing.T) {
 	f := w.nodes["n1"].forward
 	ctx, cancel := context.WithTimeout(context.Background(), time.Hour)
 	defer cancel()
-	rs := []stock.Request{order("a", 1), order("b", 1)}
+	rs := []ledger.Request{order("a", 1), order("b", 1)}
 	alone := testing.AllocsPerRun(100, func() { f.cfg.Gateway.DoAll(ctx, rs) })
 	if got := testing.AllocsPerRun(100, func() { f.DoAll(ctx, rs) }); got != alone {
 		t.Errorf("%v allocations, the gateway alone %v", got, alone)

@@ -13,6 +13,7 @@ import (
 	"holdfast/cluster/meta"
 	"holdfast/cluster/peer"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // Listings and availability queries are one peer call each, and any key of the right role can cause
@@ -227,7 +228,7 @@ var errLookups = errors.New("forward: too many availability queries in flight")
 func (f *Forwarder) lookUp(ctx context.Context, node string, req peer.Request, limit int64) ([]byte, error) {
 	inFlight := f.countLookups(node, 1)
 	defer f.countLookups(node, -1)
-	if stock.IsShadow(string(req.Body)) && inFlight > stock.ShadowLimit(limit) {
+	if stock.IsShadow(string(req.Body)) && inFlight > ledger.ShadowLimit(limit) {
 		return nil, errLookups
 	}
 	if inFlight > limit {

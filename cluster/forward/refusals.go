@@ -15,6 +15,7 @@ import (
 	"holdfast/cluster/meta"
 	"holdfast/cluster/peer"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 const (
@@ -31,10 +32,10 @@ const (
 // refused at a SKU that may have stock.
 type crowd struct {
 	sku  string
-	kind stock.Kind
+	kind ledger.Kind
 }
 
-func crowdOf(r stock.Request) crowd { return crowd{r.Target().SKU, r.Kind()} }
+func crowdOf(r ledger.Request) crowd { return crowd{r.Target().SKU, r.Kind()} }
 
 // spreadTable lists the crowds that were refused within spreadFor, with the voters of their shard.
 type spreadTable struct {
@@ -77,7 +78,7 @@ func (t *spreadTable) add(c crowd, now time.Time, voters func() []string) (full 
 	}
 	limit := maxSpread
 	if stock.IsShadow(c.sku) {
-		limit = stock.ShadowLimit(limit)
+		limit = ledger.ShadowLimit(limit)
 	}
 	if len(t.crowds) >= limit {
 		// Looking at one random element bounds the work, and soon finds an expired element.
@@ -112,7 +113,7 @@ func (f *Forwarder) noteRefusals(requests []request) {
 	var previous crowd
 	for i := range requests {
 		r := &requests[i]
-		if !r.out.Code.RefusesEveryone() || !stock.FollowerMayRefuse(r.req) || crowdOf(r.req) == previous {
+		if !r.out.Code.RefusesEveryone() || !ledger.FollowerMayRefuse(r.req) || crowdOf(r.req) == previous {
 			continue
 		}
 		previous = crowdOf(r.req)
@@ -141,7 +142,7 @@ func (f *Forwarder) voters(shard uint32) (nodes []string) {
 }
 
 // refuse returns the outcomes of the requests that a follower refuses, and zero for the others.
-func (f *Forwarder) refuse(ctx context.Context, rs []stock.Request) []stock.Outcome {
+func (f *Forwarder) refuse(ctx context.Context, rs []ledger.Request) []stock.Outcome {
 	outs := f.cfg.Gateway.Refuse(ctx, rs)
 	if f.spread.idle() {
 		return outs
@@ -158,10 +159,10 @@ func (f *Forwarder) refuse(ctx context.Context, rs []stock.Request) []stock.Outc
 
 // chooseFollowers returns the indexes of the undecided requests that go to a follower, by lane. A
 // call uses one random voter of each shard. If that is the leader, its requests take the usual way.
-func (f *Forwarder) chooseFollowers(rs []stock.Request, outs []stock.Outcome) map[laneKey][]int {
+func (f *Forwarder) chooseFollowers(rs []ledger.Request, outs []stock.Outcome) map[laneKey][]int {
 	lanes, now, choice := make(map[laneKey][]int), time.Now(), rand.Int()
 	for i, r := range rs {
-		if outs[i].Code != 0 || !stock.FollowerMayRefuse(r) {
+		if outs[i].Code != 0 || !ledger.FollowerMayRefuse(r) {
 			continue
 		}
 		voters := f.spread.voters(crowdOf(r), now)
@@ -179,14 +180,14 @@ func (f *Forwarder) chooseFollowers(rs []stock.Request, outs []stock.Outcome) ma
 }
 
 // refuseAt sends the requests at indexes to a follower, and sets the outcomes that it decides.
-func (f *Forwarder) refuseAt(ctx context.Context, to laneKey, rs []stock.Request, outs []stock.Outcome, indexes []int) {
+func (f *Forwarder) refuseAt(ctx context.Context, to laneKey, rs []ledger.Request, outs []stock.Outcome, indexes []int) {
 	until, _ := ctx.Deadline()
 	patience := min(refusalTimeout, time.Until(until)/2) // The leader gets the other half.
 	done := make(chan delivery, 1)
 	b := &batch{count: len(indexes), deadline: time.Now().Add(patience), onDone: func(d delivery) { done <- d }}
 	for _, i := range indexes {
 		var err error
-		b.body, err = stock.AppendRequest(b.body, rs[i])
+		b.body, err = ledger.AppendRequest(b.body, rs[i])
 		if err != nil {
 			return // The attempt at the leader reports it.
 		}

@@ -11,6 +11,7 @@ import (
 	"holdfast/cluster/membership"
 	"holdfast/cluster/meta"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 func (n *node) HasReplica(string) bool { return slices.Contains(n.w.voters, n.name) }
@@ -29,7 +30,7 @@ func (n *node) Nodes() (reports []membership.NodeReport) {
 }
 
 // Refuse models a follower that is never behind.
-func (n *node) Refuse(_ context.Context, rs []stock.Request) []stock.Outcome {
+func (n *node) Refuse(_ context.Context, rs []ledger.Request) []stock.Outcome {
 	outs := make([]stock.Outcome, len(rs))
 	if !n.HasReplica("") {
 		return outs
@@ -38,7 +39,7 @@ func (n *node) Refuse(_ context.Context, rs []stock.Request) []stock.Outcome {
 	defer n.w.mu.Unlock()
 	for i, r := range rs {
 		s := n.w.shards[n.w.shardOf(r.Target().Partition())]
-		if l := s.book.Owner(r).Ledger; l != nil && !n.leads(s) && stock.FollowerMayRefuse(r) {
+		if l := s.book.Owner(r).Ledger; l != nil && !n.leads(s) && ledger.FollowerMayRefuse(r) {
 			outs[i], _ = l.DecideAtFollower(r, n.clockLocked(s))
 		}
 	}
@@ -72,7 +73,7 @@ func (w *world) crowdAt(entry string, orders int) (frames []int) {
 }
 
 func (w *world) restock() {
-	w.must(&stock.Adjust{Meta: stock.Meta{Key: "restock"}, SKU: order("", 1).SKU, Delta: 1})
+	w.must(&ledger.Adjust{Meta: ledger.Meta{Key: "restock"}, SKU: order("", 1).SKU, Delta: 1})
 }
 
 func TestFollowerForwardsOnlyWhatItCannotRefuse(t *testing.T) {
@@ -81,7 +82,7 @@ func TestFollowerForwardsOnlyWhatItCannotRefuse(t *testing.T) {
 			t.Errorf("frames by voter: %v", frames)
 		}
 		w.restock()
-		outs := w.nodes["n2"].forward.DoAll(t.Context(), []stock.Request{order("many", 2), order("one", 1)})
+		outs := w.nodes["n2"].forward.DoAll(t.Context(), []ledger.Request{order("many", 2), order("one", 1)})
 		if outs[0].Code != stock.InsufficientStock || outs[1].Code != stock.OK || w.asked("n1") != 1 {
 			t.Errorf("%v and %v, after %d frames", outs[0].Code, outs[1].Code, w.asked("n1"))
 		}
@@ -97,7 +98,7 @@ func TestNodeWithoutAReplicaSpreadsACrowd(t *testing.T) {
 			t.Errorf("frames by voter: %v", frames)
 		}
 		for i := range 10 {
-			w.must(&stock.Adjust{Meta: stock.Meta{Key: fmt.Sprint("more-", i)}, SKU: order("", 1).SKU, Delta: 1})
+			w.must(&ledger.Adjust{Meta: ledger.Meta{Key: fmt.Sprint("more-", i)}, SKU: order("", 1).SKU, Delta: 1})
 			if out := w.nodes["n4"].do(time.Second, order(fmt.Sprint("lucky-", i), 1)); out.Code != stock.OK {
 				t.Fatalf("a returned unit is not sold: %v", out.Code)
 			}

@@ -17,11 +17,12 @@ import (
 
 	"holdfast/cluster/peer"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // request tracks the attempts of one forwarded request.
 type request struct {
-	req  stock.Request
+	req  ledger.Request
 	out  *stock.Outcome
 	done bool
 
@@ -40,9 +41,9 @@ type request struct {
 }
 
 // newRequest tracks req. If out has a code, it is the undecided outcome of a local attempt.
-func newRequest(req stock.Request, out *stock.Outcome) request {
+func newRequest(req ledger.Request, out *stock.Outcome) request {
 	r := request{req: req, out: out, query: true, lastCode: stock.DeadlineExceeded}
-	if c, ok := req.(stock.Command); ok {
+	if c, ok := req.(ledger.Command); ok {
 		m := c.Head()
 		r.query, r.callerRetry, r.key, r.deadline = false, m.Retry, m.Key, m.Deadline
 	}
@@ -156,7 +157,7 @@ func (c *shardCall) sendReady(to route) {
 func (c *shardCall) send(to route, part []*request) {
 	a := &attempt{requests: part, term: to.term}
 	c.inFlight = append(c.inFlight, a)
-	copies := make([]stock.Request, len(part))
+	copies := make([]ledger.Request, len(part))
 	deadline := c.f.deadline(part[0].req.Target().Partition(), time.Until(c.until))
 	for i, r := range part {
 		copies[i] = c.nextCopy(r, deadline)
@@ -179,7 +180,7 @@ func (c *shardCall) send(to route, part []*request) {
 
 // nextCopy returns the request to send. Key and deadline do not change while another copy may be
 // in flight, so the log remembers an outcome until no copy can execute (rules R4, R5).
-func (c *shardCall) nextCopy(r *request, deadline stock.Time) stock.Request {
+func (c *shardCall) nextCopy(r *request, deadline stock.Time) ledger.Request {
 	if r.query {
 		return r.req
 	}
@@ -192,13 +193,13 @@ func (c *shardCall) nextCopy(r *request, deadline stock.Time) stock.Request {
 	if r.unresolved > 0 {
 		c.f.metricsOf(r.req).resends.Inc()
 	}
-	next := stock.Clone(r.req) // An actor may still read the previous copy.
-	m := next.(stock.Command).Head()
+	next := ledger.Clone(r.req) // An actor may still read the previous copy.
+	m := next.(ledger.Command).Head()
 	m.Key, m.Deadline, m.Retry = r.key, r.deadline, r.callerRetry || r.unresolved > 0
 	return next
 }
 
-func (c *shardCall) sendRemote(to route, a *attempt, copies []stock.Request) {
+func (c *shardCall) sendRemote(to route, a *attempt, copies []ledger.Request) {
 	// typicalRequestBytes exceeds most encoded requests, so that a batch's buffer rarely grows.
 	const typicalRequestBytes = 192
 	c.f.metricsOf(copies[0]).remote.Add(float64(len(copies)))
@@ -210,7 +211,7 @@ func (c *shardCall) sendRemote(to route, a *attempt, copies []stock.Request) {
 	for i, req := range copies {
 		var err error
 		// A bug: the API validates input.
-		b.body, err = stock.AppendRequest(b.body, req)
+		b.body, err = ledger.AppendRequest(b.body, req)
 		if err != nil {
 			c.f.cfg.Logger.Error("cannot encode a request", "shard", c.shard, "error", err)
 			c.remove(a)
@@ -220,7 +221,7 @@ func (c *shardCall) sendRemote(to route, a *attempt, copies []stock.Request) {
 			return
 		}
 		if a.requests[i].query {
-			b.pageBytes += stock.MaxPageBytes(req)
+			b.pageBytes += ledger.MaxPageBytes(req)
 		}
 		b.attempt = max(b.attempt, uint16(min(a.requests[i].unresolved, math.MaxUint16)))
 	}
@@ -300,7 +301,7 @@ func (c *shardCall) handleOutcome(r *request, a *attempt, out stock.Outcome) {
 // replaysOwnCopy reports whether a replayed outcome most likely stems from another copy that this
 // node sent. The caller sent the request once and should not see it as a replay.
 func (c *shardCall) replaysOwnCopy(r *request, o *stock.Order) bool {
-	if r.unresolved == 1 || r.callerRetry || !stock.TraitsOf(r.req).Replays {
+	if r.unresolved == 1 || r.callerRetry || !ledger.TraitsOf(r.req).Replays {
 		return false
 	}
 	earliest := c.began.Add(-2 * c.f.cfg.MaxClockSkew.Milliseconds())
@@ -388,7 +389,7 @@ type caller struct {
 	admin bool
 }
 
-func callerOf(r stock.Request) caller {
-	name, admin := stock.CallerOf(r)
+func callerOf(r ledger.Request) caller {
+	name, admin := ledger.CallerOf(r)
 	return caller{name, admin}
 }

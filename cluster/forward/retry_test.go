@@ -9,15 +9,16 @@ import (
 	"time"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // altered returns a copy of a command with changed metadata. Queries are returned as they are.
-func altered(r stock.Request, change func(m *stock.Meta)) stock.Request {
-	if _, ok := r.(stock.Command); !ok {
+func altered(r ledger.Request, change func(m *ledger.Meta)) ledger.Request {
+	if _, ok := r.(ledger.Command); !ok {
 		return r
 	}
-	r = stock.Clone(r)
-	change(r.(stock.Command).Head())
+	r = ledger.Clone(r)
+	change(r.(ledger.Command).Head())
 	return r
 }
 
@@ -25,12 +26,12 @@ func altered(r stock.Request, change func(m *stock.Meta)) stock.Request {
 func TestRandomWorldsDetectInjectedBugs(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
-		broken func(w *world, n *int) func(stock.Request) stock.Request
+		broken func(w *world, n *int) func(ledger.Request) ledger.Request
 		found  string
 	}{
-		"a key for each copy": {func(_ *world, n *int) func(stock.Request) stock.Request {
-			return func(r stock.Request) stock.Request {
-				return altered(r, func(m *stock.Meta) {
+		"a key for each copy": {func(_ *world, n *int) func(ledger.Request) ledger.Request {
+			return func(r ledger.Request) ledger.Request {
+				return altered(r, func(m *ledger.Meta) {
 					*n++
 					if m.Retry {
 						m.Key += fmt.Sprintf("+%d", *n)
@@ -38,8 +39,8 @@ func TestRandomWorldsDetectInjectedBugs(t *testing.T) {
 				})
 			}
 		}, "accepted, and nothing happened"},
-		"no mark on a second copy": {func(*world, *int) func(stock.Request) stock.Request {
-			return func(r stock.Request) stock.Request { return altered(r, func(m *stock.Meta) { m.Retry = false }) }
+		"no mark on a second copy": {func(*world, *int) func(ledger.Request) ledger.Request {
+			return func(r ledger.Request) ledger.Request { return altered(r, func(m *ledger.Meta) { m.Retry = false }) }
 		}, "refused"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -62,7 +63,7 @@ func TestVerdictsRejectWrongHistories(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		at := time.Now()
 		one := func(c stock.Code, replayed bool) []call {
-			return []call{{stock.KindPlace, "k", at, at, stock.Outcome{Code: c, Replayed: replayed}}}
+			return []call{{ledger.KindPlace, "k", at, at, stock.Outcome{Code: c, Replayed: replayed}}}
 		}
 		for _, row := range []struct {
 			effects int
@@ -75,14 +76,14 @@ func TestVerdictsRejectWrongHistories(t *testing.T) {
 			{0, one(stock.OK, false), "nothing happened"},
 			{1, one(stock.OK, true), "sent once"},
 			{1, append(one(stock.OutcomeUnknown, false), one(stock.SoldOut, false)...), "last refused"},
-			{1, append(one(stock.OK, false), call{stock.KindPlace, "k", at.Add(time.Hour), at, stock.Outcome{Code: stock.OK}}), "not marked"},
+			{1, append(one(stock.OK, false), call{ledger.KindPlace, "k", at.Add(time.Hour), at, stock.Outcome{Code: stock.OK}}), "not marked"},
 			{1, one(stock.OK, false), ""},
 			{1, one(stock.OutcomeUnknown, false), ""},
 			{0, one(stock.SoldOut, false), ""},
 		} {
 			w := newWorld(t, 1, 1)
 			for range row.effects {
-				w.effects[effect{stock.KindPlace, caller1, "k"}] = append(w.effects[effect{stock.KindPlace, caller1, "k"}], stock.TimeOf(at))
+				w.effects[effect{ledger.KindPlace, caller1, "k"}] = append(w.effects[effect{ledger.KindPlace, caller1, "k"}], stock.TimeOf(at))
 				w.accepted["k"]++
 			}
 			h := &history{calls: map[string][]call{"k": row.calls}}
@@ -98,14 +99,14 @@ func TestVerdictsRejectWrongHistories(t *testing.T) {
 }
 
 // do sends one request through a node.
-func (n *node) do(within time.Duration, r stock.Request) stock.Outcome {
+func (n *node) do(within time.Duration, r ledger.Request) stock.Outcome {
 	ctx, cancel := context.WithTimeout(context.Background(), within)
 	defer cancel()
 	return n.forward.Do(ctx, r)
 }
 
-func order(key string, qty int64) *stock.Place {
-	return &stock.Place{Meta: stock.Meta{Caller: caller1, Key: key}, SKU: "shoe", User: key, Qty: qty}
+func order(key string, qty int64) *ledger.Place {
+	return &ledger.Place{Meta: ledger.Meta{Caller: caller1, Key: key}, SKU: "shoe", User: key, Qty: qty}
 }
 
 // A stalled leader holds attempt 1, and the next leader refuses attempt 2. A unit is freed, and the
@@ -128,8 +129,8 @@ func TestDelayedCopyCannotOutliveRefusal(t *testing.T) {
 					t.Fatal(first.Code)
 				}
 				if wrong {
-					w.broken = func(r stock.Request) stock.Request {
-						return altered(r, func(m *stock.Meta) { m.Deadline = stock.TimeOf(time.Now().Add(2 * time.Second)) })
+					w.broken = func(r ledger.Request) ledger.Request {
+						return altered(r, func(m *ledger.Meta) { m.Deadline = stock.TimeOf(time.Now().Add(2 * time.Second)) })
 					}
 				}
 				w.nodes["n2"].stop()
@@ -141,13 +142,13 @@ func TestDelayedCopyCannotOutliveRefusal(t *testing.T) {
 					t.Fatal(out.Code)
 				}
 				pass(3 * time.Second)
-				if out := w.nodes["n1"].do(time.Second, &stock.Cancel{Meta: stock.Meta{Caller: caller1}, Order: first.Order.ID}); out.Code != stock.OK {
+				if out := w.nodes["n1"].do(time.Second, &ledger.Cancel{Meta: ledger.Meta{Caller: caller1}, Order: first.Order.ID}); out.Code != stock.OK {
 					t.Fatal(out.Code)
 				}
 				w.lead(id, "n2")
 				w.nodes["n2"].resume()
 				pass(5 * time.Second)
-				did := len(w.effects[effect{stock.KindPlace, caller1, "second"}])
+				did := len(w.effects[effect{ledger.KindPlace, caller1, "second"}])
 				if took := did > 0; took != wrong {
 					t.Errorf("the refused order took effect: %v", took)
 				}
@@ -168,7 +169,7 @@ func TestOverloadedWithCopyInFlight(t *testing.T) {
 		answer := make(chan stock.Outcome, 1)
 		go func() { answer <- w.nodes["n1"].do(2*time.Second, order("k", 1)) }()
 		pass(10 * time.Millisecond)
-		go w.nodes["n1"].do(time.Second, &stock.GetSKU{SKU: "shoe"})
+		go w.nodes["n1"].do(time.Second, &ledger.GetSKU{SKU: "shoe"})
 		if out := w.nodes["n1"].do(time.Second, order("other", 1)); out.Code != stock.Overloaded || out.Detail.Bound != boundForwarded {
 			t.Errorf("%+v", out)
 		}
@@ -233,12 +234,12 @@ func TestRefusalOfEarlierAttemptIsIgnored(t *testing.T) {
 		pass(100 * time.Millisecond)
 		w.nodes["n2"].resume()
 		pass(100 * time.Millisecond)
-		w.must(&stock.Cancel{Meta: stock.Meta{Key: "cancel"}, Order: first.Order.ID})
+		w.must(&ledger.Cancel{Meta: ledger.Meta{Key: "cancel"}, Order: first.Order.ID})
 		w.nodes["n3"].resume()
 		if out := <-answer; out.Code != stock.OK || out.Order.User != "second" {
 			t.Errorf("%+v", out)
 		}
-		if sold := len(w.effects[effect{stock.KindPlace, caller1, "second"}]); sold != 1 {
+		if sold := len(w.effects[effect{ledger.KindPlace, caller1, "second"}]); sold != 1 {
 			t.Errorf("it sold %d times", sold)
 		}
 	})
@@ -252,7 +253,7 @@ func TestStepOfACartReportsItsOtherCopy(t *testing.T) {
 		id := w.shardOfSKU("shoe")
 		w.lead(id, "n2")
 		lookUp := func() stock.Outcome {
-			return w.nodes["n1"].do(5*time.Second, &stock.BeginPlace{Meta: order("key", 1).Meta, SKU: "shoe"})
+			return w.nodes["n1"].do(5*time.Second, &ledger.BeginPlace{Meta: order("key", 1).Meta, SKU: "shoe"})
 		}
 		if out := lookUp(); out.Code != stock.Outdated || out.Resent {
 			t.Errorf("one copy: %+v", out)
@@ -352,19 +353,19 @@ func TestGeneratedKeyIsStableAcrossRetries(t *testing.T) {
 		w.lead(id, "n2")
 		w.nodes["n2"].stop()
 		answer := make(chan stock.Outcome, 1)
-		go func() { answer <- w.nodes["n1"].do(5*time.Second, &stock.Freeze{SKU: "shoe", Frozen: true}) }()
+		go func() { answer <- w.nodes["n1"].do(5*time.Second, &ledger.Freeze{SKU: "shoe", Frozen: true}) }()
 		pass(50 * time.Millisecond)
 		w.lead(id, "n3")
 		if out := <-answer; out.Code != stock.OK {
 			t.Fatal(out.Code)
 		}
-		if out := w.nodes["n2"].do(time.Second, &stock.Freeze{SKU: "shoe"}); out.Code != stock.OK {
+		if out := w.nodes["n2"].do(time.Second, &ledger.Freeze{SKU: "shoe"}); out.Code != stock.OK {
 			t.Fatal(out.Code)
 		}
 		w.lead(id, "n2")
 		w.nodes["n2"].resume()
 		pass(time.Second)
-		if out := w.nodes["n1"].do(time.Second, &stock.GetSKU{SKU: "shoe"}); out.Code != stock.OK || out.SKU.Frozen {
+		if out := w.nodes["n1"].do(time.Second, &ledger.GetSKU{SKU: "shoe"}); out.Code != stock.OK || out.SKU.Frozen {
 			t.Errorf("a late copy stopped the sale again: %+v", out)
 		}
 	})
@@ -417,7 +418,7 @@ func TestGeneratedKeysDifferAfterRestart(t *testing.T) {
 		w.lead(w.shardOfSKU("shoe"), "n2")
 		n := w.nodes["n1"]
 		for _, frozen := range []bool{true, false} {
-			out := n.do(time.Minute, &stock.Freeze{SKU: "shoe", Frozen: frozen})
+			out := n.do(time.Minute, &ledger.Freeze{SKU: "shoe", Frozen: frozen})
 			if out.Code != stock.OK || out.Replayed || out.SKU.Frozen != frozen {
 				t.Fatalf("frozen=%v: %+v", frozen, out)
 			}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 var (
@@ -19,7 +20,7 @@ var (
 
 // call is one client call and its outcome.
 type call struct {
-	kind         stock.Kind
+	kind         ledger.Kind
 	key          string
 	began, ended time.Time
 	out          stock.Outcome
@@ -54,7 +55,7 @@ func (h *history) verdicts(w *world) (wrong []string) {
 	for key, calls := range h.calls {
 		last := calls[len(calls)-1]
 		did := w.effects[effect{last.kind, caller1, key}]
-		once := last.kind == stock.KindPlace || last.kind == stock.KindReturn || last.kind == stock.KindAdjust
+		once := last.kind == ledger.KindPlace || last.kind == ledger.KindReturn || last.kind == ledger.KindAdjust
 		if once && len(did) > 1 {
 			complain("%s: %d effects", key, len(did))
 		}
@@ -77,7 +78,7 @@ func (h *history) verdicts(w *world) (wrong []string) {
 			complain("%s: accepted, and nothing happened", key)
 		case len(calls) == 1 && last.out.Replayed:
 			complain("%s: sent once, and reported as a replay", key)
-		case last.kind == stock.KindPlace && last.out.Code == stock.OK && len(calls) > 1 && len(did) == 1 && !last.out.Replayed &&
+		case last.kind == ledger.KindPlace && last.out.Code == stock.OK && len(calls) > 1 && len(did) == 1 && !last.out.Replayed &&
 			last.began.Sub(did[0].Std()) > 2500*time.Millisecond:
 			complain("%s: replay not marked", key)
 		}
@@ -99,7 +100,7 @@ func (c *client) run(calls int) {
 		key := fmt.Sprintf("%s-%d", c.name, i)
 		r := c.draw(key)
 		out := c.ask(r, key)
-		if out.Code == stock.OK && out.Order != nil && r.(stock.Command).Kind() == stock.KindPlace {
+		if out.Code == stock.OK && out.Order != nil && r.(ledger.Command).Kind() == ledger.KindPlace {
 			c.orders = append(c.orders, out.Order.ID)
 		}
 		// Retry with the same key after an unknown outcome, and sometimes without a reason.
@@ -109,54 +110,54 @@ func (c *client) run(calls int) {
 				break
 			}
 			pass(c.w.between(0, 4*time.Second))
-			again := stock.Clone(r)
-			again.(stock.Command).Head().Retry = retry
+			again := ledger.Clone(r)
+			again.(ledger.Command).Head().Retry = retry
 			out = c.ask(again, key)
 		}
 	}
 }
 
-func (c *client) ask(r stock.Request, key string) stock.Outcome {
+func (c *client) ask(r ledger.Request, key string) stock.Outcome {
 	n := c.w.nodes[c.w.names[c.w.intN(len(c.w.names))]]
 	ctx, cancel := context.WithTimeout(context.Background(), c.w.between(200*time.Millisecond, 3*time.Second))
 	defer cancel()
 	began := time.Now()
-	rs := []stock.Request{r}
+	rs := []ledger.Request{r}
 	for range c.w.intN(3) {
-		rs = append(rs, &stock.GetSKU{SKU: c.sku()})
+		rs = append(rs, &ledger.GetSKU{SKU: c.sku()})
 	}
 	out := n.forward.DoAll(ctx, rs)[0]
-	c.h.note(call{r.(stock.Command).Kind(), key, began, time.Now(), out})
+	c.h.note(call{r.(ledger.Command).Kind(), key, began, time.Now(), out})
 	return out
 }
 
 func (c *client) sku() string { return fmt.Sprintf("sku-%d", c.w.intN(4)) }
 
 // draw returns a random command. Stock changes often, so a refused command may succeed later.
-func (c *client) draw(key string) stock.Request {
-	m := stock.Meta{Caller: caller1, Key: key}
+func (c *client) draw(key string) ledger.Request {
+	m := ledger.Meta{Caller: caller1, Key: key}
 	sku := c.sku()
 	if len(c.orders) > 0 && c.w.intN(2) == 0 {
 		id := c.orders[c.w.intN(len(c.orders))]
 		switch c.w.intN(4) {
 		case 0:
-			return &stock.Confirm{Meta: m, Order: id, PaymentID: "paid"}
+			return &ledger.Confirm{Meta: m, Order: id, PaymentID: "paid"}
 		case 1:
-			return &stock.Return{Meta: m, Order: id, Qty: 1, Restock: true}
+			return &ledger.Return{Meta: m, Order: id, Qty: 1, Restock: true}
 		}
-		return &stock.Cancel{Meta: m, Order: id}
+		return &ledger.Cancel{Meta: m, Order: id}
 	}
 	switch c.w.intN(12) {
 	case 0:
-		return &stock.Adjust{Meta: m, SKU: sku, Delta: int64(1 + c.w.intN(2)), Reason: "found"}
+		return &ledger.Adjust{Meta: m, SKU: sku, Delta: int64(1 + c.w.intN(2)), Reason: "found"}
 	case 1:
-		return &stock.Adjust{Meta: m, SKU: sku, Delta: -int64(1 + c.w.intN(3)), Reason: "lost"}
+		return &ledger.Adjust{Meta: m, SKU: sku, Delta: -int64(1 + c.w.intN(3)), Reason: "lost"}
 	case 2:
-		return &stock.Freeze{Meta: m, SKU: sku, Frozen: true}
+		return &ledger.Freeze{Meta: m, SKU: sku, Frozen: true}
 	case 3, 4:
-		return &stock.Freeze{Meta: m, SKU: sku}
+		return &ledger.Freeze{Meta: m, SKU: sku}
 	}
-	return &stock.Place{Meta: m, SKU: sku, User: c.name, Qty: int64(1 + c.w.intN(2))}
+	return &ledger.Place{Meta: m, SKU: sku, User: c.name, Qty: int64(1 + c.w.intN(2))}
 }
 
 // trouble changes leaders, stalls nodes and disconnects them until it is stopped.

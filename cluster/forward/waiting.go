@@ -7,7 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"holdfast/internal/share"
-	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // wait is the reason why a request has no attempt in flight.
@@ -16,7 +16,7 @@ type wait uint8
 const (
 	forLeader   wait = iota
 	forDecision      // the latest attempt returned stock.Busy
-	toComplete       // forLeader in the class stock.Completion (R34)
+	toComplete       // forLeader in the class ledger.Completion (R34)
 	endOfWaits
 )
 
@@ -26,11 +26,11 @@ type waitCount struct {
 	limit   int
 	gauge   prometheus.Gauge
 	total   int64
-	byParty map[stock.Party]load
+	byParty map[ledger.Party]load
 }
 
 func newWaitCount(bound string, limit int, gauge prometheus.Gauge) waitCount {
-	return waitCount{bound: bound, limit: limit, gauge: gauge, byParty: make(map[stock.Party]load)}
+	return waitCount{bound: bound, limit: limit, gauge: gauge, byParty: make(map[ledger.Party]load)}
 }
 
 func (r *request) waits(w wait) bool { return !r.done && r.newest == nil && r.wait() == w }
@@ -39,7 +39,7 @@ func (r *request) wait() wait {
 	switch {
 	case r.busy:
 		return forDecision
-	case stock.TraitsOf(r.req).Class == stock.Completion:
+	case ledger.TraitsOf(r.req).Class == ledger.Completion:
 		return toComplete
 	}
 	return forLeader
@@ -71,15 +71,15 @@ func (c *shardCall) countWaiting() {
 
 // addWaiting counts n more waiting requests like r. It returns false if they exceed their party's
 // part of the limit. n may be negative.
-func (f *Forwarder) addWaiting(w wait, r stock.Request, n int) bool {
+func (f *Forwarder) addWaiting(w wait, r ledger.Request, n int) bool {
 	count, party := &f.waiting[w], partyOf(r)
-	limit := count.limit + stock.TraitsOf(r).Class.Reserved(operatorRequests)
+	limit := count.limit + ledger.TraitsOf(r).Class.Reserved(operatorRequests)
 	count.gauge.Add(float64(n))
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	ceiling := party.Ceiling(count.byParty[party].requests, count.total, int64(limit))
 	if party == share.Shadow {
-		ceiling = int64(stock.ShadowLimit(count.limit))
+		ceiling = int64(ledger.ShadowLimit(count.limit))
 	}
 	count.total += int64(n)
 	addLoad(count.byParty, party, n, 0)

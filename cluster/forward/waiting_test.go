@@ -10,18 +10,19 @@ import (
 	"time"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // prepareLastShoe creates a SKU with one unit, lets a cart prepare it, and returns the abort.
-func (w *world) prepareLastShoe() *stock.Resolve {
+func (w *world) prepareLastShoe() *ledger.Resolve {
 	w.create("shoe", 1)
 	status := stock.Status{
 		Order: stock.OrderID{Issuer: 1, Partition: stock.PartitionOf("cap"), SKU: 9, Counter: 1},
 		Seq:   2, Until: stock.TimeOf(time.Now()).Add(stock.TransactionMS),
 	}
 	shoe := stock.Address{SKU: "shoe", Number: 1}
-	w.must(&stock.Prepare{To: shoe, Ask: stock.Ask{Order: status.Order, User: "ann", Qty: 1}, Seq: 1, Until: status.Until})
-	return &stock.Resolve{Status: status, Part: stock.Part{Address: shoe}}
+	w.must(&ledger.Prepare{To: shoe, Ask: ledger.Ask{Order: status.Order, User: "ann", Qty: 1}, Seq: 1, Until: status.Until})
+	return &ledger.Resolve{Status: status, Part: stock.Part{Address: shoe}}
 }
 
 func TestBusyRequestIsRetried(t *testing.T) {
@@ -83,12 +84,12 @@ func TestCompletionIsCountedApart(t *testing.T) {
 	defer w.close()
 	o := w.nodes["n1"].forward.outbox
 	for i, row := range []struct {
-		class stock.Class
+		class ledger.Class
 		count int
 		bound string
 	}{
-		{stock.Client, 2, ""}, {stock.Completion, stock.CompletionLimit(2), ""},
-		{stock.Completion, 1, boundForwarded}, {stock.Operator, operatorRequests, ""},
+		{ledger.Client, 2, ""}, {ledger.Completion, ledger.CompletionLimit(2), ""},
+		{ledger.Completion, 1, boundForwarded}, {ledger.Operator, operatorRequests, ""},
 	} {
 		key := laneKey{node: "n2", shard: 1, class: row.class}
 		o.lanes[key] = &lane{laneKey: key, senders: o.f.cfg.maxFrames}
@@ -119,7 +120,7 @@ func TestResponseThatExceedsAFrameIsSplit(t *testing.T) {
 		defer w.close()
 		w.create("shoe", 20)
 		w.lead(w.shardOfSKU("shoe"), "n2")
-		var orders []stock.Request
+		var orders []ledger.Request
 		for i := range 20 {
 			orders = append(orders, order(fmt.Sprint("k", i), 1))
 		}
@@ -137,8 +138,8 @@ func TestResponseThatExceedsAFrameIsSplit(t *testing.T) {
 func TestLargestBeginCanBeForwarded(t *testing.T) {
 	t.Parallel()
 	long := strings.Repeat("x", stock.MaxNameBytes)
-	begin := &stock.BeginPlace{
-		Meta: stock.Meta{Caller: long, Key: long}, SKU: long, User: strings.Repeat("x", stock.MaxUserBytes),
+	begin := &ledger.BeginPlace{
+		Meta: ledger.Meta{Caller: long, Key: long}, SKU: long, User: strings.Repeat("x", stock.MaxUserBytes),
 		ClientRef: strings.Repeat("x", stock.MaxClientRefBytes),
 	}
 	for i := range stock.MaxParts {
@@ -148,8 +149,8 @@ func TestLargestBeginCanBeForwarded(t *testing.T) {
 	for range stock.MaxLines {
 		begin.Plan.Dropped = append(begin.Plan.Dropped, stock.DroppedLine{SKU: long, Code: stock.SoldOut})
 	}
-	size := int64(len(must(t)(stock.AppendRequest(nil, begin))))
-	if room := stock.Party(long).Ceiling(0, 0, MinForwardedBytes); size > min(room, stock.MaxProposalBytes) {
+	size := int64(len(must(t)(ledger.AppendRequest(nil, begin))))
+	if room := ledger.Party(long).Ceiling(0, 0, MinForwardedBytes); size > min(room, ledger.MaxProposalBytes) {
 		t.Errorf("a Begin has %d bytes, and a caller has room for %d", size, room)
 	}
 }

@@ -12,6 +12,7 @@ import (
 
 	"holdfast/cluster/peer"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 const worldShards = 2
@@ -34,13 +35,13 @@ type world struct {
 	entries, accepted map[string]int
 	routes            chan struct{} // closed when a leader changes
 	// broken may alter each request at the leader, to inject protocol bugs.
-	broken func(stock.Request) stock.Request
+	broken func(ledger.Request) ledger.Request
 	// cut is the share of calls whose answer is lost, per thousand.
 	cut int
 }
 
 type effect struct {
-	kind   stock.Kind
+	kind   ledger.Kind
 	caller string
 	key    string
 }
@@ -49,13 +50,13 @@ type effect struct {
 type shard struct {
 	node     string
 	term     uint64
-	book     *stock.Book
+	book     *ledger.Book
 	index    uint64
 	inFlight map[*proposal]struct{}
 }
 
 type proposal struct {
-	cmd  stock.Command
+	cmd  ledger.Command
 	node *node
 	done chan stock.Outcome
 }
@@ -77,10 +78,10 @@ func newWorld(t testing.TB, seed uint64, nodes int, change ...func(*Config)) *wo
 	w := &world{
 		t: t, nodes: make(map[string]*node), rand: rand.New(rand.NewPCG(seed, 1)), shards: make(map[uint32]*shard), routes: make(chan struct{}),
 		effects: make(map[effect][]stock.Time), entries: make(map[string]int), accepted: make(map[string]int),
-		broken: func(r stock.Request) stock.Request { return r },
+		broken: func(r ledger.Request) ledger.Request { return r },
 	}
 	for id := range uint32(worldShards) {
-		s := &shard{book: stock.NewBook(), inFlight: make(map[*proposal]struct{})}
+		s := &shard{book: ledger.NewBook(), inFlight: make(map[*proposal]struct{})}
 		w.shards[id+1] = s
 		var ps []stock.Partition
 		for p := range stock.Partition(stock.Partitions) {
@@ -88,8 +89,8 @@ func newWorld(t testing.TB, seed uint64, nodes int, change ...func(*Config)) *wo
 				ps = append(ps, p)
 			}
 		}
-		w.append(s, &stock.Init{Epoch: 1, Issuer: 1, Partitions: ps, Settings: stock.DefaultSettings()}, stock.TimeOf(time.Now()))
-		w.append(s, &stock.RaiseLevel{Level: stock.Level}, stock.TimeOf(time.Now()))
+		w.append(s, &ledger.Init{Epoch: 1, Issuer: 1, Partitions: ps, Settings: stock.DefaultSettings()}, stock.TimeOf(time.Now()))
+		w.append(s, &ledger.RaiseLevel{Level: stock.Level}, stock.TimeOf(time.Now()))
 	}
 	for i := range nodes {
 		n := &node{w: w, name: fmt.Sprintf("n%d", i+1), turn: make(map[uint32]chan struct{})}
@@ -165,9 +166,9 @@ func (w *world) lead(id uint32, name string) {
 }
 
 // append puts a command into a log and applies it.
-func (w *world) append(s *shard, c stock.Command, clock stock.Time) stock.Outcome {
+func (w *world) append(s *shard, c ledger.Command, clock stock.Time) stock.Outcome {
 	s.index++
-	at := s.book.Begin(stock.Header{Term: s.term, Clock: clock}, s.index)
+	at := s.book.Begin(ledger.Header{Term: s.term, Clock: clock}, s.index)
 	out := s.book.Apply(at, c)
 	if m := c.Head(); m != nil {
 		w.entries[m.Key]++
@@ -245,12 +246,12 @@ func (n *node) Clock(p stock.Partition) (stock.Time, bool) {
 	return n.clockLocked(s), n.leads(s)
 }
 
-func (n *node) Do(ctx context.Context, r stock.Request) stock.Outcome {
-	return n.DoAll(ctx, []stock.Request{r})[0]
+func (n *node) Do(ctx context.Context, r ledger.Request) stock.Outcome {
+	return n.DoAll(ctx, []ledger.Request{r})[0]
 }
 
 // DoAll models the gateway. After a stall it executes requests even if their callers have left.
-func (n *node) DoAll(ctx context.Context, rs []stock.Request) []stock.Outcome {
+func (n *node) DoAll(ctx context.Context, rs []ledger.Request) []stock.Outcome {
 	outs := make([]stock.Outcome, len(rs))
 	var wg sync.WaitGroup
 	for i, r := range rs {
@@ -262,7 +263,7 @@ func (n *node) DoAll(ctx context.Context, rs []stock.Request) []stock.Outcome {
 			case <-ctx.Done():
 				// Unlike the real gateway, the model cannot withdraw the request.
 				outs[i].Code = stock.OutcomeUnknown
-				if _, command := r.(stock.Command); !command {
+				if _, command := r.(ledger.Command); !command {
 					outs[i].Code = stock.DeadlineExceeded
 				}
 			}
@@ -273,7 +274,7 @@ func (n *node) DoAll(ctx context.Context, rs []stock.Request) []stock.Outcome {
 }
 
 // decide admits and proposes one request.
-func (n *node) decide(ctx context.Context, r stock.Request) stock.Outcome {
+func (n *node) decide(ctx context.Context, r ledger.Request) stock.Outcome {
 	id := n.w.shardOf(r.Target().Partition())
 	n.turn[id] <- struct{}{}
 	defer func() { <-n.turn[id] }()
@@ -285,7 +286,7 @@ func (n *node) decide(ctx context.Context, r stock.Request) stock.Outcome {
 		return stock.Outcome{Code: stock.NoLeader}
 	}
 	r = n.w.broken(r)
-	if c, ok := r.(stock.Command); ok {
+	if c, ok := r.(ledger.Command); ok {
 		m := c.Head()
 		if m.Deadline == 0 {
 			until, _ := ctx.Deadline()
@@ -296,15 +297,15 @@ func (n *node) decide(ctx context.Context, r stock.Request) stock.Outcome {
 		}
 	}
 	owner := s.book.Owner(r)
-	out, action := s.book.NotFound(r), stock.Reply
+	out, action := s.book.NotFound(r), ledger.Reply
 	if owner.Ledger != nil {
-		action, out = new(stock.Admission).Admit(owner.Ledger, n.clockLocked(s), &stock.Flight{Req: r})
+		action, out = new(ledger.Admission).Admit(owner.Ledger, n.clockLocked(s), &ledger.Flight{Req: r})
 	}
-	if action == stock.Reply {
+	if action == ledger.Reply {
 		n.w.mu.Unlock()
 		return out
 	}
-	p := &proposal{cmd: r.(stock.Command), node: n, done: make(chan stock.Outcome, 1)}
+	p := &proposal{cmd: r.(ledger.Command), node: n, done: make(chan stock.Outcome, 1)}
 	s.inFlight[p] = struct{}{}
 	n.w.mu.Unlock()
 	n.w.wg.Go(func() { n.w.commit(s, p) })
@@ -333,7 +334,7 @@ func (n *node) List(_ context.Context, ids []uint32, after string, limit int, fi
 		if !n.leads(s) {
 			return nil, stock.ErrNotExecuted
 		}
-		s.book.Each(func(l *stock.Ledger) {
+		s.book.Each(func(l *ledger.Ledger) {
 			if l.Name() > after && filter.Matches(l.View()) {
 				skus = append(skus, *l.View())
 			}
@@ -393,7 +394,7 @@ func (n *node) Call(ctx context.Context, name, _ string, r peer.Request) ([]byte
 }
 
 // must applies an administrative command to the log as it is.
-func (w *world) must(c stock.Command) {
+func (w *world) must(c ledger.Command) {
 	w.t.Helper()
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -404,7 +405,7 @@ func (w *world) must(c stock.Command) {
 }
 
 func (w *world) create(sku string, units int64) {
-	w.must(&stock.Create{Spec: stock.Spec{SKU: sku, Stock: units, Mode: stock.ModeHold, HoldTTLMS: stock.DefaultHoldTTLMS, MaxQty: 5}})
+	w.must(&ledger.Create{Spec: stock.Spec{SKU: sku, Stock: units, Mode: stock.ModeHold, HoldTTLMS: stock.DefaultHoldTTLMS, MaxQty: 5}})
 }
 
 func (w *world) shardOfSKU(sku string) uint32 { return w.shardOf(stock.PartitionOf(sku)) }

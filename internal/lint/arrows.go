@@ -36,8 +36,17 @@ var folders = []string{
 var libraries = []string{"internal/lograte", "internal/platform", "internal/share", "internal/vfs"}
 
 // standalone packages import nothing of this module, not even a library. Shops compile the client,
-// and the libraries have clocks and files, which the state machine must not use (R1).
-var standalone = map[string]bool{"client": true, "pricing": true, "stock": true}
+// and a price depends only on its arguments.
+var standalone = map[string]bool{"client": true, "pricing": true}
+
+// inStateMachine reports whether dir is a part of the state machine of a shard. These packages
+// import only each other, because the libraries have clocks and files (R1).
+func inStateMachine(dir string) bool {
+	return within(dir, "stock") && !within(dir, "stock/sale") && !servesTests(dir)
+}
+
+// valuesOnly packages use the values of stock, but no requests or rules.
+var valuesOnly = []string{"storage", "feed", "monitor", "cluster/meta", "cluster/membership", "cluster/peer", "cluster/raftgroup"}
 
 // restriction narrows what a directory may import from its own and lower folders. The longest
 // matching directory applies. Imports of internal are not affected.
@@ -179,6 +188,10 @@ func forbids(f *goFile, imported string) string {
 		return "the import runs upwards"
 	case production && standalone[f.dir]:
 		return "the package stands alone"
+	case production && inStateMachine(f.dir) && !inStateMachine(imported):
+		return "the state machine stands alone"
+	case production && imported == "stock/ledger" && slices.Contains(valuesOnly, f.dir):
+		return "the package needs only the values of stock"
 	case production && servesTests(imported):
 		return "it serves tests"
 	case within(imported, "internal"):

@@ -39,8 +39,8 @@ func checkSize(t *Tree) []Finding {
 	return found
 }
 
-// corePackages are the deterministic state machines (R1), and the pricing function.
-var corePackages = map[string]bool{"stock": true, "pricing": true, "cluster/meta": true}
+// isCore is true for the deterministic state machines (R1), and for the pricing function.
+func isCore(dir string) bool { return inStateMachine(dir) || dir == "pricing" || dir == "cluster/meta" }
 
 // impureImports would make an outcome depend on input outside the log.
 var impureImports = regexp.MustCompile(`^(os|net|io/ioutil|syscall|unsafe|log|math/rand|crypto/rand)(/.*)?$`)
@@ -53,11 +53,11 @@ var clockCalls = map[string]bool{
 
 var untypedAtomic = regexp.MustCompile(`^(Add|And|Or|Load|Store|Swap|CompareAndSwap)(Int32|Int64|Uint32|Uint64|Uintptr|Pointer)$`)
 
-// checkPureCore bans clocks, randomness, I/O and goroutines from non-test files of corePackages.
+// checkPureCore bans clocks, randomness, I/O and goroutines from non-test files of core packages.
 func checkPureCore(t *Tree) []Finding {
 	var found []Finding
 	for _, f := range t.files {
-		if !corePackages[f.dir] || f.test {
+		if !isCore(f.dir) || f.test {
 			continue
 		}
 		for _, spec := range f.ast.Imports {

@@ -26,7 +26,7 @@ func checkCommandTable(t *Tree) []Finding {
 			}
 			tested, switches := testedCommands(f, fn, commands)
 			if switches || len(tested) > 1 {
-				text := fn.Name.Name + " selects " + strings.Join(tested, ", ") + "; use a method or a trait in stock/kinds.go"
+				text := fn.Name.Name + " selects " + strings.Join(tested, ", ") + "; use a method or a trait in stock/ledger/kinds.go"
 				found = append(found, Finding{Path: f.path, Line: f.line(fn), Text: text})
 			}
 		}
@@ -34,20 +34,20 @@ func checkCommandTable(t *Tree) []Finding {
 	return found
 }
 
-// commandNames maps the types of package stock that have a method Kind, and the constants that
+// commandNames maps the types of package ledger that have a method Kind, and the constants that
 // these methods return, to the name of the type.
 func commandNames(t *Tree) map[string]string {
 	names := map[string]string{}
 	for _, f := range t.files {
 		for _, decl := range f.ast.Decls {
 			fn, ok := decl.(*ast.FuncDecl)
-			if !ok || f.dir != "stock" || f.test || fn.Recv == nil || fn.Name.Name != "Kind" {
+			if !ok || f.dir != "stock/ledger" || f.test || fn.Recv == nil || fn.Name.Name != "Kind" {
 				continue
 			}
-			name := nameInStock(f, fn.Recv.List[0].Type)
+			name := nameInLedger(f, fn.Recv.List[0].Type)
 			names[name] = name
 			if result, ok := fn.Body.List[0].(*ast.ReturnStmt); ok {
-				names[nameInStock(f, result.Results[0])] = name
+				names[nameInLedger(f, result.Results[0])] = name
 			}
 		}
 	}
@@ -59,7 +59,7 @@ func commandNames(t *Tree) map[string]string {
 func testedCommands(f *goFile, fn *ast.FuncDecl, commands map[string]string) (tested []string, switches bool) {
 	seen := map[string]bool{}
 	note := func(e ast.Expr) bool {
-		name, ok := commands[nameInStock(f, e)]
+		name, ok := commands[nameInLedger(f, e)]
 		if ok {
 			seen[name] = true
 		}
@@ -82,17 +82,17 @@ func testedCommands(f *goFile, fn *ast.FuncDecl, commands map[string]string) (te
 	return slices.Sorted(maps.Keys(seen)), switches
 }
 
-// nameInStock returns the name in package stock that e refers to or points to, or "".
-func nameInStock(f *goFile, e ast.Expr) string {
+// nameInLedger returns the name in package ledger that e refers to or points to, or "".
+func nameInLedger(f *goFile, e ast.Expr) string {
 	switch e := e.(type) {
 	case *ast.StarExpr:
-		return nameInStock(f, e.X)
+		return nameInLedger(f, e.X)
 	case *ast.Ident:
-		if f.dir == "stock" {
+		if f.dir == "stock/ledger" {
 			return e.Name
 		}
 	case *ast.SelectorExpr:
-		if pkg, ok := e.X.(*ast.Ident); ok && pkg.Name == "stock" {
+		if pkg, ok := e.X.(*ast.Ident); ok && pkg.Name == "ledger" {
 			return e.Sel.Name
 		}
 	}

@@ -85,6 +85,10 @@ func importSamples() []sample {
 	return []sample{
 		{"arrows", "the domain imports nothing of ours", one("stock/a.go", imports("stock", "holdfast/wal")),
 			[]string{"stock/a.go:4: stock may not import wal"}},
+		{"arrows", "the rules import no library", one("stock/ledger/a.go", imports("ledger", "holdfast/internal/vfs")),
+			[]string{"stock/ledger/a.go:4: stands alone"}},
+		{"arrows", "storage imports no rules", one("storage/a.go", imports("storage", "holdfast/stock/ledger")),
+			[]string{"storage/a.go:4: only the values"}},
 		{"arrows", "the log imports no orders", one("wal/a.go", imports("wal", "holdfast/stock")), []string{"wal/a.go:4: import stock"}},
 		{"arrows", "neighbours", one("actors/a.go", imports("actors", "holdfast/stock", "holdfast/cluster")),
 			[]string{"actors/a.go:5: import cluster"}},
@@ -185,12 +189,13 @@ func bannedSamples() []sample {
 			[]string{"stock/a.go:4: os", "stock/a.go:5: net/http", "stock/a.go:6: math/rand/v2", "stock/a.go:7: log/slog"}},
 		{"pure-core", "the clock, under another name too", one("stock/a.go", "package stock\n\nimport clock \"time\"\n\nvar t = clock.Now()\n"),
 			[]string{"stock/a.go:5: time.Now"}},
+		{"pure-core", "a container", one("stock/internal/x/a.go", imports("x", "os")), []string{"stock/internal/x/a.go:4: os"}},
 		{"pure-core", "a goroutine", one("stock/a.go", "package stock\n\nfunc f() {\n\tgo f()\n}\n"), []string{"stock/a.go:4: goroutine"}},
 		{"pure-core", "times that are given, tests, other packages", map[string]string{
-			"stock/a.go":        "package stock\n\nimport \"time\"\n\nvar t = time.UnixMilli(0)\n",
-			"stock/a_test.go":   "package stock\n\nimport \"time\"\n\nvar u = time.Now()\n",
-			"storage/a.go":      "package storage\n\nimport \"time\"\n\nvar u = time.Now()\n",
-			"stock/oracle/a.go": "package oracle\n\nfunc f() {\n\tgo f()\n}\n",
+			"stock/a.go":           "package stock\n\nimport \"time\"\n\nvar t = time.UnixMilli(0)\n",
+			"stock/a_test.go":      "package stock\n\nimport \"time\"\n\nvar u = time.Now()\n",
+			"storage/a.go":         "package storage\n\nimport \"time\"\n\nvar u = time.Now()\n",
+			"stock/stocktest/a.go": "package stocktest\n\nfunc f() {\n\tgo f()\n}\n",
 		}, nil},
 
 		{"sleep", "in a test",
@@ -280,18 +285,18 @@ func proseSamples() []sample {
 }
 
 func commandSamples() []sample {
-	const types = "package stock\n\nfunc (*Pay) Kind() Kind { return KindPay }\nfunc (*Cancel) Kind() Kind { return KindCancel }\n"
+	const types = "package ledger\n\nfunc (*Pay) Kind() Kind { return KindPay }\nfunc (*Cancel) Kind() Kind { return KindCancel }\n"
 	function := func(path, pkg, body string) map[string]string {
-		return map[string]string{"stock/pay.go": types, path: "package " + pkg + "\n\nfunc f(c any) {\n" + body + "\n}\n"}
+		return map[string]string{"stock/ledger/pay.go": types, path: "package " + pkg + "\n\nfunc f(c any) {\n" + body + "\n}\n"}
 	}
-	const typeSwitch = "switch c.(type) {\ncase *stock.Pay:\n}"
+	const typeSwitch = "switch c.(type) {\ncase *ledger.Pay:\n}"
 	return []sample{
 		{"command-table", "a type switch", function("actors/a.go", "actors", typeSwitch), []string{"actors/a.go:3: Pay"}},
-		{"command-table", "two assertions", function("stock/a.go", "stock", "_ = c.(*Pay)\n_ = c.(*Cancel)"),
-			[]string{"stock/a.go:3: Cancel, Pay"}},
-		{"command-table", "two kinds", function("api/a.go", "api", "_ = k == stock.KindPay || k == stock.KindCancel"),
+		{"command-table", "two assertions", function("stock/ledger/a.go", "ledger", "_ = c.(*Pay)\n_ = c.(*Cancel)"),
+			[]string{"stock/ledger/a.go:3: Cancel, Pay"}},
+		{"command-table", "two kinds", function("api/a.go", "api", "_ = k == ledger.KindPay || k == ledger.KindCancel"),
 			[]string{"api/a.go:3: Cancel, Pay"}},
-		{"command-table", "one assertion", function("actors/a.go", "actors", "_ = c.(*stock.Pay)"), nil},
+		{"command-table", "one assertion", function("actors/a.go", "actors", "_ = c.(*ledger.Pay)"), nil},
 		{"command-table", "the oracle", function("stock/stocktest/a.go", "stocktest", typeSwitch), nil},
 		{"command-table", "another package's type", function("api/a.go", "api", "switch c.(type) {\ncase *Pay:\n}"), nil},
 	}

@@ -72,7 +72,7 @@ var entryNode = []mutant{
 		"cluster/cart", "StateAndRevision"},
 	{"carts-without-shares", "one caller takes all of max-carts",
 		"cluster/cart", "party.Ceiling(",
-		"stock.Unlimited.Ceiling(",
+		"ledger.Unlimited.Ceiling(",
 		"cluster/cart", "RoomForCarts"},
 	{"resent-begin-unreported", "the entry node ignores that a copy of its Begin is in flight",
 		"cluster/forward", "continues && r.unresolved > 1",

@@ -3,7 +3,7 @@ package mutants
 // changeFeed lists the bugs between a change and its consumer (R30).
 var changeFeed = []mutant{
 	{"expiry-without-event", "a consumer never learns that a hold expired",
-		"stock", "l.recordFreed(EventExpired, counter, &r, r.qty)", "", "stock", "FeedEventsRebuild"},
+		"stock/ledger", "l.recordFreed(stock.EventExpired, counter, &r, r.qty)", "", "stock/ledger", "FeedEventsRebuild"},
 	{"events-overtake-at-demotion", "a SKU's events change their order when it changes actors",
 		"actors", "e.collect(s.book.TakeEvents()) h.flush(ctx)", "h.flush(ctx)", "actors", "FeedEventsAcross"},
 	{"snapshot-before-feed", "a power cut after a snapshot loses events",
@@ -17,7 +17,7 @@ var changeFeed = []mutant{
 	{"recovered-feed-read-only", "a node on Windows cannot recover its feed after a kill",
 		"feed", "mode = vfs.ReadWrite", "mode = vfs.ReadOnly", "feed", "TestCrash"},
 	{"removed-line-gets-the-revision", "a reader counts a removed line as part of a cancelled order",
-		"stock", "if c.Part.Qty == 0 || !r.pending() {", "if !r.pending() {", "stock", "RowsOfRemoved"},
+		"stock/ledger", "if c.Part.Qty == 0 || !r.pending() {", "if !r.pending() {", "stock/ledger", "RowsOfRemoved"},
 	{"added-line-predates-its-sku", "the database attributes a line to a deleted SKU",
-		"stock", "max(c.CreatedAt, l.createdAt)", "c.CreatedAt", "stock", "RowsOfRemoved"},
+		"stock/ledger", "max(c.CreatedAt, l.createdAt)", "c.CreatedAt", "stock/ledger", "RowsOfRemoved"},
 }

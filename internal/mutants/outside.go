@@ -49,7 +49,7 @@ var storageAndAPI = []mutant{
 	{"change-skips-degradation", "a change takes more units while only payments should run",
 		"api", "if len(rising) == 0 {", "if len(rising) >= 0 {", "api", "EachRisingLineCountsForTheLimits"},
 	{"idempotency-keys-unscoped", "two callers with the same idempotency key get each other's orders",
-		"api", "stock.Meta{Caller: req.caller.Name}", "stock.Meta{}", "api", "ScopeOfIdempotencyKeys"},
+		"api", "ledger.Meta{Caller: req.caller.Name}", "ledger.Meta{}", "api", "ScopeOfIdempotencyKeys"},
 	{"evicted-connection-executes", "an order executes on a connection that is closed before its response",
 		"api", "s.evicted || s.released || !e.claimShareLocked(name)", "!s.evicted && !e.claimShareLocked(name)", "api", "TestEvictedWhileAnswering"},
 	{"share-unlimited", "one key takes all connections, body memory and feed waits",

@@ -3,11 +3,11 @@ package mutants
 // shedding lists the bugs that let shadow traffic harm real orders.
 var shedding = []mutant{
 	{"shadow-takes-all-tokens", "a shadow flood takes the admission tokens of real orders",
-		"actors", "stock.ShadowLimit(r.cfg.MaxTokens)",
+		"actors", "ledger.ShadowLimit(r.cfg.MaxTokens)",
 		"r.cfg.MaxTokens",
 		"actors", "ShadowGetsAQuarter"},
 	{"shadow-deletion-is-shed", "a shadow flood prevents the deletion of its SKU",
-		"stock", "IsShadowRequest(r) && r.Kind() != KindDelete &&",
+		"stock/ledger", "IsShadowRequest(r) && r.Kind() != KindDelete &&",
 		"IsShadowRequest(r) &&",
 		"actors", "ShadowGetsAQuarter"},
 	{"shadow-in-flight-is-free", "a batch of shadow orders exceeds the memory budget",

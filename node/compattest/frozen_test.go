@@ -15,6 +15,7 @@ import (
 	"holdfast/internal/docstest"
 	"holdfast/internal/vfs"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 	"holdfast/wal"
 )
 
@@ -61,15 +62,15 @@ func checkCoverage(t *testing.T, folder string) {
 				metaSeen[fmt.Sprintf("%T", c)] = true
 				return err
 			}
-			p, err := stock.DecodeProposal(data)
+			p, err := ledger.DecodeProposal(data)
 			for _, c := range p.Commands {
 				seen[c.Kind().String()] = true
 			}
 			return err
 		}))
 	}
-	for _, traits := range stock.Kinds() {
-		if _, isCommand := traits.New().(stock.Command); isCommand && !seen[traits.Name] {
+	for _, traits := range ledger.Kinds() {
+		if _, isCommand := traits.New().(ledger.Command); isCommand && !seen[traits.Name] {
 			t.Errorf("no log has the command %s: %s", traits.Name, advice)
 		}
 	}

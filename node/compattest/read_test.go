@@ -19,7 +19,7 @@ import (
 	"holdfast/internal/vfs"
 	"holdfast/internal/waittest"
 	"holdfast/node"
-	"holdfast/stock"
+	"holdfast/stock/ledger"
 	"holdfast/wal"
 )
 
@@ -117,12 +117,12 @@ func TestLogOfEveryReleaseGivesItsStateHash(t *testing.T) {
 	eachRelease(t, func(t *testing.T, folder string) {
 		dir, rec := unpack(t, folder, "primary")
 		for shard, want := range rec.Hashes {
-			book := stock.NewBook()
+			book := ledger.NewBook()
 			check(t, wal.ReadCommands(vfs.OS{}, filepath.Join(dir, "data", "wal"), func(group uint32, index, _ uint64, data []byte) error {
 				if group != shard || index > want.Index {
 					return nil
 				}
-				p, err := stock.DecodeProposal(data)
+				p, err := ledger.DecodeProposal(data)
 				check(t, err)
 				at := book.Begin(p.Header, index)
 				for _, c := range p.Commands {

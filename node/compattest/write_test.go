@@ -20,6 +20,7 @@ import (
 	"holdfast/internal/waittest"
 	"holdfast/node"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 var newRelease = flag.String("release", "", "version for which TestWriteRelease adds a folder to testdata")
@@ -170,7 +171,7 @@ func writePromoted(s *scenario, out string) {
 	open := s.beginCart()
 	catchUp()
 	check(t, standby.Close())
-	s.Inside().Forwarder.Do(ctx, open.Decide(false))
+	s.Inside().Forwarder.Do(ctx, ledger.NewDecide(open, false))
 
 	next := newConfig(t, s.cfg.World.Now)
 	next.NodeID, next.Site = cfg.NodeID, cfg.Site
@@ -190,13 +191,13 @@ func writePromoted(s *scenario, out string) {
 
 // beginCart leaves a transaction open, as an entry node does that dies after step 2.
 func (s *scenario) beginCart() *stock.Transaction {
-	plan := stock.Plan{HoldTTLMS: stock.DefaultHoldTTLMS, MaxHoldMS: stock.DefaultHoldTTLMS}
+	plan := ledger.Plan{HoldTTLMS: stock.DefaultHoldTTLMS, MaxHoldMS: stock.DefaultHoldTTLMS}
 	for _, sku := range []string{"cap", "scarf"} {
 		s.create(sku, `"stock":5`)
-		number := s.Inside().Forwarder.Do(waittest.Context(s.t), &stock.GetSKU{SKU: sku}).SKU.Number
+		number := s.Inside().Forwarder.Do(waittest.Context(s.t), &ledger.GetSKU{SKU: sku}).SKU.Number
 		plan.Parts = append(plan.Parts, stock.Part{Address: stock.Address{SKU: sku, Number: number}, Qty: 1})
 	}
-	begin := &stock.BeginPlace{Meta: stock.Meta{Key: "open"}, SKU: "cap", User: "bob", Plan: plan}
+	begin := &ledger.BeginPlace{Meta: ledger.Meta{Key: "open"}, SKU: "cap", User: "bob", Plan: plan}
 	out := s.Inside().Forwarder.Do(waittest.Context(s.t), begin)
 	if out.Transaction == nil {
 		s.t.Fatalf("no transaction: %+v", out)

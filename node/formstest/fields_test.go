@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // filled returns a T in which every field has a different value, so that swapped fields show too.
@@ -48,7 +49,7 @@ func fill(v reflect.Value, last *int) {
 }
 
 // changed returns a copy of c with another value in one field.
-func changed(c *stock.Place, field string) *stock.Place {
+func changed(c *ledger.Place, field string) *ledger.Place {
 	other := *c
 	v := reflect.ValueOf(&other).Elem().FieldByName(field)
 	if v.Kind() == reflect.Bool {
@@ -72,8 +73,8 @@ func fieldsOf(p any) fields {
 		}
 		field := v.FieldByIndex(f.Index)
 		switch nested := field.Interface().(type) {
-		case *stock.PlaceOptions:
-			maps.Copy(all, fieldsOf(cmp.Or(nested, &stock.PlaceOptions{})))
+		case *ledger.PlaceOptions:
+			maps.Copy(all, fieldsOf(cmp.Or(nested, &ledger.PlaceOptions{})))
 		case *stock.Entry:
 			maps.Copy(all, fieldsOf(cmp.Or(nested, &stock.Entry{})))
 		default:

@@ -22,6 +22,7 @@ import (
 	"holdfast/client"
 	"holdfast/internal/waittest"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 	"holdfast/storage"
 )
 
@@ -50,8 +51,8 @@ func testRequest(t *testing.T) {
 	sent.ChosenCoordinator = ""
 	for _, e := range placeAloneAndGrouped(t, sent, filled[stock.Order]()) {
 		want := fieldsOf(sent).without("Ticket", "Priority", "Lines", "ChosenCoordinator")
-		mustKeep(t, "stock.Place from "+e.path, want, fieldsOf(&e.command))
-		got := fieldsOf(&e.command).without("Ticket", "Line").without(fieldsOf(&stock.Meta{}).names()...)
+		mustKeep(t, "ledger.Place from "+e.path, want, fieldsOf(&e.command))
+		got := fieldsOf(&e.command).without("Ticket", "Line").without(fieldsOf(&ledger.Meta{}).names()...)
 		mustSet(t, "a request to "+e.path, got)
 	}
 }
@@ -79,11 +80,11 @@ func testInvalidText(t *testing.T) {
 }
 
 func testLog(t *testing.T) {
-	c := filled[stock.Place]()
-	w := stock.NewProposalWriter(stock.MaxProposalBytes)
-	w.Reset(stock.Header{Term: 1})
+	c := filled[ledger.Place]()
+	w := ledger.NewProposalWriter(ledger.MaxProposalBytes)
+	w.Reset(ledger.Header{Term: 1})
 	must(t, w.Add(c))
-	p, err := stock.DecodeProposal(w.Seal(1))
+	p, err := ledger.DecodeProposal(w.Seal(1))
 	must(t, err)
 	want := fieldsOf(c).without("Admin") // only admission reads it
 	mustKeep(t, "the log entry", want, fieldsOf(p.Commands[0]))
@@ -124,7 +125,7 @@ func testReusedKey(t *testing.T) {
 // testEntry repeats the tests of the row, the key and the hash for the fields that need a ranked
 // SKU with waves.
 func testEntry(t *testing.T) {
-	enter := func(options stock.PlaceOptions) (*shard, *stock.Place) {
+	enter := func(options ledger.PlaceOptions) (*shard, *ledger.Place) {
 		s := newShard(t, "shoe")
 		c := s.createRanked(options)
 		want := fieldsOf(&options).without("Waitlist", "Line")
@@ -133,8 +134,8 @@ func testEntry(t *testing.T) {
 		mustKeep(t, "the row", want, fieldsOf(&ordersOf(s.book)[0]))
 		return s, c
 	}
-	for name, options := range map[string]stock.PlaceOptions{"score": {Score: 8, Wave: "near"}, "wave": {Score: 7, Wave: "far"}} {
-		first, _ := enter(stock.PlaceOptions{Score: 7, Wave: "near"})
+	for name, options := range map[string]ledger.PlaceOptions{"score": {Score: 8, Wave: "near"}, "wave": {Score: 7, Wave: "far"}} {
+		first, _ := enter(ledger.PlaceOptions{Score: 7, Wave: "near"})
 		second, c := enter(options)
 		if first.book.Hash() == second.book.Hash() {
 			t.Errorf("the state hash ignores %s", name)
@@ -150,7 +151,7 @@ func testSnapshot(t *testing.T) {
 	var snapshot bytes.Buffer
 	_, err := book.Cut().WriteTo(&snapshot)
 	must(t, err)
-	restored, err := stock.ReadSnapshot(&snapshot)
+	restored, err := ledger.ReadSnapshot(&snapshot)
 	must(t, err) // a hash mismatch means that the snapshot loses a field that the hash covers
 	got := ordersOf(restored)
 	for i, want := range ordersOf(book) {
@@ -159,7 +160,7 @@ func testSnapshot(t *testing.T) {
 }
 
 func testHash(t *testing.T) {
-	hashAfter := func(c *stock.Place) uint64 {
+	hashAfter := func(c *ledger.Place) uint64 {
 		s := newShard(t, c.SKU)
 		s.apply(c)
 		return s.book.Hash()
@@ -235,18 +236,18 @@ func must(t *testing.T, err error) {
 }
 
 // newPlace returns an order that a new shard accepts.
-func newPlace() *stock.Place {
-	c := filled[stock.Place]()
-	c.Meta, c.Ticket, c.Options = stock.Meta{Caller: c.Caller, Key: c.Key}, nil, nil
+func newPlace() *ledger.Place {
+	c := filled[ledger.Place]()
+	c.Meta, c.Ticket, c.Options = ledger.Meta{Caller: c.Caller, Key: c.Key}, nil, nil
 	return c
 }
 
 // storedFields returns the fields of c that become fields of the order.
-func storedFields(c *stock.Place) fields {
+func storedFields(c *ledger.Place) fields {
 	return fieldsOf(c).
-		without("Deadline", "Retry", "Admin", "Ticket").     // these belong to one attempt
-		without(fieldsOf(&stock.PlaceOptions{}).names()...). // see testEntry
-		without("HoldTTLMS")                                 // becomes ExpiresAt
+		without("Deadline", "Retry", "Admin", "Ticket").      // these belong to one attempt
+		without(fieldsOf(&ledger.PlaceOptions{}).names()...). // see testEntry
+		without("HoldTTLMS")                                  // becomes ExpiresAt
 }
 
 const rankedSKU = "job"
@@ -254,35 +255,35 @@ const rankedSKU = "job"
 // shard is a book with one SKU, and with rankedSKU after createRanked.
 type shard struct {
 	t    *testing.T
-	book *stock.Book
+	book *ledger.Book
 	now  stock.Time
 }
 
 func newShard(t *testing.T, sku string) *shard {
-	s := &shard{t: t, book: stock.NewBook(), now: 1_800_000_000_000}
+	s := &shard{t: t, book: ledger.NewBook(), now: 1_800_000_000_000}
 	partitions := slices.Compact(slices.Sorted(slices.Values([]stock.Partition{stock.PartitionOf(sku), stock.PartitionOf(rankedSKU)})))
-	s.apply(&stock.Init{Partitions: partitions, Settings: stock.DefaultSettings()})
+	s.apply(&ledger.Init{Partitions: partitions, Settings: stock.DefaultSettings()})
 	spec := stock.Spec{SKU: sku, Stock: 10_000, Mode: stock.ModeHold, HoldTTLMS: 1000, MaxQty: 1000}
-	s.apply(&stock.Create{Meta: stock.Meta{Key: "create"}, Spec: spec})
+	s.apply(&ledger.Create{Meta: ledger.Meta{Key: "create"}, Spec: spec})
 	return s
 }
 
 // createRanked adds a SKU with one unit that is drawn and closed in a second. It returns an entry.
-func (s *shard) createRanked(options stock.PlaceOptions) *stock.Place {
+func (s *shard) createRanked(options ledger.PlaceOptions) *ledger.Place {
 	end := s.now.Add(1000)
-	s.apply(&stock.Create{Meta: stock.Meta{Key: "ranked"}, Seed: stock.Hash{1}, Spec: stock.Spec{
+	s.apply(&ledger.Create{Meta: ledger.Meta{Key: "ranked"}, Seed: stock.Hash{1}, Spec: stock.Spec{
 		SKU: rankedSKU, Stock: 1, Mode: stock.ModeHold, HoldTTLMS: 1000, MaxQty: 1, LimitPerUser: 1,
 		Allocation: stock.AllocationScore, DrawAt: end, ClosesAt: end,
 		Waves: stock.WavesOf(stock.Wave{Name: "near", Relative: true, Incentive: 5}, stock.Wave{Name: "far", Relative: true, Incentive: 5}),
 	}})
-	return &stock.Place{Meta: stock.Meta{Key: "entry"}, SKU: rankedSKU, User: "ann", Qty: 1, Options: &options}
+	return &ledger.Place{Meta: ledger.Meta{Key: "entry"}, SKU: rankedSKU, User: "ann", Qty: 1, Options: &options}
 }
 
-func (s *shard) try(c stock.Command) stock.Outcome {
-	return s.book.Apply(s.book.Begin(stock.Header{Clock: s.now}, s.book.Index()+1), c)
+func (s *shard) try(c ledger.Command) stock.Outcome {
+	return s.book.Apply(s.book.Begin(ledger.Header{Clock: s.now}, s.book.Index()+1), c)
 }
 
-func (s *shard) apply(c stock.Command) stock.Outcome {
+func (s *shard) apply(c ledger.Command) stock.Outcome {
 	s.t.Helper()
 	out := s.try(c)
 	if out.Code != stock.OK {
@@ -291,47 +292,47 @@ func (s *shard) apply(c stock.Command) stock.Outcome {
 	return out
 }
 
-func ordersOf(b *stock.Book) (orders []stock.Order) {
-	b.Each(func(l *stock.Ledger) { orders = append(orders, l.Orders()...) })
+func ordersOf(b *ledger.Book) (orders []stock.Order) {
+	b.Each(func(l *ledger.Ledger) { orders = append(orders, l.Orders()...) })
 	return orders
 }
 
 // endOrdersInEveryWay returns a book in which each field of stock.Order is set in some order. A
 // field that a later command sets needs that command here.
-func endOrdersInEveryWay(t *testing.T) *stock.Book {
+func endOrdersInEveryWay(t *testing.T) *ledger.Book {
 	c := newPlace()
 	s := newShard(t, c.SKU)
-	meta := func(key string) stock.Meta { return stock.Meta{Caller: c.Caller, Key: key} }
+	meta := func(key string) ledger.Meta { return ledger.Meta{Caller: c.Caller, Key: key} }
 	place := func(key string) stock.OrderID {
 		c.Meta = meta(key)
 		return s.apply(c).Order.ID
 	}
 	returned := place("returned")
-	s.apply(&stock.Confirm{Meta: meta("confirm"), Order: returned, PaymentID: "payment"})
-	s.apply(&stock.Return{Meta: meta("return"), Order: returned})
-	s.apply(&stock.Cancel{Meta: meta("cancel"), Order: place("cancelled")})
+	s.apply(&ledger.Confirm{Meta: meta("confirm"), Order: returned, PaymentID: "payment"})
+	s.apply(&ledger.Return{Meta: meta("return"), Order: returned})
+	s.apply(&ledger.Cancel{Meta: meta("cancel"), Order: place("cancelled")})
 	lowered := place("expired")
 	line := stock.Part{Address: stock.Address{SKU: c.SKU, Number: lowered.SKU}, Qty: 1}
-	s.apply(&stock.BeginChange{
-		Meta: meta("change"), Order: lowered, Revision: 1, Plan: stock.Plan{Contents: stock.Contents{Parts: []stock.Part{line}}},
+	s.apply(&ledger.BeginChange{
+		Meta: meta("change"), Order: lowered, Revision: 1, Plan: ledger.Plan{Contents: stock.Contents{Parts: []stock.Part{line}}},
 	})
 	s.now = s.now.Add(c.HoldTTLMS)
-	s.apply(&stock.Expire{SKU: c.SKU})
+	s.apply(&ledger.Expire{SKU: c.SKU})
 
-	entry := s.createRanked(stock.PlaceOptions{Score: 7, Wave: "near"})
+	entry := s.createRanked(ledger.PlaceOptions{Score: 7, Wave: "near"})
 	for _, user := range []string{"ann", "bob"} { // One wins, and the other loses.
 		entry.Key, entry.User = user, user
 		s.apply(entry)
 	}
 	s.now = s.now.Add(1000)
-	s.apply(&stock.Expire{SKU: rankedSKU})
+	s.apply(&ledger.Expire{SKU: rankedSKU})
 	return s.book
 }
 
 // exchange is what the core and the client received for one order.
 type exchange struct {
 	path    string // also the idempotency key
-	command stock.Place
+	command ledger.Place
 	result  client.Order
 }
 
@@ -339,8 +340,8 @@ type exchange struct {
 // with the given order. The second call starts while the first is in flight, so it is grouped.
 func placeAloneAndGrouped(t *testing.T, sent *client.NewOrder, reply *stock.Order) []*exchange {
 	exchanges := []*exchange{{path: "/v1/orders"}, {path: "/v1/orders:batch"}}
-	handler := newAPI(t, func(_ context.Context, r stock.Request) stock.Outcome {
-		c := r.(*stock.Place)
+	handler := newAPI(t, func(_ context.Context, r ledger.Request) stock.Outcome {
+		c := r.(*ledger.Place)
 		exchanges[slices.IndexFunc(exchanges, func(e *exchange) bool { return e.path == c.Key })].command = *c
 		return stock.Outcome{Code: stock.OK, Order: reply}
 	})
@@ -368,7 +369,7 @@ func placeAloneAndGrouped(t *testing.T, sent *client.NewOrder, reply *stock.Orde
 }
 
 // newAPI returns the public listener's handler. Its core has no SKUs; reply, if set, replaces it.
-func newAPI(t *testing.T, reply func(context.Context, stock.Request) stock.Outcome) http.Handler {
+func newAPI(t *testing.T, reply func(context.Context, ledger.Request) stock.Outcome) http.Handler {
 	core := apitest.NewCore(func() stock.Time { return 1 })
 	core.Before = reply
 	server, err := api.New(api.Config{Core: core, Ready: func() []api.Check { return nil }})

@@ -11,6 +11,7 @@ import (
 
 	"holdfast/cluster/cart"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 const (
@@ -98,11 +99,11 @@ func (c *client) compete(ctx context.Context) {
 		}
 		switch id := pick(c.rng, c.orders[sku]); {
 		case percent < 68:
-			c.do(ctx, sku, &stock.GetOrder{Order: id})
+			c.do(ctx, sku, &ledger.GetOrder{Order: id})
 		case percent < 76:
-			c.do(ctx, sku, &stock.Cancel{Order: id})
+			c.do(ctx, sku, &ledger.Cancel{Order: id})
 		case percent < 88 || isJob(sku): // A purge forgets the payments of a job.
-			c.do(ctx, sku, &stock.Confirm{Order: id, PaymentID: "pay-" + id.String()})
+			c.do(ctx, sku, &ledger.Confirm{Order: id, PaymentID: "pay-" + id.String()})
 		case percent < 94 || offer.Ranked():
 			c.payOrExtend(ctx, product{Spec: offer}, id)
 		default:
@@ -112,16 +113,16 @@ func (c *client) compete(ctx context.Context) {
 }
 
 // entryFor draws an order that could become an entry.
-func (c *client) entryFor(offer *stock.Spec, user string) stock.Place {
-	options := stock.PlaceOptions{Waitlist: c.rng.IntN(4) > 0}
+func (c *client) entryFor(offer *stock.Spec, user string) ledger.Place {
+	options := ledger.PlaceOptions{Waitlist: c.rng.IntN(4) > 0}
 	if offer.Allocation == stock.AllocationScore {
 		options.Score = c.rng.Int32N(4) - 1
 	}
 	if waves := offer.Waves.List(); len(waves) > 0 {
 		options.Wave = pick(c.rng, waves).Name
 	}
-	order := stock.Place{Meta: stock.Meta{Key: c.newKey()}, SKU: offer.SKU, User: user, Qty: 1 + c.rng.Int64N(4)/3}
-	if options != (stock.PlaceOptions{}) {
+	order := ledger.Place{Meta: ledger.Meta{Key: c.newKey()}, SKU: offer.SKU, User: user, Qty: 1 + c.rng.Int64N(4)/3}
+	if options != (ledger.PlaceOptions{}) {
 		order.Options = &options
 	}
 	return order
@@ -139,24 +140,24 @@ func (c *client) organize(ctx context.Context) {
 		sku := offer.SKU
 		switch percent := c.rng.IntN(100); {
 		case percent < 50 && offer.PublicSource != "":
-			c.do(ctx, sku, &stock.SubmitDraw{SKU: sku, PublicValue: fmt.Sprint(c.rng.IntN(2))})
+			c.do(ctx, sku, &ledger.SubmitDraw{SKU: sku, PublicValue: fmt.Sprint(c.rng.IntN(2))})
 		case percent < 70 && offer.Ranked():
 			c.readDraw(ctx, sku)
 		case percent < 70:
 		case percent < 85:
-			c.do(ctx, sku, &stock.Adjust{Meta: stock.Meta{Key: c.newKey()}, SKU: sku, Delta: 1})
+			c.do(ctx, sku, &ledger.Adjust{Meta: ledger.Meta{Key: c.newKey()}, SKU: sku, Delta: 1})
 		case percent < 97:
-			c.do(ctx, sku, &stock.Freeze{SKU: sku, Frozen: true})
+			c.do(ctx, sku, &ledger.Freeze{SKU: sku, Frozen: true})
 			c.think(ctx, pause)
-			c.do(ctx, sku, &stock.Freeze{SKU: sku})
+			c.do(ctx, sku, &ledger.Freeze{SKU: sku})
 		default:
-			c.do(ctx, sku, &stock.Update{SKU: sku, Patch: stock.Patch{ClosesAt: new(stock.TimeOf(time.Now()))}})
+			c.do(ctx, sku, &ledger.Update{SKU: sku, Patch: stock.Patch{ClosesAt: new(stock.TimeOf(time.Now()))}})
 		}
 	}
 }
 
 func (c *client) readDraw(ctx context.Context, sku string) *stock.Draw {
-	return c.do(ctx, sku, &stock.GetDraw{SKU: sku, Limit: stock.MaxDrawPage}).Draw
+	return c.do(ctx, sku, &ledger.GetDraw{SKU: sku, Limit: stock.MaxDrawPage}).Draw
 }
 
 // awaitOffers checks liveness: every entry ends, and every job deletes itself.
@@ -164,7 +165,7 @@ func (c *client) awaitOffers() {
 	for _, offer := range c.sim.offers.all() {
 		<-time.After(time.Until(offer.ClosesAt.Std().Add(maxClockLead)))
 		c.sim.await(offer.SKU+" has ended", time.Minute, func() bool {
-			out := c.decide(offer.SKU, &stock.GetSKU{SKU: offer.SKU})
+			out := c.decide(offer.SKU, &ledger.GetSKU{SKU: offer.SKU})
 			if isJob(offer.SKU) {
 				return out.Code == stock.SKUNotFound
 			}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 	"holdfast/stock/sale"
 )
 
@@ -142,7 +143,7 @@ func (r *replay) checkEntryReply(c *call) {
 		return
 	}
 	seen, final := resultOfEntry(o), r.allocation.results[o.ID]
-	_, placed := c.request.(*stock.Place)
+	_, placed := c.request.(*ledger.Place)
 	switch {
 	case final == 0 && (seen == 0 || seen == stock.ResultCancelled):
 	case final != 0 && seen == stock.ResultEntered:
@@ -167,11 +168,11 @@ func (r *replay) checkDraw(c *call) {
 		r.fail("a client saw the draw %+v of %s, but the log has %+v", d, c.SKU, drawn)
 	}
 	switch q := c.request.(type) {
-	case *stock.SubmitDraw:
+	case *ledger.SubmitDraw:
 		if q.PublicValue != drawn.PublicValue {
 			r.fail("the value %q was accepted for %s, but the draw used %q", q.PublicValue, c.SKU, drawn.PublicValue)
 		}
-	case *stock.GetDraw:
+	case *ledger.GetDraw:
 		if d.State == stock.DrawCalledOff {
 			r.stats.counts["called_off_reads"]++
 		} else if d.State != stock.DrawEntering {

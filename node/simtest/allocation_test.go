@@ -13,6 +13,7 @@ import (
 	"holdfast/cluster/raftgroup"
 	"holdfast/internal/longtest"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 var drawPhases = []string{"entry", "ranking", "grants", "losses"}
@@ -22,7 +23,7 @@ type drawWatch struct {
 	kills sync.WaitGroup
 
 	mu   sync.Mutex // guards the fields below
-	book *stock.Book
+	book *ledger.Book
 	// terms has, for each phase, the term of each log entry that advanced it.
 	terms map[string][]uint64
 	// The ranking lasts from the draw to the first win, and the grants until a hold expires.
@@ -65,14 +66,14 @@ func (w *drawWatch) observe(s *sim, e raftgroup.Entry) {
 
 // apply returns the phase that an entry advances, or "". The replay reports an unreadable entry.
 func (w *drawWatch) apply(e raftgroup.Entry) (phase string) {
-	p, err := stock.DecodeProposal(e.Data)
+	p, err := ledger.DecodeProposal(e.Data)
 	if err != nil || p.Term != e.Term || e.Index <= w.book.Index() {
 		return ""
 	}
 	at := w.book.Begin(p.Header, e.Index)
 	for _, c := range p.Commands {
 		w.book.Apply(at, c)
-		if w.ranking && c.Kind() == stock.KindExpire {
+		if w.ranking && c.Kind() == ledger.KindExpire {
 			phase = "ranking"
 		}
 	}
@@ -101,7 +102,7 @@ func TestAllocationFailover(t *testing.T) {
 	for seed := *from; seed < *from+uint64(cmp.Or(*seeds, longtest.Or(12, 4))); seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
-			w := &drawWatch{book: stock.NewBook(), terms: map[string][]uint64{}}
+			w := &drawWatch{book: ledger.NewBook(), terms: map[string][]uint64{}}
 			w.book.RecordEvents()
 			r := simulate(t, seed, 3, w.configure, func(s *sim) {
 				s.holdDraw()
@@ -144,7 +145,7 @@ func (s *sim) holdDraw() {
 	<-time.After(time.Until(drawAt.Std().Add(maxClockLead)))
 	if offer.PublicSource != "" {
 		c.readDraw(ctx, offer.SKU)
-		c.decide(offer.SKU, &stock.SubmitDraw{SKU: offer.SKU, PublicValue: "6"})
+		c.decide(offer.SKU, &ledger.SubmitDraw{SKU: offer.SKU, PublicValue: "6"})
 	}
 	for time.Now().Before(offer.ClosesAt.Std()) {
 		c.readDraw(ctx, offer.SKU)
@@ -164,9 +165,9 @@ func (c *client) enterAndPay(ctx context.Context, offer *stock.Spec, users int) 
 	for _, id := range c.orders[offer.SKU] {
 		switch choice := c.rng.IntN(12); {
 		case choice == 0:
-			c.do(ctx, offer.SKU, &stock.Cancel{Order: id})
+			c.do(ctx, offer.SKU, &ledger.Cancel{Order: id})
 		case choice < 9:
-			c.do(ctx, offer.SKU, &stock.Pay{Order: id, PaymentID: "pay"})
+			c.do(ctx, offer.SKU, &ledger.Pay{Order: id, PaymentID: "pay"})
 		}
 	}
 }
@@ -188,8 +189,8 @@ func TestFollowerForwardsEntries(t *testing.T) {
 		follower.clock.Set(follower.skew)
 		<-time.After(2 * time.Second)
 		c.expect("after the draw", "shoe", stock.SoldOut)
-		c.submit(context.Background(), stock.Place{
-			Meta: stock.Meta{Key: "waits"}, SKU: "shoe", User: "ann", Qty: 1, Options: &stock.PlaceOptions{Waitlist: true},
+		c.submit(context.Background(), ledger.Place{
+			Meta: ledger.Meta{Key: "waits"}, SKU: "shoe", User: "ann", Qty: 1, Options: &ledger.PlaceOptions{Waitlist: true},
 		})
 	})
 	if r.counts[followerRefusals] != 1 || r.counts["entries"] != 2 || r.counts["waitlist_entries"] != 1 {
@@ -206,20 +207,20 @@ type drawFixture struct {
 
 func correctDraw(t *testing.T) *drawFixture {
 	log := aSale(t)
-	log.put(1100, &stock.Create{Seed: stock.Hash{1}, Spec: stock.Spec{
+	log.put(1100, &ledger.Create{Seed: stock.Hash{1}, Spec: stock.Spec{
 		SKU: "cap", Stock: 1, Mode: stock.ModeHold, HoldTTLMS: 5000, MaxQty: 1, LimitPerUser: 1,
 		Allocation: stock.AllocationRaffle, DrawAt: 1200, ClosesAt: 1300,
 	}})
 	for _, user := range []string{"ann", "bob", "cy"} {
-		log.put(1101, &stock.Place{Meta: stock.Meta{Key: user}, SKU: "cap", User: user, Qty: 1})
+		log.put(1101, &ledger.Place{Meta: ledger.Meta{Key: user}, SKU: "cap", User: user, Qty: 1})
 	}
-	log.put(1200, &stock.Expire{SKU: "cap"})
-	log.put(1300, &stock.Expire{SKU: "cap"})
+	log.put(1200, &ledger.Expire{SKU: "cap"})
+	log.put(1300, &ledger.Expire{SKU: "cap"})
 	k := &drawFixture{replay: replay{fail: t.Errorf}}
 	k.run(log.log, uint64(len(log.log)))
-	read := call{request: &stock.GetDraw{SKU: "cap", Limit: stock.MaxDrawPage}}
-	query := read.request.(stock.Request)
-	_, read.out = new(stock.Admission).Admit(k.book.Owner(query).Ledger, 1300, &stock.Flight{Req: query})
+	read := call{request: &ledger.GetDraw{SKU: "cap", Limit: stock.MaxDrawPage}}
+	query := read.request.(ledger.Request)
+	_, read.out = new(ledger.Admission).Admit(k.book.Owner(query).Ledger, 1300, &ledger.Flight{Req: query})
 	read.SKU = "cap"
 	k.calls, k.draw = []call{read}, read.out.Draw
 	return k
@@ -259,12 +260,12 @@ func TestChecksFindWrongDraws(t *testing.T) {
 		"saw 2 entries":            func(k *drawFixture) { k.draw.Entries = k.draw.Entries[1:] },
 		"saw the entry":            func(k *drawFixture) { k.draw.Entries[0].Result = stock.ResultCancelled },
 		"do not have the digest":   func(k *drawFixture) { k.draw.Entries[0].Qty++ },
-		"but the draw used":        func(k *drawFixture) { k.reply(&stock.SubmitDraw{PublicValue: "6"}, k.calls[0].out) },
+		"but the draw used":        func(k *drawFixture) { k.reply(&ledger.SubmitDraw{PublicValue: "6"}, k.calls[0].out) },
 		"returned held": func(k *drawFixture) {
-			k.reply(&stock.Place{}, stock.Outcome{Order: new(k.orders[k.win().Order])})
+			k.reply(&ledger.Place{}, stock.Outcome{Order: new(k.orders[k.win().Order])})
 		},
 		"but the log has won": func(k *drawFixture) {
-			k.reply(&stock.GetOrder{}, stock.Outcome{Order: &stock.Order{ID: k.win().Order, State: stock.StateLost}})
+			k.reply(&ledger.GetOrder{}, stock.Outcome{Order: &stock.Order{ID: k.win().Order, State: stock.StateLost}})
 		},
 	} {
 		k := correctDraw(t)

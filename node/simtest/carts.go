@@ -10,6 +10,7 @@ import (
 
 	"holdfast/cluster/cart"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 	"holdfast/stock/sale"
 )
 
@@ -98,7 +99,7 @@ func (c *client) buyCart(ctx context.Context, user string, draw func() []cart.Li
 	if c.rng.IntN(2) == 0 {
 		draw = withAmounts(draw)
 	}
-	o := c.placeCart(ctx, cart.Placement{Meta: stock.Meta{Key: c.newKey()}, User: user, Lines: draw()})
+	o := c.placeCart(ctx, cart.Placement{Meta: ledger.Meta{Key: c.newKey()}, User: user, Lines: draw()})
 	if o == nil {
 		return
 	}
@@ -120,9 +121,9 @@ func (c *client) buyCart(ctx context.Context, user string, draw func() []cart.Li
 			c.returnCart(ctx, o)
 		}
 	case percent < 70:
-		c.do(ctx, "", &stock.Cancel{Order: o.ID})
+		c.do(ctx, "", &ledger.Cancel{Order: o.ID})
 	case percent < 80:
-		c.do(ctx, "", &stock.Amend{Order: o.ID, ExpiresAt: o.ExpiresAt.Add(200)})
+		c.do(ctx, "", &ledger.Amend{Order: o.ID, ExpiresAt: o.ExpiresAt.Add(200)})
 	}
 }
 
@@ -139,7 +140,7 @@ func (c *client) placeCart(ctx context.Context, p cart.Placement) (o *stock.Orde
 		case p.Coordinator() == purgedItem: // A purge forgets the key.
 			return o
 		case out.Code == stock.OutcomeUnknown && again && !isItem(p.Coordinator()):
-			c.do(ctx, "", &stock.Fence{Meta: stock.Meta{Key: p.Key}, SKU: p.Coordinator()})
+			c.do(ctx, "", &ledger.Fence{Meta: ledger.Meta{Key: p.Key}, SKU: p.Coordinator()})
 		case out.Code == stock.OutcomeUnknown, out.Code == stock.OK && again:
 		default:
 			return o
@@ -162,23 +163,23 @@ func (c *client) changeCart(ctx context.Context, change cart.Change) bool {
 // payCart reports whether the payment for a revision bought the order. It pays a refund back.
 func (c *client) payCart(ctx context.Context, id stock.OrderID, revision int64) bool {
 	payment := fmt.Sprint("pay-", id, "-", revision)
-	out := c.do(ctx, "", &stock.Pay{Order: id, PaymentID: payment, Revision: revision})
+	out := c.do(ctx, "", &ledger.Pay{Order: id, PaymentID: payment, Revision: revision})
 	if out.Refund != nil {
-		c.do(ctx, "", &stock.MarkRefunded{Order: id, PaymentID: payment})
+		c.do(ctx, "", &ledger.MarkRefunded{Order: id, PaymentID: payment})
 	}
 	return out.Code == stock.OK && out.Refund == nil
 }
 
 // returnCart returns the whole order, one unit of its coordinator, or nothing.
 func (c *client) returnCart(ctx context.Context, o *stock.Order) {
-	back := stock.Return{Order: o.ID, Restock: c.rng.IntN(4) > 0}
+	back := ledger.Return{Order: o.ID, Restock: c.rng.IntN(4) > 0}
 	switch c.rng.IntN(4) {
 	case 0:
 		return
 	case 1:
 		back.SKU, back.Qty = o.SKU, 1
 	}
-	c.retry(ctx, "", func(m stock.Meta) stock.Request {
+	c.retry(ctx, "", func(m ledger.Meta) ledger.Request {
 		back.Meta = m
 		return new(back)
 	})
@@ -253,7 +254,7 @@ func (r *replay) checkAmount(row *stock.Order) {
 // checkSettled requires that no transaction or decision is left. Each held or sold unit must then
 // be in a row, and no user may exceed the limit of a pool.
 func (r *replay) checkSettled() {
-	r.book.Each(func(l *stock.Ledger) {
+	r.book.Each(func(l *ledger.Ledger) {
 		if l.Prepared() != 0 || len(l.InProgress()) > 0 {
 			r.fail("%s still has %d prepared units and the unresolved orders %v", l.Name(), l.Prepared(), l.InProgress())
 		}

@@ -13,6 +13,7 @@ import (
 
 	"holdfast/cluster/raftgroup"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 	"holdfast/storage"
 )
 
@@ -20,9 +21,9 @@ import (
 const settleTime = 10 * time.Second
 
 // steps names the steps of a cart that have log entries. Step 1, the check, has none.
-var steps = map[stock.Kind]string{
-	stock.KindBeginPlace: "begin", stock.KindBeginChange: "begin", stock.KindPrepare: "prepare",
-	stock.KindDecide: "decide", stock.KindResolve: "resolve", stock.KindDone: "done",
+var steps = map[ledger.Kind]string{
+	ledger.KindBeginPlace: "begin", ledger.KindBeginChange: "begin", ledger.KindPrepare: "prepare",
+	ledger.KindDecide: "decide", ledger.KindResolve: "resolve", ledger.KindDone: "done",
 }
 
 // twoShards is a cluster of three nodes in which the SKUs of a cart can have different leaders.
@@ -76,11 +77,11 @@ func (o *raftObserver) has(index uint64) bool {
 }
 
 // commandsOf returns the commands of an entry. The replay reports an entry that is unreadable.
-func commandsOf(data []byte) []stock.Command {
+func commandsOf(data []byte) []ledger.Command {
 	if data == nil {
 		return nil
 	}
-	p, _ := stock.DecodeProposal(data)
+	p, _ := ledger.DecodeProposal(data)
 	return p.Commands
 }
 
@@ -284,29 +285,29 @@ func (s *twoShards) sellUnderFault(round int, a aim, hits stats) time.Time {
 // The checks detect a unit that stays prepared, and a decision that a participant never gets.
 func TestChecksFindWrongCarts(t *testing.T) {
 	k := correctSale(t)
-	k.log.put(3000, &stock.Create{Spec: stock.Spec{SKU: "cap", Stock: 1, Mode: stock.ModeHold, HoldTTLMS: 1000, MaxQty: 1}})
+	k.log.put(3000, &ledger.Create{Spec: stock.Spec{SKU: "cap", Stock: 1, Mode: stock.ModeHold, HoldTTLMS: 1000, MaxQty: 1}})
 	var found strings.Builder
 	r := replay{fail: func(format string, args ...any) { fmt.Fprintf(&found, format+"\n", args...) }}
-	advance := func(c stock.Command) {
+	advance := func(c ledger.Command) {
 		found.Reset()
 		k.log.put(3000, c)
 		r.run(k.log.log, uint64(len(k.log.log)))
 		r.checkSettled()
 		r.checkSale(nil, k.calls)
 	}
-	advance(&stock.Expire{SKU: "shoe"})
+	advance(&ledger.Expire{SKU: "shoe"})
 	if found.Len() > 0 {
 		t.Fatalf("a correct sale: %s", &found)
 	}
 	part := func(sku string) stock.Part {
 		return stock.Part{Address: stock.Address{SKU: sku, Number: r.skus[sku].Number}, Qty: 1}
 	}
-	plan := stock.Plan{Contents: stock.Contents{Parts: []stock.Part{part("cap"), part("shoe")}}, HoldTTLMS: 1000, MaxHoldMS: 1000}
-	advance(&stock.BeginPlace{Meta: stock.Meta{Key: "cart"}, SKU: "cap", User: "ann", Plan: plan})
+	plan := ledger.Plan{Contents: stock.Contents{Parts: []stock.Part{part("cap"), part("shoe")}}, HoldTTLMS: 1000, MaxHoldMS: 1000}
+	advance(&ledger.BeginPlace{Meta: ledger.Meta{Key: "cart"}, SKU: "cap", User: "ann", Plan: plan})
 	if !strings.Contains(found.String(), "cap still has 1 prepared units") {
 		t.Fatalf("an open transaction: found %q", &found)
 	}
-	advance(&stock.Decide{Order: r.book.Ledger(part("cap").Number).InProgress()[0], Seq: 1, Commit: true})
+	advance(&ledger.Decide{Order: r.book.Ledger(part("cap").Number).InProgress()[0], Seq: 1, Commit: true})
 	for _, want := range []string{"unresolved orders", "is partial"} {
 		if !strings.Contains(found.String(), want) {
 			t.Errorf("a commit without a vote: found %q, want %q", &found, want)

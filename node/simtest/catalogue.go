@@ -13,6 +13,7 @@ import (
 	"holdfast/node"
 	"holdfast/node/historytest"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 const (
@@ -47,13 +48,13 @@ func (s *sim) catalogueTasks() []func(context.Context) {
 }
 
 // newMeta returns a key and a deadline, as a node gives them to an administrative command.
-func (c *client) newMeta() stock.Meta {
-	return stock.Meta{Key: c.newKey(), Deadline: stock.TimeOf(time.Now().Add(copyWindow))}
+func (c *client) newMeta() ledger.Meta {
+	return ledger.Meta{Key: c.newKey(), Deadline: stock.TimeOf(time.Now().Add(copyWindow))}
 }
 
 // deliver hands a command to the leader with its deadline unchanged, as the network delivers a copy
 // that a node has forwarded.
-func (c *client) deliver(r stock.Request) stock.Outcome {
+func (c *client) deliver(r ledger.Request) stock.Outcome {
 	var n *node.Node
 	m := c.sim.leader()
 	if m != nil {
@@ -75,7 +76,7 @@ func (c *client) deliver(r stock.Request) stock.Outcome {
 // manage takes a name through one life after another. Copies of the commands that ended the last
 // life arrive in the next.
 func (c *client) manage(ctx context.Context, sku string) {
-	var deletion *stock.Delete
+	var deletion *ledger.Delete
 	// The first life is hot, because a successor rarely gets an actor: its predecessors have keys.
 	for hot := true; ctx.Err() == nil; hot = c.rng.IntN(3) > 0 {
 		c.importItem(ctx, sku, hot)
@@ -98,9 +99,9 @@ func (c *client) importItem(ctx context.Context, sku string, hot bool) {
 		if n == nil {
 			continue
 		}
-		var batch []stock.Request
+		var batch []ledger.Request
 		for _, name := range []string{sku, fmt.Sprint(sku, "-part-", c.rng.IntN(4))} {
-			batch = append(batch, &stock.Upsert{
+			batch = append(batch, &ledger.Upsert{
 				Meta: c.newMeta(), SKU: name, Stock: new(3 + c.rng.Int64N(10)),
 				Patch: stock.Patch{
 					Hot: new(hot), HoldTTLMS: new(200 + c.rng.Int64N(1000)),
@@ -109,7 +110,7 @@ func (c *client) importItem(ctx context.Context, sku string, hot bool) {
 			})
 		}
 		if sku == keptItem {
-			batch = append(batch, &stock.Upsert{
+			batch = append(batch, &ledger.Upsert{
 				Meta: c.newMeta(), SKU: pooledItem, Stock: new(int64(1_000_000)),
 				Patch: stock.Patch{Pools: new(stock.PoolsOf(keptItem)), HoldTTLMS: new(int64(800)), MaxQty: new(int64(2))},
 			})
@@ -126,21 +127,21 @@ func (c *client) importItem(ctx context.Context, sku string, hot bool) {
 // count follows the recipe for an ERP. Sales go on between its read and its count, and half of the
 // counts find nothing, which leaves a shortfall.
 func (c *client) count(ctx context.Context, sku string) {
-	seen := c.do(ctx, sku, &stock.GetSKU{SKU: sku}).SKU
+	seen := c.do(ctx, sku, &ledger.GetSKU{SKU: sku}).SKU
 	if !sleep(ctx, millis(c.rng, 200, 900)) || seen == nil {
 		return
 	}
-	count := &stock.Count{OnHand: c.rng.Int64N(2) * c.rng.Int64N(20), SoldSeen: seen.SoldTotal, At: stock.TimeOf(time.Now())}
-	c.do(ctx, sku, &stock.Upsert{Meta: c.newMeta(), SKU: sku, Count: count})
+	count := &ledger.Count{OnHand: c.rng.Int64N(2) * c.rng.Int64N(20), SoldSeen: seen.SoldTotal, At: stock.TimeOf(time.Now())}
+	c.do(ctx, sku, &ledger.Upsert{Meta: c.newMeta(), SKU: sku, Count: count})
 }
 
 // delete ends the sale and deletes the SKU. It returns a copy of the command, unless a node has
 // forwarded it: that node sends the copies itself.
-func (c *client) delete(ctx context.Context, sku string) *stock.Delete {
+func (c *client) delete(ctx context.Context, sku string) *ledger.Delete {
 	for sleep(ctx, millis(c.rng, 100, 400)) {
-		deletion := stock.Delete{Meta: c.newMeta(), SKU: sku, Purge: sku == purgedItem}
+		deletion := ledger.Delete{Meta: c.newMeta(), SKU: sku, Purge: sku == purgedItem}
 		var out stock.Outcome
-		var delayed *stock.Delete
+		var delayed *ledger.Delete
 		if c.rng.IntN(2) == 0 {
 			out = c.do(ctx, sku, &deletion)
 		} else {
@@ -150,7 +151,7 @@ func (c *client) delete(ctx context.Context, sku string) *stock.Delete {
 		case stock.OK, stock.SKUNotFound:
 			return delayed
 		case stock.SKUInUse:
-			c.do(ctx, sku, &stock.Freeze{SKU: sku, Frozen: true})
+			c.do(ctx, sku, &ledger.Freeze{SKU: sku, Frozen: true})
 		}
 	}
 	return nil
@@ -159,7 +160,7 @@ func (c *client) delete(ctx context.Context, sku string) *stock.Delete {
 // eraseShoppers erases names that go on buying. A copy of each erasure follows those new orders.
 func (c *client) eraseShoppers(ctx context.Context) {
 	for sleep(ctx, millis(c.rng, 1000, 5000)) {
-		erase := stock.EraseUser{Meta: c.newMeta(), User: shopper(c.rng.IntN(shoppers))}
+		erase := ledger.EraseUser{Meta: c.newMeta(), User: shopper(c.rng.IntN(shoppers))}
 		c.deliver(new(erase))
 		sleep(ctx, millis(c.rng, 0, 2000))
 		erase.Retry = true
@@ -173,8 +174,8 @@ type purchase struct {
 	sent time.Time
 }
 
-func (p *purchase) retry() *stock.Place {
-	return &stock.Place{Meta: stock.Meta{Key: p.Key, Retry: true}, SKU: p.SKU, User: p.User, Qty: p.Qty}
+func (p *purchase) retry() *ledger.Place {
+	return &ledger.Place{Meta: ledger.Meta{Key: p.Key, Retry: true}, SKU: p.SKU, User: p.User, Qty: p.Qty}
 }
 
 // shop buys items. It also pays, cancels and repeats earlier orders, whose SKU is often deleted.
@@ -191,7 +192,7 @@ func (c *client) shop(ctx context.Context) {
 		case percent < 70:
 			c.payItem(ctx, &recent.Order)
 		case percent < 75:
-			c.do(ctx, recent.SKU, &stock.Cancel{Order: recent.ID})
+			c.do(ctx, recent.SKU, &ledger.Cancel{Order: recent.ID})
 		case old.SKU == purgedItem:
 		case percent < 82:
 			c.payItem(ctx, &old.Order)
@@ -205,15 +206,15 @@ func (c *client) shop(ctx context.Context) {
 // payItem pays a refund back at once, because a due refund keeps even a purged ledger in memory.
 func (c *client) payItem(ctx context.Context, o *stock.Order) {
 	payment := "pay-" + o.Key
-	if out := c.do(ctx, o.SKU, &stock.Pay{Order: o.ID, PaymentID: payment}); out.Refund != nil {
-		c.do(ctx, o.SKU, &stock.MarkRefunded{Order: o.ID, PaymentID: payment})
+	if out := c.do(ctx, o.SKU, &ledger.Pay{Order: o.ID, PaymentID: payment}); out.Refund != nil {
+		c.do(ctx, o.SKU, &ledger.MarkRefunded{Order: o.ID, PaymentID: payment})
 	}
 }
 
 // buyItem retries a new order while its outcome is unknown, and returns it if it was accepted.
 func (c *client) buyItem(ctx context.Context) []purchase {
 	sent := time.Now()
-	order := stock.Place{SKU: pick(c.rng, items), User: shopper(c.rng.IntN(shoppers)), Qty: 1 + c.rng.Int64N(2)}
+	order := ledger.Place{SKU: pick(c.rng, items), User: shopper(c.rng.IntN(shoppers)), Qty: 1 + c.rng.Int64N(2)}
 	order.Key = c.newKey()
 	for range maxAttempts {
 		out := c.do(ctx, order.SKU, new(order))
@@ -232,11 +233,11 @@ func (c *client) buyItem(ctx context.Context) []purchase {
 // example because a deletion changed its command's ledger, would block the order.
 func (c *client) sweepItems() {
 	for _, sku := range items {
-		k := c.decide(sku, &stock.GetSKU{SKU: sku}).SKU
+		k := c.decide(sku, &ledger.GetSKU{SKU: sku}).SKU
 		if k == nil || k.Available == 0 || k.Frozen {
 			continue
 		}
-		order := &stock.Place{Meta: stock.Meta{Key: "sweep"}, SKU: sku, User: "sweep", Qty: k.Available}
+		order := &ledger.Place{Meta: ledger.Meta{Key: "sweep"}, SKU: sku, User: "sweep", Qty: k.Available}
 		if out := c.do(context.Background(), sku, order); out.Code != stock.OK {
 			c.sim.fail("%s has %d units, but an order for them returned %v", sku, k.Available, out.Code)
 		}

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 	"holdfast/stock/sale"
 )
 
@@ -42,28 +43,28 @@ func (r *replay) forgot(sku string, index uint64) bool {
 
 // decide records which ledger accepted a command, and reports whether it is the first copy. A later
 // copy must reach the same ledger, and not its successor.
-func (r *replay) decide(index uint64, c stock.Command, ledger uint32) (first bool) {
+func (r *replay) decide(index uint64, c ledger.Command, l uint32) (first bool) {
 	key := commandKey{kind: c.Kind(), key: c.Head().Key}
 	was, known := r.catalogue.decided[key]
-	if known && was != ledger {
-		r.fail("entry %d: a copy of %T reached ledger %d instead of %d", index, c, ledger, was)
+	if known && was != l {
+		r.fail("entry %d: a copy of %T reached ledger %d instead of %d", index, c, l, was)
 	}
-	r.catalogue.decided[key] = ledger
+	r.catalogue.decided[key] = l
 	return !known
 }
 
 // checkCatalogue follows a command that was accepted.
-func (r *replay) checkCatalogue(index uint64, command stock.Command, out stock.Outcome) {
+func (r *replay) checkCatalogue(index uint64, command ledger.Command, out stock.Outcome) {
 	switch c := command.(type) {
-	case *stock.Create:
+	case *ledger.Create:
 		if !out.Replayed { // The seed of a repeated creation does not count.
 			r.allocation.seeds[c.Spec.SKU] = c.Seed
 		}
-	case *stock.Upsert:
+	case *ledger.Upsert:
 		if r.decide(index, c, out.SKU.Number) {
 			r.checkUpsert(index, c, out)
 		}
-	case *stock.Delete:
+	case *ledger.Delete:
 		if c.Number != 0 { // The leader's timed deletion has no client.
 			break
 		}
@@ -72,18 +73,18 @@ func (r *replay) checkCatalogue(index uint64, command stock.Command, out stock.O
 		} else if r.skus[c.SKU].Number != out.SKU.Number {
 			r.stats.counts["late_deletions"]++
 		}
-	case *stock.EraseUser:
+	case *ledger.EraseUser:
 		if r.decide(index, c, 0) {
 			r.erase(index, c.User)
 		} else {
 			r.stats.counts["late_erasures"]++
 		}
-	case *stock.FlushSpan:
+	case *ledger.FlushSpan:
 		r.stats.counts["removals"] += len(r.book.Removed())
 	}
 }
 
-func (r *replay) checkUpsert(index uint64, c *stock.Upsert, out stock.Outcome) {
+func (r *replay) checkUpsert(index uint64, c *ledger.Upsert, out stock.Outcome) {
 	k := out.SKU
 	if out.Result == stock.Created && r.skus[c.SKU].DeletedAt != 0 {
 		r.stats.counts["recreations"]++
@@ -100,7 +101,7 @@ func (r *replay) checkUpsert(index uint64, c *stock.Upsert, out stock.Outcome) {
 	}
 }
 
-func (r *replay) noteDeletion(index uint64, c *stock.Delete, deleted *stock.SKU) {
+func (r *replay) noteDeletion(index uint64, c *ledger.Delete, deleted *stock.SKU) {
 	if deleted.Held != 0 {
 		r.fail("entry %d: deleted with held units: %+v", index, deleted)
 	}
@@ -117,7 +118,7 @@ func (r *replay) noteDeletion(index uint64, c *stock.Delete, deleted *stock.SKU)
 
 // hasPredecessor reports whether an older ledger of the name may have kept a SKU from its actor.
 func (r *replay) hasPredecessor(k *stock.SKU) (found bool) {
-	r.book.Each(func(l *stock.Ledger) { found = found || l.Name() == k.SKU && l.Number() < k.Number })
+	r.book.Each(func(l *ledger.Ledger) { found = found || l.Name() == k.SKU && l.Number() < k.Number })
 	return found
 }
 
@@ -139,7 +140,7 @@ func (r *replay) checkItems(calls []call) {
 			r.checkAcknowledged(&c)
 		}
 	}
-	for _, o := range r.book.Changes(stock.Span{Limit: math.MaxInt}).Orders {
+	for _, o := range r.book.Changes(ledger.Span{Limit: math.MaxInt}).Orders {
 		if !reflect.DeepEqual(o, r.orders[o.ID]) {
 			r.fail("memory has order %+v, want %+v", o, r.orders[o.ID])
 		}
@@ -153,13 +154,13 @@ func (r *replay) checkItems(calls []call) {
 
 func (r *replay) checkAcknowledged(c *call) {
 	switch q := c.request.(type) {
-	case *stock.Place:
+	case *ledger.Place:
 		o := r.orders[c.out.Order.ID]
 		if o.Key != q.Key || o.SKU != q.SKU || o.Qty != q.Qty {
 			r.fail("%+v was accepted, but the log has %+v", q, o)
 		}
-	case *stock.Delete, *stock.EraseUser:
-		command := q.(stock.Command)
+	case *ledger.Delete, *ledger.EraseUser:
+		command := q.(ledger.Command)
 		if _, ok := r.catalogue.decided[commandKey{kind: command.Kind(), key: command.Head().Key}]; !ok {
 			r.fail("%T %+v was acknowledged, but is not in the log", q, q)
 		}
@@ -180,7 +181,7 @@ func (s *sim) checkRetry(first *stock.Order, out stock.Outcome) {
 func (r *replay) countOldKeys(calls []call) {
 	newest := make(map[string]uint32)
 	for _, c := range calls {
-		if q, ok := c.request.(*stock.Place); ok && c.out.Code == stock.OK {
+		if q, ok := c.request.(*ledger.Place); ok && c.out.Code == stock.OK {
 			if c.out.Order.ID.SKU < newest[q.SKU] && c.out.Replayed {
 				r.stats.counts["old_keys"]++
 			}

@@ -17,6 +17,7 @@ import (
 	"holdfast/internal/longtest"
 	"holdfast/node"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // seedingOutage outlasts the time for which eviction waits for a database, so a peer must seed it.
@@ -35,7 +36,7 @@ func TestCatalogue(t *testing.T) {
 				lagging := s.stopFollower()
 				<-time.After(15 * time.Second)
 				stop()
-				s.newClient(40).must(&stock.EraseUser{User: shopper(0)})
+				s.newClient(40).must(&ledger.EraseUser{User: shopper(0)})
 				s.restoreBackup()
 				if longtest.Or(seed == *from, false) {
 					<-time.After(seedingOutage)
@@ -51,19 +52,19 @@ func TestCatalogue(t *testing.T) {
 }
 
 func TestChecksFindWrongCatalogues(t *testing.T) {
-	meta := stock.Meta{Key: "key", Deadline: 1500}
-	create := &stock.Create{Spec: stock.Spec{SKU: keptItem, Stock: 1, Mode: stock.ModeHold, HoldTTLMS: 1000, MaxQty: 1}}
+	meta := ledger.Meta{Key: "key", Deadline: 1500}
+	create := &ledger.Create{Spec: stock.Spec{SKU: keptItem, Stock: 1, Mode: stock.ModeHold, HoldTTLMS: 1000, MaxQty: 1}}
 	for want, spoil := range map[string]func(*saleFixture){
-		"a copy of *stock.Delete reached": func(k *saleFixture) {
-			k.log.put(3000, create, &stock.Delete{Meta: stock.Meta{Key: "key", Deadline: 3001}, SKU: keptItem})
-			k.log.put(4000, create, &stock.Delete{Meta: stock.Meta{Key: "key", Deadline: 4001}, SKU: keptItem})
+		"a copy of *ledger.Delete reached": func(k *saleFixture) {
+			k.log.put(3000, create, &ledger.Delete{Meta: ledger.Meta{Key: "key", Deadline: 3001}, SKU: keptItem})
+			k.log.put(4000, create, &ledger.Delete{Meta: ledger.Meta{Key: "key", Deadline: 4001}, SKU: keptItem})
 		},
 		"was acknowledged, but is not in the log": func(k *saleFixture) {
-			k.reply(&stock.EraseUser{Meta: meta, User: "paid"}, stock.OK)
+			k.reply(&ledger.EraseUser{Meta: meta, User: "paid"}, stock.OK)
 			k.calls[len(k.calls)-1].SKU = itemPrefix
 		},
 		`as "shoe|@paid|`: func(k *saleFixture) {
-			k.log.put(3000, &stock.EraseUser{Meta: stock.Meta{Key: "key", Deadline: 3001}, User: "paid"})
+			k.log.put(3000, &ledger.EraseUser{Meta: ledger.Meta{Key: "key", Deadline: 3001}, User: "paid"})
 		},
 	} {
 		k := correctSale(t)
@@ -157,7 +158,7 @@ func (s *sim) restoreBackup() {
 	}
 	want := newTables()
 	for _, sku := range items {
-		was, is := c.decide(sku, &stock.GetSKU{SKU: sku}), n.Inside().Forwarder.Do(ctx, &stock.GetSKU{SKU: sku})
+		was, is := c.decide(sku, &ledger.GetSKU{SKU: sku}), n.Inside().Forwarder.Do(ctx, &ledger.GetSKU{SKU: sku})
 		if was.Code != is.Code || was.SKU != nil && *was.SKU != *is.SKU {
 			s.fail("%s was restored as %v %+v, want %v %+v", sku, is.Code, is.SKU, was.Code, was.SKU)
 		} else if was.SKU != nil {

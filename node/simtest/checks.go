@@ -17,6 +17,7 @@ import (
 	"holdfast/cluster/raftgroup"
 	"holdfast/node/historytest"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 	"holdfast/stock/sale"
 )
 
@@ -126,7 +127,7 @@ type replay struct {
 	// rollbacks of the database excuse what the shard had already forgotten.
 	rollbacks []rollback
 
-	book       *stock.Book
+	book       *ledger.Book
 	tables                           // every SKU and order, including evicted orders
 	effects    map[commandKey]uint64 // log index at which a key took effect
 	termStart  map[uint64]stock.Time // the leader's first clock reading
@@ -138,17 +139,17 @@ type replay struct {
 
 // commandKey identifies all attempts of a command with a client's idempotency key.
 type commandKey struct {
-	kind       stock.Kind
+	kind       ledger.Kind
 	scope, key string
 }
 
 func keyOf(request any) (commandKey, bool) {
 	switch c := request.(type) {
-	case *stock.Place:
+	case *ledger.Place:
 		return commandKey{c.Kind(), c.SKU, c.Key}, true
-	case *stock.Return:
+	case *ledger.Return:
 		return commandKey{c.Kind(), c.Order.String(), c.Key}, true
-	case *stock.Adjust:
+	case *ledger.Adjust:
 		return commandKey{c.Kind(), c.SKU, c.Key}, true
 	}
 	return commandKey{}, false
@@ -156,7 +157,7 @@ func keyOf(request any) (commandKey, bool) {
 
 // run applies the entries up to an index.
 func (r *replay) run(log []committed, upTo uint64) {
-	r.book, r.tables, r.stats = stock.NewBook(), newTables(), newStats()
+	r.book, r.tables, r.stats = ledger.NewBook(), newTables(), newStats()
 	r.effects, r.termStart = map[commandKey]uint64{}, map[uint64]stock.Time{}
 	r.catalogue = catalogueHistory{decided: map[commandKey]uint32{}, erased: map[stock.OrderID]uint64{}}
 	r.allocation = newAllocationHistory()
@@ -172,10 +173,10 @@ func (r *replay) run(log []committed, upTo uint64) {
 }
 
 func (r *replay) apply(e committed) {
-	p := stock.Proposal{Header: stock.Header{Term: e.term}}
+	p := ledger.Proposal{Header: ledger.Header{Term: e.term}}
 	if e.data != nil {
 		var err error
-		p, err = stock.DecodeProposal(e.data)
+		p, err = ledger.DecodeProposal(e.data)
 		if err != nil {
 			r.fail("entry %d: %v", e.index, err)
 		}
@@ -194,7 +195,7 @@ func (r *replay) apply(e committed) {
 		r.checkCommand(e.index, c, r.book.Apply(at, c))
 	}
 	r.recordEvents(at)
-	changes := r.book.Changes(stock.Span{Since: e.index - 1, Limit: math.MaxInt, Durable: e.index})
+	changes := r.book.Changes(ledger.Span{Since: e.index - 1, Limit: math.MaxInt, Durable: e.index})
 	for _, s := range changes.SKUs {
 		r.checkCounters(e.index, s)
 	}
@@ -205,7 +206,7 @@ func (r *replay) apply(e committed) {
 	r.stats.counts["refunds"] += len(changes.Refunds)
 }
 
-func (r *replay) checkCommand(index uint64, c stock.Command, out stock.Outcome) {
+func (r *replay) checkCommand(index uint64, c ledger.Command, out stock.Outcome) {
 	r.stats.counts["commands"]++
 	if out.Code == stock.OK {
 		r.checkCatalogue(index, c, out)
@@ -313,7 +314,7 @@ func logReplies(log *sale.Log, calls []call) {
 			reason = f.Reason.String()
 		}
 		switch q := c.request.(type) {
-		case *stock.Place:
+		case *ledger.Place:
 			order := sale.Order{Key: q.Key, SKU: q.SKU, User: q.User, Qty: q.Qty}
 			log.Placed(order, reply)
 			if o := c.out.Order; o != nil {
@@ -332,21 +333,21 @@ func logReplies(log *sale.Log, calls []call) {
 				change := sale.Change{Order: placed[q.Order], ID: q.Order.String(), Revision: q.Revision, Lines: saleLines(q.Lines)}
 				log.Changed(change, reply.Status, sale.LinesOf(c.out.Order))
 			}
-		case *stock.Fence:
+		case *ledger.Fence:
 			if reply.Status == sale.Fenced {
 				log.Placed(sale.Order{Key: q.Key, SKU: q.SKU}, reply)
 			}
-		case *stock.Confirm:
+		case *ledger.Confirm:
 			log.Updated(sale.Update{Order: placed[q.Order], ID: q.Order.String(), Step: sale.Pay, Payment: q.PaymentID}, reply.Status)
 			if reply.Status == sale.Refused && c.out.Code != stock.Frozen && c.out.Code != stock.OrderNotFound {
 				log.Declined(sale.PaymentKey{Order: q.Order.String(), Payment: q.PaymentID})
 			}
-		case *stock.MarkRefunded:
+		case *ledger.MarkRefunded:
 			log.Refunded(sale.PaymentKey{Order: q.Order.String(), Payment: q.PaymentID}, reply.Status, reason)
-		case *stock.Pay:
+		case *ledger.Pay:
 			u := sale.Update{Order: placed[q.Order], ID: q.Order.String(), Step: sale.Pay, Payment: q.PaymentID, Revision: q.Revision}
 			log.Reported(u, reply.Status, reason)
-		case *stock.Cancel:
+		case *ledger.Cancel:
 			log.Updated(sale.Update{Order: placed[q.Order], ID: q.Order.String(), Step: sale.Cancel}, reply.Status)
 		}
 	}
@@ -357,7 +358,7 @@ func logReplies(log *sale.Log, calls []call) {
 func (r *replay) checkReturnsAndAdjustments(calls []call) {
 	attempts := make(map[commandKey][]sale.Status)
 	for _, c := range calls {
-		if key, ok := keyOf(c.request); ok && key.kind != stock.KindPlace {
+		if key, ok := keyOf(c.request); ok && key.kind != ledger.KindPlace {
 			attempts[key] = append(attempts[key], statusOf(c.out))
 		}
 	}

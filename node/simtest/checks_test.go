@@ -10,6 +10,7 @@ import (
 	"holdfast/cluster/raftgroup"
 	"holdfast/node/historytest"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // script is a hand-written log.
@@ -19,10 +20,10 @@ type script struct {
 }
 
 // put appends an entry in term 1.
-func (s *script) put(clock stock.Time, commands ...stock.Command) {
+func (s *script) put(clock stock.Time, commands ...ledger.Command) {
 	s.t.Helper()
-	w := stock.NewProposalWriter(0)
-	w.Reset(stock.Header{Term: 1})
+	w := ledger.NewProposalWriter(0)
+	w.Reset(ledger.Header{Term: 1})
 	for _, c := range commands {
 		if err := w.Add(c); err != nil {
 			s.t.Fatal(err)
@@ -38,10 +39,10 @@ func aSale(t *testing.T) *script {
 	for i := range owned {
 		owned[i] = stock.Partition(i)
 	}
-	s.put(1000, &stock.Init{Partitions: owned, Settings: stock.DefaultSettings()}, &stock.OpenTerm{Term: 1})
-	s.put(1001, &stock.Create{Spec: stock.Spec{SKU: "shoe", Stock: 3, Mode: stock.ModeHold, HoldTTLMS: 1000, MaxQty: 3}})
+	s.put(1000, &ledger.Init{Partitions: owned, Settings: stock.DefaultSettings()}, &ledger.OpenTerm{Term: 1})
+	s.put(1001, &ledger.Create{Spec: stock.Spec{SKU: "shoe", Stock: 3, Mode: stock.ModeHold, HoldTTLMS: 1000, MaxQty: 3}})
 	for _, key := range []string{"paid", "given-up", "run-out", "late"} {
-		s.put(1002, &stock.Place{Meta: stock.Meta{Key: key}, SKU: "shoe", User: key, Qty: 1})
+		s.put(1002, &ledger.Place{Meta: ledger.Meta{Key: key}, SKU: "shoe", User: key, Qty: 1})
 	}
 	return s
 }
@@ -63,10 +64,10 @@ func correctSale(t *testing.T) *saleFixture {
 		k.place(o.Key, stock.Outcome{Code: stock.OK, Order: &o})
 	}
 	k.place("late", stock.Outcome{Code: stock.SoldOutPending})
-	k.log.put(1500, &stock.Confirm{Order: k.orders["paid"].ID, PaymentID: "p"}, &stock.Cancel{Order: k.orders["given-up"].ID})
-	k.reply(&stock.Confirm{Order: k.orders["paid"].ID, PaymentID: "p"}, stock.OK)
-	k.reply(&stock.Cancel{Order: k.orders["given-up"].ID}, stock.OK)
-	k.log.put(2010, &stock.Expire{SKU: "shoe"})
+	k.log.put(1500, &ledger.Confirm{Order: k.orders["paid"].ID, PaymentID: "p"}, &ledger.Cancel{Order: k.orders["given-up"].ID})
+	k.reply(&ledger.Confirm{Order: k.orders["paid"].ID, PaymentID: "p"}, stock.OK)
+	k.reply(&ledger.Cancel{Order: k.orders["given-up"].ID}, stock.OK)
+	k.log.put(2010, &ledger.Expire{SKU: "shoe"})
 	end := replay{fail: t.Errorf}
 	end.run(k.log.log, uint64(len(k.log.log)))
 	k.rows = end.tables
@@ -74,7 +75,7 @@ func correctSale(t *testing.T) *saleFixture {
 }
 
 func (k *saleFixture) place(key string, out stock.Outcome) {
-	k.calls = append(k.calls, call{request: &stock.Place{Meta: stock.Meta{Key: key}, SKU: "shoe", User: key, Qty: 1}, out: out})
+	k.calls = append(k.calls, call{request: &ledger.Place{Meta: ledger.Meta{Key: key}, SKU: "shoe", User: key, Qty: 1}, out: out})
 }
 
 func (k *saleFixture) reply(r any, code stock.Code) {
@@ -82,13 +83,13 @@ func (k *saleFixture) reply(r any, code stock.Code) {
 }
 
 var (
-	extraOrder = &stock.Place{Meta: stock.Meta{Key: "extra"}, SKU: "shoe", User: "extra", Qty: 1}
-	extraUnit  = &stock.Adjust{Meta: stock.Meta{Key: "extra"}, SKU: "shoe", Delta: 1}
+	extraOrder = &ledger.Place{Meta: ledger.Meta{Key: "extra"}, SKU: "shoe", User: "extra", Qty: 1}
+	extraUnit  = &ledger.Adjust{Meta: ledger.Meta{Key: "extra"}, SKU: "shoe", Delta: 1}
 )
 
 // execute appends a command to the log, but gives its client the code as the reply.
-func (k *saleFixture) execute(r stock.Request, code stock.Code) {
-	k.log.put(2020, r.(stock.Command))
+func (k *saleFixture) execute(r ledger.Request, code stock.Code) {
+	k.log.put(2020, r.(ledger.Command))
 	k.reply(r, code)
 }
 
@@ -118,16 +119,16 @@ func TestChecksFindWrongHistories(t *testing.T) {
 			k.place("lost", stock.Outcome{Code: stock.OK, Order: &o})
 		}, "is missing"},
 		"an acknowledged payment that was lost": {func(k *saleFixture) {
-			k.reply(&stock.Confirm{Order: k.orders["run-out"].ID, PaymentID: "q"}, stock.OK)
+			k.reply(&ledger.Confirm{Order: k.orders["run-out"].ID, PaymentID: "q"}, stock.OK)
 		}, "acknowledged as confirmed"},
 		"an acknowledged cancellation that was lost": {func(k *saleFixture) {
-			k.reply(&stock.Cancel{Order: k.orders["run-out"].ID}, stock.OK)
+			k.reply(&ledger.Cancel{Order: k.orders["run-out"].ID}, stock.OK)
 		}, "acknowledged as cancelled"},
 		"an acknowledged adjustment that was lost": {func(k *saleFixture) {
-			k.reply(&stock.Adjust{Meta: stock.Meta{Key: "a"}, SKU: "shoe", Delta: 1}, stock.OK)
+			k.reply(&ledger.Adjust{Meta: ledger.Meta{Key: "a"}, SKU: "shoe", Delta: 1}, stock.OK)
 		}, "is not in the log"},
 		"a paid order that was cancelled": {func(k *saleFixture) {
-			k.reply(&stock.Cancel{Order: k.orders["paid"].ID}, stock.OK)
+			k.reply(&ledger.Cancel{Order: k.orders["paid"].ID}, stock.OK)
 		}, "confirmed and then cancelled"},
 		"a refusal after an acceptance":         {func(k *saleFixture) { k.reply(k.calls[0].request, stock.SoldOut) }, "sold_out"},
 		"a refused order that took effect":      {func(k *saleFixture) { k.execute(extraOrder, stock.SoldOut) }, "sold_out"},
@@ -136,10 +137,10 @@ func TestChecksFindWrongHistories(t *testing.T) {
 		"a failed adjustment that took effect":  {func(k *saleFixture) { k.execute(extraUnit, stock.NoLeader) }, "took effect"},
 		"a hold that is released late": {func(k *saleFixture) {
 			k.log.log = k.log.log[:len(k.log.log)-1]
-			k.log.put(2053, &stock.Expire{SKU: "shoe"})
+			k.log.put(2053, &ledger.Expire{SKU: "shoe"})
 		}, "was released 51ms after its deadline"},
 		"a leader whose clock is wrong": {func(k *saleFixture) {
-			k.log.put(90_000_000, &stock.Expire{SKU: "shoe"})
+			k.log.put(90_000_000, &ledger.Expire{SKU: "shoe"})
 			k.log.log[len(k.log.log)-1].at = 3 * time.Second
 		}, "ahead of all clocks"},
 		"a row that the database lacks": {func(k *saleFixture) { delete(k.rows.orders, k.orders["paid"].ID) }, "2 orders, want 3"},
@@ -188,7 +189,7 @@ func TestChecksFindWrongStates(t *testing.T) {
 	want("went from held to entered")
 
 	for range 2 {
-		r.checkCommand(3, &stock.Place{Meta: stock.Meta{Key: "k"}, SKU: "shoe"}, stock.Outcome{Code: stock.OK})
+		r.checkCommand(3, &ledger.Place{Meta: ledger.Meta{Key: "k"}, SKU: "shoe"}, stock.Outcome{Code: stock.OK})
 	}
 	want("already took effect")
 

@@ -10,6 +10,7 @@ import (
 
 	"holdfast/cluster/cart"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // Carts compete with each other and with single orders, on two shards without faults (R35).
@@ -41,14 +42,14 @@ func (s *twoShards) patientClient(id int) *client {
 // stockOn creates a SKU whose holds outlast the run, and returns its name.
 func (s *twoShards) stockOn(shard uint32, prefix string, units int64) string {
 	name := s.nameOn(shard, prefix)
-	s.patientClient(0).must(&stock.Create{Spec: stock.Spec{
+	s.patientClient(0).must(&ledger.Create{Spec: stock.Spec{
 		SKU: name, Stock: units, Mode: stock.ModeHold, HoldTTLMS: 600_000, MaxQty: 1, LatePaymentMS: 100_000,
 	}})
 	return name
 }
 
 func cartOf(key string, skus ...string) *cart.Placement {
-	p := &cart.Placement{Meta: stock.Meta{Key: key}, User: key}
+	p := &cart.Placement{Meta: ledger.Meta{Key: key}, User: key}
 	for _, sku := range skus {
 		p.Lines = append(p.Lines, cart.Line{SKU: sku, Qty: 1})
 	}
@@ -56,10 +57,10 @@ func cartOf(key string, skus ...string) *cart.Placement {
 }
 
 // logged counts the commands in both logs that match.
-func (s *twoShards) logged(match func(stock.Command) bool) (n int) {
+func (s *twoShards) logged(match func(ledger.Command) bool) (n int) {
 	for _, observer := range s.logs {
 		for _, e := range observer.log() {
-			n += len(slices.DeleteFunc(commandsOf(e.data), func(c stock.Command) bool { return !match(c) }))
+			n += len(slices.DeleteFunc(commandsOf(e.data), func(c ledger.Command) bool { return !match(c) }))
 		}
 	}
 	return n
@@ -87,7 +88,7 @@ func (s *twoShards) crossCarts() {
 			s.fail("carts for the last %d units got %v", units, got)
 		}
 	}
-	if s.logged(func(c stock.Command) bool { d, ok := c.(*stock.Decide); return ok && !d.Commit }) == 0 {
+	if s.logged(func(c ledger.Command) bool { d, ok := c.(*ledger.Decide); return ok && !d.Commit }) == 0 {
 		s.fail("no transaction was aborted, so the carts did not compete")
 	}
 }
@@ -99,8 +100,8 @@ type slowVote struct {
 	before func()
 }
 
-func (f slowVote) DoAll(ctx context.Context, rs []stock.Request) []stock.Outcome {
-	i := slices.IndexFunc(rs, func(r stock.Request) bool { p, ok := r.(*stock.Prepare); return ok && p.To.SKU == f.sku })
+func (f slowVote) DoAll(ctx context.Context, rs []ledger.Request) []stock.Outcome {
+	i := slices.IndexFunc(rs, func(r ledger.Request) bool { p, ok := r.(*ledger.Prepare); return ok && p.To.SKU == f.sku })
 	if i < 0 {
 		return f.Forwarder.DoAll(ctx, rs)
 	}
@@ -116,12 +117,12 @@ func (s *twoShards) failCarts(abandon bool) {
 	for _, prefix := range []string{"a", "z"} {
 		for _, kind := range []string{"order", "retry", "late-payment"} {
 			sku := s.stockOn(1, prefix+kind, 1)
-			order := &stock.Place{Meta: stock.Meta{Key: "single", Retry: kind == "retry"}, SKU: sku, User: "single", Qty: 1}
-			var request stock.Request = order
+			order := &ledger.Place{Meta: ledger.Meta{Key: "single", Retry: kind == "retry"}, SKU: sku, User: "single", Qty: 1}
+			var request ledger.Request = order
 			if kind == "late-payment" {
 				order.HoldTTLMS = 50
 				if o := c.must(order).Order; o != nil {
-					request = &stock.Pay{Order: o.ID, PaymentID: "late"}
+					request = &ledger.Pay{Order: o.ID, PaymentID: "late"}
 				}
 				s.await("the hold expires", time.Minute, func() bool { return c.view(sku).Available == 1 })
 			}
@@ -143,7 +144,7 @@ func (s *twoShards) besideFailingCart(sku string, abandon bool, send func()) {
 	defer cancel()
 	prepared := make(chan struct{})
 	entry := cart.New(cart.Config{Forwarder: slowVote{pick(rival.rng, s.all()).node().Inside().Forwarder, lost, func() {
-		rival.must(&stock.Place{Meta: stock.Meta{Key: "rival"}, SKU: lost, User: "rival", Qty: 1})
+		rival.must(&ledger.Place{Meta: ledger.Meta{Key: "rival"}, SKU: lost, User: "rival", Qty: 1})
 		if k := rival.view(sku); k.Available != 0 {
 			s.fail("the cart has not prepared the unit: %+v", k)
 		}
@@ -178,10 +179,10 @@ func (s *twoShards) besideFailingCart(sku string, abandon bool, send func()) {
 func (s *twoShards) refuseCrowd() {
 	soldOut, others := s.stockOn(1, "m", 1), []string{s.stockOn(2, "a", 1), s.stockOn(2, "z", 1)}
 	c := s.patientClient(10)
-	if o := c.must(&stock.Place{Meta: stock.Meta{Key: "last"}, SKU: soldOut, User: "last", Qty: 1}).Order; o != nil {
-		c.must(&stock.Confirm{Order: o.ID, PaymentID: "paid"})
+	if o := c.must(&ledger.Place{Meta: ledger.Meta{Key: "last"}, SKU: soldOut, User: "last", Qty: 1}).Order; o != nil {
+		c.must(&ledger.Confirm{Order: o.ID, PaymentID: "paid"})
 	}
-	ofBuyers := func(c stock.Command) bool { return steps[c.Kind()] != "" || c.Kind() == stock.KindPlace }
+	ofBuyers := func(c ledger.Command) bool { return steps[c.Kind()] != "" || c.Kind() == ledger.KindPlace }
 	before := s.logged(ofBuyers)
 	var buyers sync.WaitGroup
 	for buyer := range 500 {

@@ -13,6 +13,7 @@ import (
 
 	"holdfast/node"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // copyOf returns the configuration of a process that runs from a snapshot of a running node's disk.
@@ -58,7 +59,7 @@ func (s *sim) expectRefusal(exit <-chan error) {
 
 // roles creates a SKU, and returns the leader and the two followers.
 func (s *sim) roles() (leader, first, second *member) {
-	s.newClient(10).must(&stock.Create{Spec: stock.Spec{SKU: "shoe", Stock: 10, Mode: stock.ModeOnOrder, HoldTTLMS: 1000, MaxQty: 1}})
+	s.newClient(10).must(&ledger.Create{Spec: stock.Spec{SKU: "shoe", Stock: 10, Mode: stock.ModeOnOrder, HoldTTLMS: 1000, MaxQty: 1}})
 	<-time.After(3 * time.Second) // The cluster becomes idle.
 	leader = s.leader()
 	followers := slices.DeleteFunc(slices.Clone(s.all()), func(m *member) bool { return m == leader })
@@ -70,7 +71,7 @@ func (s *sim) block(from, to *member, blocked bool) {
 }
 
 func (s *sim) orderShoe() {
-	s.newClient(11).must(&stock.Place{Meta: stock.Meta{Key: "one"}, SKU: "shoe", User: "u", Qty: 1})
+	s.newClient(11).must(&ledger.Place{Meta: ledger.Meta{Key: "one"}, SKU: "shoe", User: "u", Qty: 1})
 }
 
 // expectNoLeader watches a node for five election timeouts, which is less than a dial may take.

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // faultKinds maps each name to a function that starts the fault, waits, and ends it.
@@ -267,8 +268,8 @@ func (f *fault) toggleHot() {
 	ctx, cancel := within(f.duration)
 	defer cancel()
 	for hot := true; ctx.Err() == nil; hot = !hot {
-		operator.retry(ctx, sku, func(stock.Meta) stock.Request {
-			return &stock.Update{SKU: sku, Patch: stock.Patch{Hot: new(hot)}}
+		operator.retry(ctx, sku, func(ledger.Meta) ledger.Request {
+			return &ledger.Update{SKU: sku, Patch: stock.Patch{Hot: new(hot)}}
 		})
 		<-time.After(millis(f.rng, 0, 60))
 	}

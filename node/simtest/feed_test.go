@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 func TestFeedCheckFindsWrongFeeds(t *testing.T) {
@@ -41,9 +42,9 @@ func TestFeedCheckFindsWrongFeeds(t *testing.T) {
 func TestFeedSurvivesPowerCutAfterSnapshot(t *testing.T) {
 	stats := simulate(t, 1, 3, nil, func(s *sim) {
 		b := s.newClient(10)
-		b.must(&stock.Create{Spec: stock.Spec{SKU: "shoe", Stock: 10, Mode: stock.ModeOnOrder, HoldTTLMS: 1000, MaxQty: 5}})
+		b.must(&ledger.Create{Spec: stock.Spec{SKU: "shoe", Stock: 10, Mode: stock.ModeOnOrder, HoldTTLMS: 1000, MaxQty: 5}})
 		for round := range 3 {
-			b.must(&stock.Place{Meta: stock.Meta{Key: fmt.Sprint(round)}, SKU: "shoe", User: "u", Qty: 1})
+			b.must(&ledger.Place{Meta: ledger.Meta{Key: fmt.Sprint(round)}, SKU: "shoe", User: "u", Qty: 1})
 			<-time.After(time.Second)
 			for _, m := range s.all() {
 				ctx, cancel := within(10 * time.Second)

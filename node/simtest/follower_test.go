@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // lastUnit creates a SKU with one unit, whose history is checked for linearizability.
@@ -42,7 +43,7 @@ func (s *sim) follower() *member {
 // order sends one unmarked attempt for a new user.
 func (c *client) order(sku string) stock.Outcome {
 	key := c.newKey()
-	return c.do(context.Background(), sku, &stock.Place{Meta: stock.Meta{Key: key}, SKU: sku, User: key, Qty: 1})
+	return c.do(context.Background(), sku, &ledger.Place{Meta: ledger.Meta{Key: key}, SKU: sku, User: key, Qty: 1})
 }
 
 // expect orders a unit, and returns the order's ID if it has one.
@@ -68,13 +69,13 @@ func TestFollowerSellsAReleasedUnit(t *testing.T) {
 		for range rounds {
 			<-time.After(time.Second) // The follower publishes "sold out".
 			// It has this entry without its commit index, which Raft would send after 100 ms.
-			atLeader.decide(sku, &stock.Fence{Meta: stock.Meta{Key: atLeader.newKey()}, SKU: sku})
+			atLeader.decide(sku, &ledger.Fence{Meta: ledger.Meta{Key: atLeader.newKey()}, SKU: sku})
 			began := time.Now()
 			atFollower.expect("before the release", sku, stock.SoldOutPending)
 			if took := time.Since(began); took > 50*time.Millisecond {
 				s.fail("a refusal took %v", took)
 			}
-			atLeader.do(context.Background(), sku, &stock.Cancel{Order: held})
+			atLeader.do(context.Background(), sku, &ledger.Cancel{Order: held})
 			held = atFollower.expect("after the release", sku, stock.OK)
 		}
 	})
@@ -99,7 +100,7 @@ func TestPartitionedFollowerRefusesNothing(t *testing.T) {
 				defer fault.Wait()
 				fault.Go(func() { s.inject(kind, follower, 2*time.Second) })
 				<-time.After(time.Millisecond)
-				atLeader.do(context.Background(), sku, &stock.Cancel{Order: held})
+				atLeader.do(context.Background(), sku, &ledger.Cancel{Order: held})
 				if out := atFollower.order(sku); out.Code.Refused() {
 					s.fail("the follower returned %v after the release", out.Code)
 				}
@@ -150,9 +151,9 @@ func (c *client) rush(ctx context.Context) {
 		switch out := c.order(sku); {
 		case out.Code == stock.OK:
 			sleep(ctx, millis(c.rng, 0, 150))
-			c.do(ctx, sku, &stock.Cancel{Order: out.Order.ID})
+			c.do(ctx, sku, &ledger.Cancel{Order: out.Order.ID})
 		case c.rng.IntN(4) == 0:
-			c.do(ctx, sku, &stock.GetSKU{SKU: sku})
+			c.do(ctx, sku, &ledger.GetSKU{SKU: sku})
 		}
 	}
 }

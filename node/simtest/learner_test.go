@@ -11,6 +11,7 @@ import (
 
 	"holdfast/cluster/raftgroup"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // farthestSite is half of the longest supported round trip between sites.
@@ -24,16 +25,16 @@ func corruptOwnOrders(m *member) {
 		hook := observe(shard, replica)
 		return func(e raftgroup.Entry) raftgroup.Entry {
 			e = hook(e)
-			p, _ := stock.DecodeProposal(e.Data) // Raft's own entries have no commands.
-			i := slices.IndexFunc(p.Commands, func(c stock.Command) bool {
-				place, ok := c.(*stock.Place)
+			p, _ := ledger.DecodeProposal(e.Data) // Raft's own entries have no commands.
+			i := slices.IndexFunc(p.Commands, func(c ledger.Command) bool {
+				place, ok := c.(*ledger.Place)
 				return ok && place.User == m.id
 			})
 			if i < 0 || done.Swap(true) {
 				return e
 			}
-			p.Commands[i].(*stock.Place).ClientRef = "corrupt"
-			w := stock.NewProposalWriter(stock.MaxProposalBytes)
+			p.Commands[i].(*ledger.Place).ClientRef = "corrupt"
+			w := ledger.NewProposalWriter(ledger.MaxProposalBytes)
 			w.Reset(p.Header)
 			for _, c := range p.Commands {
 				if err := w.Add(c); err != nil {
@@ -88,14 +89,14 @@ func (s *standbySale) takesAtMost(limit time.Duration, what string, do func()) {
 // sell places, refuses and cancels an order, all before a message could reach the other site.
 func (s *standbySale) sell(user string) {
 	s.takesAtMost(farthestSite, "a sale", func() {
-		place := &stock.Place{Meta: stock.Meta{Key: s.buyer.newKey()}, SKU: s.sku, User: user, Qty: 1}
+		place := &ledger.Place{Meta: ledger.Meta{Key: s.buyer.newKey()}, SKU: s.sku, User: user, Qty: 1}
 		out := s.buyer.do(context.Background(), s.sku, place)
 		if out.Code != stock.OK {
 			s.fail("the order of %s: %v", user, out.Code)
 			return
 		}
 		s.buyer.expect("a second order", s.sku, stock.SoldOutPending)
-		s.buyer.do(context.Background(), s.sku, &stock.Cancel{Order: out.Order.ID})
+		s.buyer.do(context.Background(), s.sku, &ledger.Cancel{Order: out.Order.ID})
 	})
 }
 
@@ -196,7 +197,7 @@ func TestStandbyNeverSeedsWhileHealthy(t *testing.T) {
 	simulateStandbys(t, 1, func(s *standbySale) {
 		for end := time.Now().Add(90 * time.Second); time.Now().Before(end); <-time.After(millis(s.buyer.rng, 0, 1500)) {
 			s.sell(s.buyer.newKey())
-			s.buyer.must(&stock.EraseUser{User: s.buyer.newKey()})
+			s.buyer.must(&ledger.EraseUser{User: s.buyer.newKey()})
 		}
 		n := s.standbys[0].node()
 		if evicted, err := n.Gateway().Slot(dataShard).Evicted(context.Background()); evicted == 0 {
@@ -243,7 +244,7 @@ func TestStandbyKeepsUpAtADistance(t *testing.T) {
 				c := s.newClient(10 + i)
 				all.Go(func() {
 					for range entries / callers {
-						c.deliver(&stock.Fence{Meta: c.newMeta(), SKU: sku})
+						c.deliver(&ledger.Fence{Meta: c.newMeta(), SKU: sku})
 						<-time.After(5 * time.Millisecond)
 					}
 				})

@@ -10,6 +10,7 @@ import (
 
 	"holdfast/internal/longtest"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // Two late payments compete for one unit, and the leader dies between them, often while the first
@@ -42,20 +43,20 @@ func TestRefusedPaymentsSurviveTheLeader(t *testing.T) {
 	t.Parallel()
 	simulate(t, 1, 3, nil, func(s *sim) {
 		c := s.newClient(10)
-		c.must(&stock.Create{Spec: stock.Spec{SKU: "shoe", Stock: 1, Mode: stock.ModeHold, HoldTTLMS: 50, MaxQty: 1, LatePaymentMS: 100_000}})
-		id := c.must(&stock.Place{Meta: stock.Meta{Key: "ann"}, SKU: "shoe", User: "ann", Qty: 1}).Order.ID
+		c.must(&ledger.Create{Spec: stock.Spec{SKU: "shoe", Stock: 1, Mode: stock.ModeHold, HoldTTLMS: 50, MaxQty: 1, LatePaymentMS: 100_000}})
+		id := c.must(&ledger.Place{Meta: ledger.Meta{Key: "ann"}, SKU: "shoe", User: "ann", Qty: 1}).Order.ID
 		s.await("the hold expires", time.Minute, func() bool { return c.view("shoe").Available == 1 })
-		if out := c.decide("shoe", &stock.Confirm{Order: id, PaymentID: "declined"}); out.Code != stock.OrderExpired {
+		if out := c.decide("shoe", &ledger.Confirm{Order: id, PaymentID: "declined"}); out.Code != stock.OrderExpired {
 			s.fail("confirm: %v", out.Code)
 		}
-		c.must(&stock.MarkRefunded{Order: id, PaymentID: "refunded"})
+		c.must(&ledger.MarkRefunded{Order: id, PaymentID: "refunded"})
 		var leader *member
 		if !s.await("there is a leader", time.Minute, func() bool { leader = s.leader(); return leader != nil }) {
 			return
 		}
 		leader.kill(true)
 		for _, payment := range []string{"declined", "refunded", "new"} {
-			if out := c.must(&stock.Pay{Order: id, PaymentID: payment}); (out.Refund == nil) != (payment == "new") {
+			if out := c.must(&ledger.Pay{Order: id, PaymentID: payment}); (out.Refund == nil) != (payment == "new") {
 				s.fail("payment %s: %+v", payment, out)
 			}
 		}
@@ -65,12 +66,12 @@ func TestRefusedPaymentsSurviveTheLeader(t *testing.T) {
 
 func raceLatePayments(s *sim) (firstWon bool) {
 	c := s.newClient(10)
-	c.must(&stock.Create{Spec: stock.Spec{
+	c.must(&ledger.Create{Spec: stock.Spec{
 		SKU: "shoe", Stock: 1, Mode: stock.ModeHold, HoldTTLMS: 50, MaxQty: 1, LatePaymentMS: 100_000, Hot: c.rng.IntN(2) == 0,
 	}})
 	var orders [2]stock.OrderID
 	for i, user := range []string{"ann", "bob"} {
-		if o := c.must(&stock.Place{Meta: stock.Meta{Key: user}, SKU: "shoe", User: user, Qty: 1}).Order; o != nil {
+		if o := c.must(&ledger.Place{Meta: ledger.Meta{Key: user}, SKU: "shoe", User: user, Qty: 1}).Order; o != nil {
 			orders[i] = o.ID
 		}
 		s.await("the hold expires", time.Minute, func() bool { return c.view("shoe").Available == 1 })
@@ -79,7 +80,7 @@ func raceLatePayments(s *sim) (firstWon bool) {
 	if !s.await("there is a leader", time.Minute, func() bool { leader = s.leader(); return leader != nil }) {
 		return false
 	}
-	pay := func(c *client, i int) stock.Outcome { return c.must(&stock.Pay{Order: orders[i], PaymentID: "p"}) }
+	pay := func(c *client, i int) stock.Outcome { return c.must(&ledger.Pay{Order: orders[i], PaymentID: "p"}) }
 	var outs [2]stock.Outcome
 	var first sync.WaitGroup
 	other := s.newClient(11)
@@ -100,7 +101,7 @@ func raceLatePayments(s *sim) (firstWon bool) {
 		s.fail("want one late sale and one refund, got %+v and %+v", outs[0], outs[1])
 		return firstWon
 	}
-	c.must(&stock.Adjust{Meta: stock.Meta{Key: "restock"}, SKU: "shoe", Delta: 1})
+	c.must(&ledger.Adjust{Meta: ledger.Meta{Key: "restock"}, SKU: "shoe", Delta: 1})
 	if again := pay(c, lost).Refund; again == nil || *again != *due || pay(c, won).Refund != nil || c.view("shoe").Sold != 1 {
 		s.fail("a repeated payment changed its result: %+v", c.view("shoe"))
 	}

@@ -12,6 +12,7 @@ import (
 
 	"holdfast/api/waitingroom"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // Users join a queue through all nodes and order under random faults. Besides the usual checks, the
@@ -71,10 +72,10 @@ func runQueueSale(s *sim) *queueSale {
 		Queue: true, OpensAt: stock.TimeOf(time.Now().Add(8 * time.Second)), Hot: c.rng.IntN(2) == 0,
 	}
 	s.await("the SKU is created", time.Minute, func() bool {
-		return c.do(context.Background(), queueSKU, &stock.Create{Spec: spec}).Code == stock.OK
+		return c.do(context.Background(), queueSKU, &ledger.Create{Spec: spec}).Code == stock.OK
 	})
 	s.products.add(product{Spec: spec})
-	q.state = c.must(&stock.SyncQueue{SKU: queueSKU}).Queue
+	q.state = c.must(&ledger.SyncQueue{SKU: queueSKU}).Queue
 	if q.state == nil {
 		return q
 	}
@@ -102,9 +103,9 @@ func runQueueSale(s *sim) *queueSale {
 // issue does what a node's API does: it exchanges the queue's state, and issues tickets while that
 // state is fresh. A restart loses the sketch.
 func (q *queueSale) issue(ctx context.Context, m *member, rng *rand.Rand) {
-	report := stock.SyncQueue{SKU: queueSKU, Node: m.id, PollRate: 1000}
+	report := ledger.SyncQueue{SKU: queueSKU, Node: m.id, PollRate: 1000}
 	signer := waitingroom.NewSigner([]byte("key"))
-	for sleep(ctx, stock.ServeIntervalMS*time.Millisecond) {
+	for sleep(ctx, ledger.ServeIntervalMS*time.Millisecond) {
 		n := m.node()
 		if n == nil {
 			report.Users = nil
@@ -171,8 +172,8 @@ func (q *queueSale) buy(ctx context.Context, c *client) {
 	}
 	key, out := c.newKey(), stock.Outcome{Code: stock.OutcomeUnknown}
 	for attempt := 0; attempt < maxAttempts && out.Code == stock.OutcomeUnknown; attempt++ {
-		m := stock.Meta{Key: key, Retry: attempt > 0}
-		out = c.do(ctx, queueSKU, &stock.Place{Meta: m, SKU: queueSKU, User: t.user, Qty: 1, Ticket: &t.Ticket})
+		m := ledger.Meta{Key: key, Retry: attempt > 0}
+		out = c.do(ctx, queueSKU, &ledger.Place{Meta: m, SKU: queueSKU, User: t.user, Qty: 1, Ticket: &t.Ticket})
 	}
 	q.mu.Lock()
 	q.stats.counts[out.Code.String()]++
@@ -184,7 +185,7 @@ func (q *queueSale) buy(ctx context.Context, c *client) {
 	case !active && !activeNow(c, t.QueuePosition):
 		q.sim.fail("the ticket %+v bought a unit before its turn", t)
 	case c.rng.IntN(3) == 0:
-		c.do(ctx, queueSKU, &stock.Confirm{Order: out.Order.ID, PaymentID: "pay-" + out.Order.ID.String()})
+		c.do(ctx, queueSKU, &ledger.Confirm{Order: out.Order.ID, PaymentID: "pay-" + out.Order.ID.String()})
 	case c.rng.IntN(3) == 0:
 		q.cancelAndOrderAgain(ctx, c, t, out.Order.ID)
 	}
@@ -192,10 +193,10 @@ func (q *queueSale) buy(ctx context.Context, c *client) {
 
 func (q *queueSale) cancelAndOrderAgain(ctx context.Context, c *client, t queueTicket, id stock.OrderID) {
 	closed := t.Cohort < q.newest().Open
-	if c.do(ctx, queueSKU, &stock.Cancel{Order: id}).Code != stock.OK || !closed {
+	if c.do(ctx, queueSKU, &ledger.Cancel{Order: id}).Code != stock.OK || !closed {
 		return
 	}
-	again := &stock.Place{Meta: stock.Meta{Key: c.newKey()}, SKU: queueSKU, User: t.user, Qty: 1, Ticket: &t.Ticket}
+	again := &ledger.Place{Meta: ledger.Meta{Key: c.newKey()}, SKU: queueSKU, User: t.user, Qty: 1, Ticket: &t.Ticket}
 	if c.do(ctx, queueSKU, again).Code == stock.OK {
 		q.sim.fail("the ticket %+v took a second hold after a cancellation", t)
 	}
@@ -203,6 +204,6 @@ func (q *queueSale) cancelAndOrderAgain(ctx context.Context, c *client, t queueT
 
 // activeNow returns true if no leader answers.
 func activeNow(c *client, p stock.QueuePosition) bool {
-	state := c.do(context.Background(), queueSKU, &stock.SyncQueue{SKU: queueSKU}).Queue
+	state := c.do(context.Background(), queueSKU, &ledger.SyncQueue{SKU: queueSKU}).Queue
 	return state == nil || state.Active(p)
 }

@@ -2,7 +2,7 @@
 // from node.Open. The network, disks, clocks and database are simulated.
 //
 // Start reading at simulate. A run sells under random faults, heals them, and waits until the
-// cluster converges. It then replays the committed log into a new stock.Book and compares it with
+// cluster converges. It then replays the committed log into a new ledger.Book and compares it with
 // every replica's hash and change feed, with the database, and with the replies that clients
 // received. Every check has a test with a wrong history. A run in which too little happened fails.
 //

@@ -14,6 +14,7 @@ import (
 	"holdfast/cluster/cart"
 	"holdfast/node"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // The same real sale runs with and without a rehearsal under the same names, users and keys, across
@@ -76,12 +77,12 @@ func (w *twinSale) run(rehearse bool) {
 			}
 		}
 		if rehearse && round < 3 { // the coordinator of the carts, a participant, and a pool
-			shops[0].must(&stock.Delete{SKU: shops[0].skus[round]})
+			shops[0].must(&ledger.Delete{SKU: shops[0].skus[round]})
 			shops[0].payAll()
 		}
 		w.snapshotAndKillLeader()
 	}
-	w.newClient(40).must(&stock.EraseUser{User: "user-0-0"})
+	w.newClient(40).must(&ledger.EraseUser{User: "user-0-0"})
 	w.wantShadows(w.leader().node(), (len(shops)-1)*len(shops[0].skus))
 	w.restore()
 	<-time.After(twinTTL)
@@ -210,7 +211,7 @@ func (s *twinShop) send(r any) stock.Outcome {
 	return out
 }
 
-func (s *twinShop) must(r stock.Request) {
+func (s *twinShop) must(r ledger.Request) {
 	if out := s.send(r); out.Code != stock.OK {
 		s.fail("%T: %v %+v", r, out.Code, out.Detail)
 	}
@@ -226,13 +227,13 @@ func (s *twinShop) open() {
 		if s.shadow {
 			spec.ShadowTTLMS = twinTTL.Milliseconds()
 		}
-		s.must(&stock.Create{Spec: spec})
+		s.must(&ledger.Create{Spec: spec})
 	}
 }
 
 func (s *twinShop) sell(key string) {
 	lines := []cart.Line{{SKU: s.skus[0], Qty: 1}, {SKU: s.skus[1], Qty: 1}}
-	out := s.send(&cart.Placement{Meta: stock.Meta{Key: key}, User: "user-" + key, Lines: lines[:1+s.random.IntN(2)]})
+	out := s.send(&cart.Placement{Meta: ledger.Meta{Key: key}, User: "user-" + key, Lines: lines[:1+s.random.IntN(2)]})
 	if out.Code != stock.OK {
 		if out.Code != stock.SoldOut && out.Code != stock.SoldOutPending {
 			s.fail("order %s: %v %+v", key, out.Code, out.Detail)
@@ -241,10 +242,10 @@ func (s *twinShop) sell(key string) {
 	}
 	switch id := out.Order.ID; s.random.IntN(3) {
 	case 0:
-		s.must(&stock.Pay{Order: id, PaymentID: key})
+		s.must(&ledger.Pay{Order: id, PaymentID: key})
 	case 1:
-		s.must(&stock.Cancel{Order: id})
-		s.must(&stock.Pay{Order: id, PaymentID: key})
+		s.must(&ledger.Cancel{Order: id})
+		s.must(&ledger.Pay{Order: id, PaymentID: key})
 	default:
 		s.held = append(s.held, id)
 	}
@@ -254,13 +255,13 @@ func (s *twinShop) sell(key string) {
 // coordinator, and otherwise its decision must not wait for the deleted participant.
 func (s *twinShop) payAll() {
 	want := stock.OK
-	if s.send(&stock.GetSKU{SKU: s.skus[0]}).Code == stock.SKUNotFound {
+	if s.send(&ledger.GetSKU{SKU: s.skus[0]}).Code == stock.SKUNotFound {
 		want = stock.OrderNotFound
 	}
 	for _, id := range s.held {
-		s.send(&stock.Pay{Order: id, PaymentID: "last"})
+		s.send(&ledger.Pay{Order: id, PaymentID: "last"})
 		ctx, cancel := within(time.Minute)
-		out := s.leader().node().Inside().Forwarder.Do(ctx, &stock.Pay{Order: id, PaymentID: "last"})
+		out := s.leader().node().Inside().Forwarder.Do(ctx, &ledger.Pay{Order: id, PaymentID: "last"})
 		cancel()
 		if out.Code != want || out.Decision != nil {
 			s.fail("paying %v: %v with the undelivered decision %+v, want %v", id, out.Code, out.Decision, want)

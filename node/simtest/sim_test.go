@@ -12,6 +12,7 @@ import (
 	"holdfast/cluster/raftgroup"
 	"holdfast/internal/longtest"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 	"holdfast/stock/stocktest"
 )
 
@@ -82,7 +83,7 @@ func (s *sim) changeLeader() {
 }
 
 // must sends a request and expects success.
-func (b *client) must(r stock.Request) stock.Outcome {
+func (b *client) must(r ledger.Request) stock.Outcome {
 	out := b.decide("", r)
 	if out.Code != stock.OK {
 		b.sim.fail("%T: %v %+v", r, out.Code, out.Detail)
@@ -92,7 +93,7 @@ func (b *client) must(r stock.Request) stock.Outcome {
 
 // view returns a SKU without its version.
 func (b *client) view(sku string) stock.SKU {
-	k := b.must(&stock.GetSKU{SKU: sku}).SKU
+	k := b.must(&ledger.GetSKU{SKU: sku}).SKU
 	if k == nil {
 		return stock.SKU{}
 	}
@@ -105,28 +106,28 @@ func (b *client) view(sku string) stock.SKU {
 func TestDuplicateAfterLeaderChangesIsIgnored(t *testing.T) {
 	simulate(t, 1, 3, nil, func(s *sim) {
 		b := s.newClient(10)
-		b.must(&stock.Create{Spec: stock.Spec{SKU: "shoe", Stock: 10, Mode: stock.ModeOnOrder, HoldTTLMS: 1000, MaxQty: 5}})
-		order := b.must(&stock.Place{Meta: stock.Meta{Key: "three"}, SKU: "shoe", User: "u", Qty: 3}).Order
+		b.must(&ledger.Create{Spec: stock.Spec{SKU: "shoe", Stock: 10, Mode: stock.ModeOnOrder, HoldTTLMS: 1000, MaxQty: 5}})
+		order := b.must(&ledger.Place{Meta: ledger.Meta{Key: "three"}, SKU: "shoe", User: "u", Qty: 3}).Order
 		few, many := int64(2), int64(7)
 		until := stock.TimeOf(time.Now().Add(time.Hour))
 		for _, c := range []struct {
 			name     string
-			command  func(m stock.Meta) stock.Request
-			opposite stock.Request
+			command  func(m ledger.Meta) ledger.Request
+			opposite ledger.Request
 		}{
-			{"return", func(m stock.Meta) stock.Request {
-				return &stock.Return{Meta: m, Order: order.ID, Qty: 1, Restock: true}
+			{"return", func(m ledger.Meta) ledger.Request {
+				return &ledger.Return{Meta: m, Order: order.ID, Qty: 1, Restock: true}
 			},
-				&stock.Place{Meta: stock.Meta{Key: "that one"}, SKU: "shoe", User: "v", Qty: 1}},
-			{"freeze", func(m stock.Meta) stock.Request { return &stock.Freeze{Meta: m, SKU: "shoe", Frozen: true} },
-				&stock.Freeze{Meta: stock.Meta{Key: "go on", Deadline: until}, SKU: "shoe"}},
-			{"change", func(m stock.Meta) stock.Request {
-				return &stock.Update{Meta: m, SKU: "shoe", Patch: stock.Patch{LimitPerUser: &few}}
-			}, &stock.Update{Meta: stock.Meta{Key: "more", Deadline: until}, SKU: "shoe", Patch: stock.Patch{LimitPerUser: &many}}},
-			{"adjustment", func(m stock.Meta) stock.Request { return &stock.Adjust{Meta: m, SKU: "shoe", Delta: 5} },
-				&stock.Adjust{Meta: stock.Meta{Key: "too many"}, SKU: "shoe", Delta: -5}},
+				&ledger.Place{Meta: ledger.Meta{Key: "that one"}, SKU: "shoe", User: "v", Qty: 1}},
+			{"freeze", func(m ledger.Meta) ledger.Request { return &ledger.Freeze{Meta: m, SKU: "shoe", Frozen: true} },
+				&ledger.Freeze{Meta: ledger.Meta{Key: "go on", Deadline: until}, SKU: "shoe"}},
+			{"change", func(m ledger.Meta) ledger.Request {
+				return &ledger.Update{Meta: m, SKU: "shoe", Patch: stock.Patch{LimitPerUser: &few}}
+			}, &ledger.Update{Meta: ledger.Meta{Key: "more", Deadline: until}, SKU: "shoe", Patch: stock.Patch{LimitPerUser: &many}}},
+			{"adjustment", func(m ledger.Meta) ledger.Request { return &ledger.Adjust{Meta: m, SKU: "shoe", Delta: 5} },
+				&ledger.Adjust{Meta: ledger.Meta{Key: "too many"}, SKU: "shoe", Delta: -5}},
 		} {
-			meta := stock.Meta{Key: c.name, Deadline: until}
+			meta := ledger.Meta{Key: c.name, Deadline: until}
 			b.must(c.command(meta))
 			s.changeLeader()
 			b.must(c.opposite)
@@ -197,12 +198,12 @@ func raisesTo(e raftgroup.Entry) (level uint16) {
 	if e.Data == nil {
 		return 0
 	}
-	p, err := stock.DecodeProposal(e.Data)
+	p, err := ledger.DecodeProposal(e.Data)
 	if err != nil {
 		panic(fmt.Sprintf("entry %d: %v", e.Index, err))
 	}
 	for _, c := range p.Commands {
-		if r, ok := c.(*stock.RaiseLevel); ok {
+		if r, ok := c.(*ledger.RaiseLevel); ok {
 			level = max(level, r.Level)
 		}
 	}
@@ -223,7 +224,7 @@ func (s *sim) raised(level uint16) bool {
 func TestRestartedReplicaCatchesUpQuickly(t *testing.T) {
 	simulate(t, 1, 3, nil, func(s *sim) {
 		b := s.newClient(10)
-		b.must(&stock.Create{Spec: stock.Spec{SKU: "shoe", Stock: 10, Mode: stock.ModeOnOrder, HoldTTLMS: 100_000, MaxQty: 5}})
+		b.must(&ledger.Create{Spec: stock.Spec{SKU: "shoe", Stock: 10, Mode: stock.ModeOnOrder, HoldTTLMS: 100_000, MaxQty: 5}})
 		var others []*member
 		for _, m := range s.all() {
 			if m != s.leader() {
@@ -232,12 +233,12 @@ func TestRestartedReplicaCatchesUpQuickly(t *testing.T) {
 		}
 		others[0].kill(true)
 		<-time.After(9 * time.Second)
-		b.must(&stock.Place{Meta: stock.Meta{Key: "one"}, SKU: "shoe", User: "u", Qty: 1})
+		b.must(&ledger.Place{Meta: ledger.Meta{Key: "one"}, SKU: "shoe", User: "u", Qty: 1})
 		others[0].start()
 		<-time.After(time.Second)
 		others[1].kill(true)
 		gone := time.Now()
-		b.must(&stock.Place{Meta: stock.Meta{Key: "two"}, SKU: "shoe", User: "u", Qty: 1})
+		b.must(&ledger.Place{Meta: ledger.Meta{Key: "two"}, SKU: "shoe", User: "u", Qty: 1})
 		if took := time.Since(gone); took > time.Second {
 			t.Errorf("with two of three replicas there, an order took %v", took)
 		}
@@ -260,11 +261,11 @@ func TestFlushIsPostponedUntilAnyNodeIsShortOfMemory(t *testing.T) {
 	}
 	simulate(t, 1, 3, saturated, func(s *sim) {
 		b := s.newClient(10)
-		b.must(&stock.Create{Spec: stock.Spec{SKU: "shoe", Stock: 1000, Mode: stock.ModeOnOrder, HoldTTLMS: 1000, MaxQty: 1, Hot: true}})
+		b.must(&ledger.Create{Spec: stock.Spec{SKU: "shoe", Stock: 1000, Mode: stock.ModeOnOrder, HoldTTLMS: 1000, MaxQty: 1, Hot: true}})
 		sold := 0
 		unflushedAfter := func(orders int) int {
 			for range orders {
-				b.must(&stock.Place{Meta: stock.Meta{Key: b.newKey()}, SKU: "shoe", User: "u", Qty: 1})
+				b.must(&ledger.Place{Meta: ledger.Meta{Key: b.newKey()}, SKU: "shoe", User: "u", Qty: 1})
 				sold++
 				<-time.After(100 * time.Millisecond)
 			}

@@ -12,6 +12,7 @@ import (
 	"holdfast/node"
 	"holdfast/node/historytest"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 	"holdfast/stock/sale"
 )
 
@@ -34,7 +35,7 @@ type product struct {
 // call is one request and the outcome that the client saw.
 type call struct {
 	historytest.Op     // Kind is empty if the model has no such call
-	request        any // a stock.Request, *cart.Placement or *cart.Change
+	request        any // a ledger.Request, *cart.Placement or *cart.Change
 	out            stock.Outcome
 }
 
@@ -160,24 +161,24 @@ func (c *client) send(ctx context.Context, entry *cart.Entry, r any) stock.Outco
 	case *cart.Change:
 		return entry.Change(ctx, r)
 	}
-	return entry.Do(ctx, r.(stock.Request))
+	return entry.Do(ctx, r.(ledger.Request))
 }
 
 func opOf(r any) historytest.Op {
 	switch r := r.(type) {
-	case *stock.Place:
+	case *ledger.Place:
 		return historytest.Op{Kind: historytest.Place, Key: r.Key, User: r.User, Qty: r.Qty}
-	case *stock.Confirm:
+	case *ledger.Confirm:
 		return historytest.Op{Kind: historytest.Confirm, OrderID: r.Order.String(), Payment: r.PaymentID}
-	case *stock.Cancel:
+	case *ledger.Cancel:
 		return historytest.Op{Kind: historytest.Cancel, OrderID: r.Order.String()}
-	case *stock.Fence:
+	case *ledger.Fence:
 		return historytest.Op{Kind: historytest.Fence, Key: r.Key}
-	case *stock.GetOrder:
+	case *ledger.GetOrder:
 		return historytest.Op{Kind: historytest.ReadOrder, OrderID: r.Order.String()}
-	case *stock.GetOutcome:
+	case *ledger.GetOutcome:
 		return historytest.Op{Kind: historytest.ReadOutcome, Key: r.Key}
-	case *stock.GetSKU:
+	case *ledger.GetSKU:
 		return historytest.Op{Kind: historytest.ReadSKU}
 	}
 	return historytest.Op{}
@@ -213,7 +214,7 @@ func resultOf(out stock.Outcome) historytest.Result {
 // create retries until the SKU exists or ctx ends.
 func (c *client) create(ctx context.Context, spec stock.Spec) bool {
 	for {
-		command := &stock.Create{Spec: spec}
+		command := &ledger.Create{Spec: spec}
 		if spec.Ranked() { // As in the API, each request has a new seed.
 			binary.BigEndian.PutUint64(command.Seed[:], c.rng.Uint64())
 		}
@@ -227,17 +228,17 @@ func (c *client) create(ctx context.Context, spec stock.Spec) bool {
 }
 
 // retry sends a command under a new key, and repeats it while the outcome is unknown.
-func (c *client) retry(ctx context.Context, sku string, command func(stock.Meta) stock.Request) {
+func (c *client) retry(ctx context.Context, sku string, command func(ledger.Meta) ledger.Request) {
 	key := c.newKey()
 	for attempt := range maxAttempts {
-		if c.do(ctx, sku, command(stock.Meta{Key: key, Retry: attempt > 0})).Code != stock.OutcomeUnknown {
+		if c.do(ctx, sku, command(ledger.Meta{Key: key, Retry: attempt > 0})).Code != stock.OutcomeUnknown {
 			return
 		}
 	}
 }
 
 // decide repeats a request until it is accepted or refused.
-func (c *client) decide(sku string, r stock.Request) (out stock.Outcome) {
+func (c *client) decide(sku string, r ledger.Request) (out stock.Outcome) {
 	for range 100 {
 		out = c.do(context.Background(), sku, r)
 		if out.Code != stock.OutcomeUnknown && statusOf(out) != sale.Failed {
@@ -258,20 +259,20 @@ func (c *client) buy(ctx context.Context, pause time.Duration) {
 		}
 		switch id := pick(c.rng, c.orders[p.SKU]); {
 		case percent < 55:
-			c.do(ctx, p.SKU, &stock.GetSKU{SKU: p.SKU})
+			c.do(ctx, p.SKU, &ledger.GetSKU{SKU: p.SKU})
 		case percent < 60:
-			c.do(ctx, p.SKU, &stock.GetOutcome{SKU: p.SKU, Key: pick(c.rng, c.keys[p.SKU])})
+			c.do(ctx, p.SKU, &ledger.GetOutcome{SKU: p.SKU, Key: pick(c.rng, c.keys[p.SKU])})
 		case percent < 65:
-			c.do(ctx, p.SKU, &stock.GetOrder{Order: id})
+			c.do(ctx, p.SKU, &ledger.GetOrder{Order: id})
 		case percent < 72:
-			c.do(ctx, p.SKU, &stock.Confirm{Order: id, PaymentID: "pay-" + id.String()})
+			c.do(ctx, p.SKU, &ledger.Confirm{Order: id, PaymentID: "pay-" + id.String()})
 		case percent < 82 && !p.modeled:
 			c.payOrExtend(ctx, p, id)
 		case percent < 92 || p.modeled:
-			c.do(ctx, p.SKU, &stock.Cancel{Order: id})
+			c.do(ctx, p.SKU, &ledger.Cancel{Order: id})
 		default:
-			c.retry(ctx, p.SKU, func(m stock.Meta) stock.Request {
-				return &stock.Return{Meta: m, Order: id, Qty: 1, Restock: percent%2 == 0}
+			c.retry(ctx, p.SKU, func(m ledger.Meta) ledger.Request {
+				return &ledger.Return{Meta: m, Order: id, Qty: 1, Restock: percent%2 == 0}
 			})
 		}
 	}
@@ -280,26 +281,26 @@ func (c *client) buy(ctx context.Context, pause time.Duration) {
 // payOrExtend reports one of two payments, often late, or extends the hold.
 func (c *client) payOrExtend(ctx context.Context, p product, id stock.OrderID) {
 	if c.rng.IntN(5) == 0 {
-		c.do(ctx, p.SKU, &stock.Amend{Order: id, ExpiresAt: stock.TimeOf(time.Now()).Add(p.HoldTTLMS / 2)})
+		c.do(ctx, p.SKU, &ledger.Amend{Order: id, ExpiresAt: stock.TimeOf(time.Now()).Add(p.HoldTTLMS / 2)})
 		return
 	}
 	payment := pick(c.rng, []string{"pay-", "again-"}) + id.String()
 	if id.Counter%8 == 0 { // the provider's refund overtakes the payment
-		c.do(ctx, p.SKU, &stock.MarkRefunded{Order: id, PaymentID: payment})
+		c.do(ctx, p.SKU, &ledger.MarkRefunded{Order: id, PaymentID: payment})
 	}
-	if out := c.do(ctx, p.SKU, &stock.Pay{Order: id, PaymentID: payment}); out.Refund != nil && c.rng.IntN(2) == 0 {
-		c.do(ctx, p.SKU, &stock.MarkRefunded{Order: id, PaymentID: payment})
+	if out := c.do(ctx, p.SKU, &ledger.Pay{Order: id, PaymentID: payment}); out.Refund != nil && c.rng.IntN(2) == 0 {
+		c.do(ctx, p.SKU, &ledger.MarkRefunded{Order: id, PaymentID: payment})
 	}
 }
 
 func (c *client) place(ctx context.Context, sku string) {
 	key, user, qty := c.newKey(), fmt.Sprint("u", c.rng.IntN(8)), 1+c.rng.Int64N(4)/3
 	c.keys[sku] = append(c.keys[sku], key)
-	c.submit(ctx, stock.Place{Meta: stock.Meta{Key: key}, SKU: sku, User: user, Qty: qty})
+	c.submit(ctx, ledger.Place{Meta: ledger.Meta{Key: key}, SKU: sku, User: user, Qty: qty})
 }
 
 // submit retries after an unknown outcome, and sometimes after a success, like a double click.
-func (c *client) submit(ctx context.Context, order stock.Place) {
+func (c *client) submit(ctx context.Context, order ledger.Place) {
 	sku := order.SKU
 	for attempt, again := 0, true; again && attempt < maxAttempts; attempt++ {
 		order.Retry = attempt > 0
@@ -320,17 +321,17 @@ func (c *client) operate(ctx context.Context) {
 		case p.modeled:
 		case choice == 0:
 			for _, frozen := range []bool{true, false} {
-				c.retry(context.WithoutCancel(ctx), p.SKU, func(m stock.Meta) stock.Request {
-					return &stock.Freeze{Meta: m, SKU: p.SKU, Frozen: frozen}
+				c.retry(context.WithoutCancel(ctx), p.SKU, func(m ledger.Meta) ledger.Request {
+					return &ledger.Freeze{Meta: m, SKU: p.SKU, Frozen: frozen}
 				})
 			}
 		case choice == 1:
-			c.retry(ctx, p.SKU, func(m stock.Meta) stock.Request {
-				return &stock.Update{Meta: m, SKU: p.SKU, Patch: stock.Patch{LimitPerUser: &limit}}
+			c.retry(ctx, p.SKU, func(m ledger.Meta) ledger.Request {
+				return &ledger.Update{Meta: m, SKU: p.SKU, Patch: stock.Patch{LimitPerUser: &limit}}
 			})
 		case delta != 0:
-			c.retry(ctx, p.SKU, func(m stock.Meta) stock.Request {
-				return &stock.Adjust{Meta: m, SKU: p.SKU, Delta: delta}
+			c.retry(ctx, p.SKU, func(m ledger.Meta) ledger.Request {
+				return &ledger.Adjust{Meta: m, SKU: p.SKU, Delta: delta}
 			})
 		}
 	}
@@ -349,13 +350,13 @@ func (c *client) resolveUnknown() {
 			if code != stock.OutcomeUnknown {
 				continue
 			}
-			fenced := c.decide(p.SKU, &stock.Fence{Meta: stock.Meta{Key: key}, SKU: p.SKU})
-			read := c.decide(p.SKU, &stock.GetOutcome{SKU: p.SKU, Key: key})
+			fenced := c.decide(p.SKU, &ledger.Fence{Meta: ledger.Meta{Key: key}, SKU: p.SKU})
+			read := c.decide(p.SKU, &ledger.GetOutcome{SKU: p.SKU, Key: key})
 			if a, b := sale.ReplyOf(&fenced), sale.ReplyOf(&read); a != b {
 				c.sim.fail("key %s of %s: the fence returned %+v, the read %+v", key, p.SKU, a, b)
 			}
 		}
-		c.decide(p.SKU, &stock.GetSKU{SKU: p.SKU})
+		c.decide(p.SKU, &ledger.GetSKU{SKU: p.SKU})
 	}
 }
 
@@ -363,11 +364,11 @@ func (c *client) resolveUnknown() {
 // block the order. name is the user and the key.
 func (c *client) sweep(name string) {
 	for _, p := range c.sim.onSale(activeRounds) {
-		if out := c.decide(p.SKU, &stock.GetSKU{SKU: p.SKU}); out.SKU == nil || out.SKU.Available == 0 || out.SKU.Frozen {
+		if out := c.decide(p.SKU, &ledger.GetSKU{SKU: p.SKU}); out.SKU == nil || out.SKU.Available == 0 || out.SKU.Frozen {
 			continue
 		}
 		start := time.Now()
-		out := c.do(context.Background(), p.SKU, &stock.Place{Meta: stock.Meta{Key: name}, SKU: p.SKU, User: name, Qty: 1})
+		out := c.do(context.Background(), p.SKU, &ledger.Place{Meta: ledger.Meta{Key: name}, SKU: p.SKU, User: name, Qty: 1})
 		if waited := time.Since(start); out.Code != stock.OK || waited > time.Second {
 			c.sim.fail("%s is in stock, but an order returned %v after %v", p.SKU, out.Code, waited)
 		}

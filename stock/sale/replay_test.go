@@ -10,6 +10,7 @@ import (
 
 	"holdfast/client"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 	"holdfast/stock/stocktest"
 )
 
@@ -275,10 +276,10 @@ func TestReplayAcceptsTheEventsOfRandomSales(t *testing.T) {
 	t.Parallel()
 	var won, lost, draws, waves int64
 	for seed := range uint64(40) {
-		b, r := stock.NewBook(), NewReplay()
+		b, r := ledger.NewBook(), NewReplay()
 		b.RecordEvents()
 		for i, s := range stocktest.RandomAllocations(seed, 200) {
-			at := b.Begin(stock.Header{Clock: s.At.Now}, s.At.Index)
+			at := b.Begin(ledger.Header{Clock: s.At.Now}, s.At.Index)
 			b.Apply(at, s.Command)
 			err := stock.ReadEvents(b.TakeEvents(), at, 0, func(e *stock.Event) bool {
 				r.Add(e)

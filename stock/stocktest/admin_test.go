@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 	"holdfast/stock/stocktest"
 )
 
@@ -17,23 +18,23 @@ func TestCreate(t *testing.T) {
 	}
 	g.buy("a", "u", 2)
 	g.update(stock.Patch{MaxQty: new(int64(7))})
-	got := g.do(&stock.Create{Meta: stock.Meta{Key: "again"}, Spec: spec})
+	got := g.do(&ledger.Create{Meta: ledger.Meta{Key: "again"}, Spec: spec})
 	want.Available, want.Held, want.MaxQty, want.Version = 3, 2, 7, 4
 	g.same(got, stock.Outcome{Code: stock.OK, Replayed: true, SKU: &want})
 
 	other := stock.Spec{
 		SKU: "tea", Stock: 6, Mode: stock.ModeOnOrder, HoldTTLMS: 1, LimitPerUser: 1, MaxQty: 1, OpensAt: 1, ClosesAt: 2, Hot: true,
 	}
-	g.refused(g.do(&stock.Create{Spec: other}), stock.SKUExists, stock.Detail{Differs: []string{
+	g.refused(g.do(&ledger.Create{Spec: other}), stock.SKUExists, stock.Detail{Differs: []string{
 		"stock", "mode", "hold_ttl_ms", "limit_per_user", "max_qty", "opens_at", "closes_at", "hot",
 	}})
 	spec.MaxQty = 7 // the current spec, not the original
-	g.refused(g.do(&stock.Create{Spec: spec}), stock.SKUExists, stock.Detail{Differs: []string{"max_qty"}})
+	g.refused(g.do(&ledger.Create{Spec: spec}), stock.SKUExists, stock.Detail{Differs: []string{"max_qty"}})
 
 	other.SKU = "cup"
-	g.code(g.do(&stock.Create{Meta: stock.Meta{Deadline: t0}, Spec: other}), stock.DeadlineExceeded)
-	g.code(g.o.Read(&stock.GetSKU{SKU: "cup"}), stock.SKUNotFound)
-	if got := g.do(&stock.Create{Spec: other}); got.SKU.Number != 2 {
+	g.code(g.do(&ledger.Create{Meta: ledger.Meta{Deadline: t0}, Spec: other}), stock.DeadlineExceeded)
+	g.code(g.o.Read(&ledger.GetSKU{SKU: "cup"}), stock.SKUNotFound)
+	if got := g.do(&ledger.Create{Spec: other}); got.SKU.Number != 2 {
 		t.Errorf("numbers are given in order: %+v", got.SKU)
 	}
 }
@@ -41,7 +42,7 @@ func TestCreate(t *testing.T) {
 func TestUpdate(t *testing.T) {
 	g := newFixture(t, tea(stock.ModeHold, 5))
 	id := g.buy("a", "u", 1)
-	got := g.do(&stock.Update{SKU: "tea", Patch: stock.Patch{
+	got := g.do(&ledger.Update{SKU: "tea", Patch: stock.Patch{
 		HoldTTLMS: new(int64(1)), LimitPerUser: new(int64(2)), MaxQty: new(int64(3)),
 		OpensAt: new(t0), ClosesAt: new(t0 + 9), Hot: new(true),
 	}})
@@ -56,41 +57,41 @@ func TestUpdate(t *testing.T) {
 		t.Errorf("an order keeps what it was accepted under: %+v", o)
 	}
 	closes := stock.Detail{Field: "closes_at", Reason: "must be after opens_at"}
-	g.refused(g.do(&stock.Update{SKU: "tea", Patch: stock.Patch{OpensAt: new(t0 + 9)}}), stock.InvalidValue, closes)
-	g.refused(g.do(&stock.Update{SKU: "tea", Patch: stock.Patch{MaxQty: new(int64(1)), ClosesAt: new(t0)}}), stock.InvalidValue, closes)
+	g.refused(g.do(&ledger.Update{SKU: "tea", Patch: stock.Patch{OpensAt: new(t0 + 9)}}), stock.InvalidValue, closes)
+	g.refused(g.do(&ledger.Update{SKU: "tea", Patch: stock.Patch{MaxQty: new(int64(1)), ClosesAt: new(t0)}}), stock.InvalidValue, closes)
 	if d := stocktest.CompareSKUs(*got.SKU, g.o.Counters("tea")); d != "" {
 		t.Errorf("a refused update changed %s", d)
 	}
 	g.update(stock.Patch{OpensAt: new(stock.Time(0)), ClosesAt: new(stock.Time(1))})
-	g.code(g.do(&stock.Update{SKU: "cup"}), stock.SKUNotFound)
+	g.code(g.do(&ledger.Update{SKU: "cup"}), stock.SKUNotFound)
 }
 
 func TestGeneratedKeysAreRememberedUntilDeadline(t *testing.T) {
-	meta := stock.Meta{Key: "node", Deadline: t0 + 10}
+	meta := ledger.Meta{Key: "node", Deadline: t0 + 10}
 	cup := tea(stock.ModeHold, 1)
 	cup.SKU = "cup"
 	settings := stock.DefaultSettings()
 	settings.MaxOpenOrders = 0 // refuses every order that would wait
 	for name, tc := range map[string]struct {
-		c stock.Command
+		c ledger.Command
 		// undo reverts c.
-		undo stock.Command
+		undo ledger.Command
 		// done reports whether c is in effect.
 		done func(g *fixture) bool
 	}{
 		"freeze": {
-			&stock.Freeze{Meta: meta, SKU: "tea", Frozen: true}, &stock.Freeze{SKU: "tea"},
+			&ledger.Freeze{Meta: meta, SKU: "tea", Frozen: true}, &ledger.Freeze{SKU: "tea"},
 			func(g *fixture) bool { return g.o.Counters("tea").Frozen },
 		},
 		"update": {
-			&stock.Update{Meta: meta, SKU: "tea", Patch: stock.Patch{MaxQty: new(int64(1))}},
-			&stock.Update{SKU: "tea", Patch: stock.Patch{MaxQty: new(int64(2))}},
+			&ledger.Update{Meta: meta, SKU: "tea", Patch: stock.Patch{MaxQty: new(int64(1))}},
+			&ledger.Update{SKU: "tea", Patch: stock.Patch{MaxQty: new(int64(2))}},
 			func(g *fixture) bool { return g.o.Counters("tea").MaxQty == 1 },
 		},
 		"settings": {
-			&stock.SetSettings{Meta: meta, Settings: settings}, &stock.SetSettings{Settings: stock.DefaultSettings()},
+			&ledger.SetSettings{Meta: meta, Settings: settings}, &ledger.SetSettings{Settings: stock.DefaultSettings()},
 			func(g *fixture) bool {
-				return g.fork().Read(&stock.GetSKU{SKU: "tea"}).Code == stock.OK && overloaded(g)
+				return g.fork().Read(&ledger.GetSKU{SKU: "tea"}).Code == stock.OK && overloaded(g)
 			},
 		},
 	} {
@@ -109,7 +110,7 @@ func TestGeneratedKeysAreRememberedUntilDeadline(t *testing.T) {
 			}
 			g.now(t0 + 10)
 			g.code(g.do(tc.c), stock.DeadlineExceeded)
-			*tc.c.Head() = stock.Meta{Key: "node", Deadline: t0 + 20}
+			*tc.c.Head() = ledger.Meta{Key: "node", Deadline: t0 + 20}
 			g.code(g.do(tc.c), stock.OK)
 			if !tc.done(g) {
 				t.Fatal("the key is free again")
@@ -118,11 +119,11 @@ func TestGeneratedKeysAreRememberedUntilDeadline(t *testing.T) {
 	}
 
 	g := newFixture(t, tea(stock.ModeHold, 5))
-	first := g.do(&stock.Create{Meta: meta, Spec: cup})
-	g.code(g.do(&stock.Freeze{SKU: "cup", Frozen: true}), stock.OK)
-	g.same(g.do(&stock.Create{Meta: meta, Spec: cup}), first)
-	refusedUpdate := &stock.Update{
-		Meta: stock.Meta{Key: "no", Deadline: t0 + 10}, SKU: "cup", Patch: stock.Patch{OpensAt: new(t0), ClosesAt: new(t0)},
+	first := g.do(&ledger.Create{Meta: meta, Spec: cup})
+	g.code(g.do(&ledger.Freeze{SKU: "cup", Frozen: true}), stock.OK)
+	g.same(g.do(&ledger.Create{Meta: meta, Spec: cup}), first)
+	refusedUpdate := &ledger.Update{
+		Meta: ledger.Meta{Key: "no", Deadline: t0 + 10}, SKU: "cup", Patch: stock.Patch{OpensAt: new(t0), ClosesAt: new(t0)},
 	}
 	no := g.do(refusedUpdate)
 	g.code(no, stock.InvalidValue)
@@ -132,14 +133,14 @@ func TestGeneratedKeysAreRememberedUntilDeadline(t *testing.T) {
 
 // overloaded tries a Place on a copy of the fixture.
 func overloaded(g *fixture) bool {
-	got, _ := g.fork().Apply(g.at, &stock.Place{Meta: stock.Meta{Key: "try"}, SKU: "tea", User: "u", Qty: 1})
+	got, _ := g.fork().Apply(g.at, &ledger.Place{Meta: ledger.Meta{Key: "try"}, SKU: "tea", User: "u", Qty: 1})
 	return got.Code == stock.Overloaded
 }
 
 func TestAdjust(t *testing.T) {
 	g := newFixture(t, tea(stock.ModeHold, 5))
 	adjust := func(key string, delta int64) stock.Outcome {
-		return g.do(&stock.Adjust{Meta: stock.Meta{Key: key}, SKU: "tea", Delta: delta, Reason: "count"})
+		return g.do(&ledger.Adjust{Meta: ledger.Meta{Key: key}, SKU: "tea", Delta: delta, Reason: "count"})
 	}
 	g.freeze(true) // by an operator: does not stop an adjustment
 	first := adjust("a", 2)
@@ -153,13 +154,13 @@ func TestAdjust(t *testing.T) {
 	g.refused(adjust("b", math.MinInt64), stock.InsufficientStock, stock.Detail{Available: 4})
 	g.code(adjust("b", -4), stock.OK)
 	g.units(0, 3, 0)
-	late := &stock.Adjust{Meta: stock.Meta{Key: "a", Deadline: t0}, SKU: "tea", Delta: 2, Reason: "count"}
+	late := &ledger.Adjust{Meta: ledger.Meta{Key: "a", Deadline: t0}, SKU: "tea", Delta: 2, Reason: "count"}
 	g.replayed(g.do(late), first)
 	late.Key = "c"
 	g.code(g.do(late), stock.DeadlineExceeded)
-	g.refused(g.do(&stock.Adjust{Meta: stock.Meta{Key: "a"}, SKU: "tea", Delta: 1}), stock.IdempotencyKeyReused,
+	g.refused(g.do(&ledger.Adjust{Meta: ledger.Meta{Key: "a"}, SKU: "tea", Delta: 1}), stock.IdempotencyKeyReused,
 		stock.Detail{Differs: []string{"delta", "reason"}})
-	g.code(g.do(&stock.Adjust{SKU: "cup", Delta: 1}), stock.SKUNotFound)
+	g.code(g.do(&ledger.Adjust{SKU: "cup", Delta: 1}), stock.SKUNotFound)
 	overflows := stock.Detail{Field: "delta", Reason: "overflows a counter"}
 	g.refused(adjust("d", math.MaxInt64), stock.InvalidValue, overflows)
 	g.refused(adjust("d", stock.MaxStock-2), stock.InvalidValue, overflows)
@@ -173,7 +174,7 @@ func TestAdjustReleasesOnlyNeededHolds(t *testing.T) {
 	g.buy("c", "u", 1)
 	g.now(t0 + 50)
 	minus := func(key string, n int64) stock.Outcome {
-		return g.do(&stock.Adjust{Meta: stock.Meta{Key: key}, SKU: "tea", Delta: -n})
+		return g.do(&ledger.Adjust{Meta: ledger.Meta{Key: key}, SKU: "tea", Delta: -n})
 	}
 	g.code(minus("x", 1), stock.OK)
 	if g.order(a).State != stock.StateExpired || g.order(b).State != stock.StateHeld {
@@ -185,7 +186,7 @@ func TestAdjustReleasesOnlyNeededHolds(t *testing.T) {
 	open := newFixture(t, tea(stock.ModeOnPayment, 1))
 	id := open.buy("a", "u", 1)
 	open.now(t0 + 50)
-	open.code(open.do(&stock.Adjust{SKU: "tea", Delta: -2}), stock.InsufficientStock)
+	open.code(open.do(&ledger.Adjust{SKU: "tea", Delta: -2}), stock.InsufficientStock)
 	if open.order(id).State != stock.StateOpen {
 		t.Error("an open order holds nothing that could be released")
 	}
@@ -198,11 +199,11 @@ func TestBrokenSKURefusesChanges(t *testing.T) {
 	g.o.Break("tea")
 	was, orders := g.o.Counters("tea"), g.o.Orders()
 	g.now(t0 + 1000)
-	for _, c := range []stock.Command{
-		&stock.Place{Meta: stock.Meta{Key: "c"}, SKU: "tea", User: "u", Qty: 1},
-		&stock.Confirm{Order: held, PaymentID: "p"}, &stock.Cancel{Order: held},
-		&stock.Return{Order: sold}, &stock.Fence{Meta: stock.Meta{Key: "d"}, SKU: "tea"}, &stock.Adjust{SKU: "tea", Delta: 1},
-		&stock.Freeze{SKU: "tea"}, &stock.Update{SKU: "tea"},
+	for _, c := range []ledger.Command{
+		&ledger.Place{Meta: ledger.Meta{Key: "c"}, SKU: "tea", User: "u", Qty: 1},
+		&ledger.Confirm{Order: held, PaymentID: "p"}, &ledger.Cancel{Order: held},
+		&ledger.Return{Order: sold}, &ledger.Fence{Meta: ledger.Meta{Key: "d"}, SKU: "tea"}, &ledger.Adjust{SKU: "tea", Delta: 1},
+		&ledger.Freeze{SKU: "tea"}, &ledger.Update{SKU: "tea"},
 	} {
 		if got := g.do(c); got.Code != stock.Frozen {
 			t.Errorf("%T: %v", c, got.Code)
@@ -212,8 +213,8 @@ func TestBrokenSKURefusesChanges(t *testing.T) {
 	g.code(g.place("a", "u", 1), stock.OK)
 	g.code(g.confirm(sold, "p"), stock.OK)
 	g.refused(g.cancel(sold), stock.InvalidState, stock.Detail{State: stock.StateConfirmed})
-	g.do(&stock.Expire{SKU: "tea"})
-	g.do(&stock.FlushSpan{Index: g.at.Index, Last: math.MaxUint32})
+	g.do(&ledger.Expire{SKU: "tea"})
+	g.do(&ledger.FlushSpan{Index: g.at.Index, Last: math.MaxUint32})
 	if d := stocktest.CompareSKUs(was, g.o.Counters("tea")) + stocktest.CompareOrders(orders, g.o.Orders()); d != "" {
 		t.Error(d)
 	}
@@ -223,24 +224,24 @@ func TestWrongShard(t *testing.T) {
 	o := stocktest.NewOracle()
 	here := []stock.Partition{stock.PartitionOf("tea")}
 	far := stock.OrderID{Issuer: 1, Partition: stock.PartitionOf("cup"), SKU: 1, Counter: 1}
-	o.Apply(stock.Position{Index: 1, Now: t0}, &stock.Init{Epoch: 1, Issuer: 1, Partitions: here, Settings: stock.DefaultSettings()})
+	o.Apply(stock.Position{Index: 1, Now: t0}, &ledger.Init{Epoch: 1, Issuer: 1, Partitions: here, Settings: stock.DefaultSettings()})
 	want := stock.Outcome{Code: stock.InvalidValue, Detail: &stock.Detail{Field: "sku", Reason: "wrong shard"}}
-	for _, c := range []stock.Command{
-		&stock.Place{SKU: "cup"}, &stock.Fence{SKU: "cup"}, &stock.Create{Spec: stock.Spec{SKU: "cup"}}, &stock.Update{SKU: "cup"},
-		&stock.Freeze{SKU: "cup"}, &stock.Adjust{SKU: "cup"},
-		&stock.Confirm{Order: far}, &stock.Cancel{Order: far}, &stock.Return{Order: far},
+	for _, c := range []ledger.Command{
+		&ledger.Place{SKU: "cup"}, &ledger.Fence{SKU: "cup"}, &ledger.Create{Spec: stock.Spec{SKU: "cup"}}, &ledger.Update{SKU: "cup"},
+		&ledger.Freeze{SKU: "cup"}, &ledger.Adjust{SKU: "cup"},
+		&ledger.Confirm{Order: far}, &ledger.Cancel{Order: far}, &ledger.Return{Order: far},
 	} {
 		got, _ := o.Apply(stock.Position{Index: 2, Now: t0}, c)
 		if d := stocktest.Compare(want, got); d != "" {
 			t.Errorf("%T: %s", c, d)
 		}
 	}
-	for _, q := range []stock.Request{&stock.GetSKU{SKU: "cup"}, &stock.GetOutcome{SKU: "cup"}, &stock.GetOrder{Order: far}} {
+	for _, q := range []ledger.Request{&ledger.GetSKU{SKU: "cup"}, &ledger.GetOutcome{SKU: "cup"}, &ledger.GetOrder{Order: far}} {
 		if d := stocktest.Compare(want, o.Read(q)); d != "" {
 			t.Errorf("%T: %s", q, d)
 		}
 	}
-	if got := o.Read(&stock.GetSKU{SKU: "tea"}); got.Code != stock.SKUNotFound {
+	if got := o.Read(&ledger.GetSKU{SKU: "tea"}); got.Code != stock.SKUNotFound {
 		t.Error(got.Code)
 	}
 }
@@ -250,13 +251,13 @@ func TestReads(t *testing.T) {
 	first := g.place("k", "u", 1)
 	g.code(g.confirm(first.Order.ID, "p"), stock.OK)
 	first.Current = stock.StateConfirmed
-	g.same(g.o.Read(&stock.GetOutcome{SKU: "tea", Key: "k"}), first)
-	g.code(g.o.Read(&stock.GetOutcome{SKU: "tea", Key: "k", Caller: "shop"}), stock.OutcomeNotSeen)
-	g.code(g.o.Read(&stock.GetOutcome{SKU: "cup", Key: "k"}), stock.SKUNotFound)
+	g.same(g.o.Read(&ledger.GetOutcome{SKU: "tea", Key: "k"}), first)
+	g.code(g.o.Read(&ledger.GetOutcome{SKU: "tea", Key: "k", Caller: "shop"}), stock.OutcomeNotSeen)
+	g.code(g.o.Read(&ledger.GetOutcome{SKU: "cup", Key: "k"}), stock.SKUNotFound)
 	if o := g.order(first.Order.ID); o.State != stock.StateConfirmed {
 		t.Errorf("current order: %+v", o)
 	}
 	row := g.o.Counters("tea")
-	g.same(g.o.Read(&stock.GetSKU{SKU: "tea"}), stock.Outcome{Code: stock.OK, SKU: &row})
-	g.code(g.o.Read(&stock.Place{SKU: "tea"}), stock.Internal)
+	g.same(g.o.Read(&ledger.GetSKU{SKU: "tea"}), stock.Outcome{Code: stock.OK, SKU: &row})
+	g.code(g.o.Read(&ledger.Place{SKU: "tea"}), stock.Internal)
 }

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 	"holdfast/stock/stocktest"
 )
 
@@ -37,7 +38,7 @@ func (a *audit) step(s stocktest.Step, out stock.Outcome, skus []stock.SKU, orde
 			return why
 		}
 	}
-	if c, ok := s.Command.(*stock.Place); ok && out.Code == stock.OK {
+	if c, ok := s.Command.(*ledger.Place); ok && out.Code == stock.OK {
 		return a.accepted(c, out, skus)
 	}
 	return ""
@@ -113,7 +114,7 @@ func (a *audit) conserved(k stock.SKU) string {
 }
 
 // accepted checks that a replay equals the first outcome and a new order respects the limit.
-func (a *audit) accepted(c *stock.Place, out stock.Outcome, skus []stock.SKU) string {
+func (a *audit) accepted(c *ledger.Place, out stock.Outcome, skus []stock.SKU) string {
 	key := c.SKU + "\x00" + c.Caller + "\x00" + c.Key
 	if out.Replayed {
 		if a.keys[key] != *out.Order {
@@ -193,7 +194,7 @@ func TestAuditNoticesAWrongHistory(t *testing.T) {
 			row := stock.SKU{Spec: stock.Spec{SKU: "tea", Stock: 5}, Number: 1, Available: 3, Sold: 2, Version: 2}
 			var more []stock.Order
 			tc.wrong(a, &paid, &row, &more)
-			step := stocktest.Step{At: later, Command: &stock.Confirm{Order: held.ID, PaymentID: "p"}}
+			step := stocktest.Step{At: later, Command: &ledger.Confirm{Order: held.ID, PaymentID: "p"}}
 			got := a.step(step, stock.Outcome{Code: stock.OK}, []stock.SKU{row}, append([]stock.Order{paid}, more...))
 			if (tc.want == "") != (got == "") || !strings.Contains(got, tc.want) {
 				t.Errorf("want %q, got %q", tc.want, got)
@@ -206,7 +207,7 @@ func TestAuditNoticesAWrongHistory(t *testing.T) {
 func TestAuditNoticesWrongAcceptances(t *testing.T) {
 	order := stock.Order{SKU: "tea", User: "u", Key: "k", Qty: 2, State: stock.StateHeld}
 	row := stock.SKU{Spec: stock.Spec{SKU: "tea", LimitPerUser: 2}}
-	c := &stock.Place{Meta: stock.Meta{Key: "k"}, SKU: "tea", User: "u", Qty: 2}
+	c := &ledger.Place{Meta: ledger.Meta{Key: "k"}, SKU: "tea", User: "u", Qty: 2}
 	a := newAudit()
 	a.seen[order.ID] = order
 	if why := a.accepted(c, stock.Outcome{Code: stock.OK, Order: &order}, []stock.SKU{row}); why != "" {
@@ -238,7 +239,7 @@ func TestSkippedCommandIsDetected(t *testing.T) {
 			before := whole.Orders()
 			want, _ := whole.Apply(s.At, s.Command)
 			if i == at {
-				_, places := s.Command.(*stock.Place)
+				_, places := s.Command.(*ledger.Place)
 				effect = places && want.Code == stock.OK && !want.Replayed
 				if !effect {
 					break

@@ -2,7 +2,10 @@
 
 package stocktest
 
-import "holdfast/stock"
+import (
+	"holdfast/stock"
+	"holdfast/stock/ledger"
+)
 
 // history is what the orders of a SKU with limits have done. It forgets nothing until it is reset.
 type history struct {
@@ -66,7 +69,7 @@ func (g *generator) autoFreeze() stock.AutoFreeze {
 }
 
 // autoFreezeCommand resumes a sale, changes limits, or orders about a minute after an earlier step.
-func (g *generator) autoFreezeCommand() stock.Command {
+func (g *generator) autoFreezeCommand() ledger.Command {
 	if c := g.resume(); c != nil {
 		return c
 	}
@@ -75,5 +78,5 @@ func (g *generator) autoFreezeCommand() stock.Command {
 		g.at.Now = max(g.at.Now, oneOf(g, g.steps...).At.Now+oneOf[stock.Time](g, 60_000, 59_999))
 		return g.place()
 	}
-	return &stock.Update{Meta: g.nodeMeta(), SKU: g.sku(), Patch: stock.Patch{AutoFreeze: new(g.autoFreeze())}}
+	return &ledger.Update{Meta: g.nodeMeta(), SKU: g.sku(), Patch: stock.Patch{AutoFreeze: new(g.autoFreeze())}}
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // cartState is what a row has besides its Order.
@@ -30,7 +31,7 @@ type cartState struct {
 }
 
 type transaction struct {
-	stock.Plan
+	ledger.Plan
 	// change is the key of a change, and expiresAt its extension.
 	change    string
 	expiresAt stock.Time
@@ -71,16 +72,16 @@ func (r *row) participants(parts []stock.Part) (others []stock.Part) {
 }
 
 func singleLine(sku string, qty int64, amount stock.Amount) uint64 {
-	return stock.DigestLines([]stock.Line{{SKU: sku, Qty: qty, Amount: amount}})
+	return ledger.DigestLines([]ledger.Line{{SKU: sku, Qty: qty, Amount: amount}})
 }
 
-func (o *Oracle) beginPlace(s *sku, at stock.Position, c *stock.BeginPlace) stock.Outcome {
+func (o *Oracle) beginPlace(s *sku, at stock.Position, c *ledger.BeginPlace) stock.Outcome {
 	if r := s.byKey(scopeOf(&c.Meta)); r != nil {
 		return replayLines(r, c)
 	}
 	return o.unlessRefused(s, at, c, func() stock.Outcome {
 		own := partOf(c.Plan.Parts, s.address())
-		d := s.demandOf(c.Caller, stock.Ask{User: c.User, Qty: own.Qty, Ticket: c.Plan.Ticket})
+		d := s.demandOf(c.Caller, ledger.Ask{User: c.User, Qty: own.Qty, Ticket: c.Plan.Ticket})
 		switch no := s.checkPlan(&c.Plan); {
 		case late(&c.Meta, at.Now):
 			return refuse(stock.DeadlineExceeded)
@@ -101,7 +102,7 @@ func (o *Oracle) beginPlace(s *sku, at stock.Position, c *stock.BeginPlace) stoc
 	})
 }
 
-func replayLines(r *row, c *stock.BeginPlace) stock.Outcome {
+func replayLines(r *row, c *ledger.BeginPlace) stock.Outcome {
 	differs := differing(
 		field{"user", c.User == r.order.User},
 		field{"lines", c.Lines == r.lines},
@@ -128,7 +129,7 @@ func refusedBy(sku string, no stock.Outcome) stock.Outcome {
 }
 
 // checkPlan returns the outcome of a plan that cannot begin, or zero.
-func (s *sku) checkPlan(p *stock.Plan) stock.Outcome {
+func (s *sku) checkPlan(p *ledger.Plan) stock.Outcome {
 	switch {
 	case p.Refusal != nil:
 		return refusedBy(p.Refusal.SKU, stock.Outcome{Code: p.Refusal.Code, Detail: p.Refusal.Detail})
@@ -143,7 +144,7 @@ func (s *sku) checkPlan(p *stock.Plan) stock.Outcome {
 }
 
 // checkOwn decides the units that a plan needs of the coordinator.
-func (o *Oracle) checkOwn(s *sku, at stock.Position, p *stock.Plan, d demand) stock.Outcome {
+func (o *Oracle) checkOwn(s *sku, at stock.Position, p *ledger.Plan, d demand) stock.Outcome {
 	if d.units == 0 {
 		return stock.Outcome{}
 	}
@@ -159,7 +160,7 @@ func (o *Oracle) checkOwn(s *sku, at stock.Position, p *stock.Plan, d demand) st
 	}
 }
 
-func (o *Oracle) beginChange(s *sku, r *row, at stock.Position, c *stock.BeginChange) stock.Outcome {
+func (o *Oracle) beginChange(s *sku, r *row, at stock.Position, c *ledger.BeginChange) stock.Outcome {
 	if r.lastChange == c.Key {
 		return r.outcome()
 	}
@@ -189,7 +190,7 @@ func (o *Oracle) beginChange(s *sku, r *row, at stock.Position, c *stock.BeginCh
 		return holdEndsBy(r, latest)
 	}
 	own := partOf(c.Plan.Parts, s.address())
-	d := s.demandOf(r.order.Caller, stock.Ask{Order: c.Order, User: r.buyer, Qty: own.Qty, Pool: own.Pool, Ticket: c.Plan.Ticket})
+	d := s.demandOf(r.order.Caller, ledger.Ask{Order: c.Order, User: r.buyer, Qty: own.Qty, Pool: own.Pool, Ticket: c.Plan.Ticket})
 	if no := o.checkOwn(s, at, &c.Plan, d); no.Code != 0 {
 		return no
 	}
@@ -217,7 +218,7 @@ func holdEndsBy(r *row, latest stock.Time) stock.Outcome {
 }
 
 // shortenedBy returns the order's deadline after the plan's new lines have shortened it.
-func (r *row) shortenedBy(p *stock.Plan, now stock.Time) stock.Time {
+func (r *row) shortenedBy(p *ledger.Plan, now stock.Time) stock.Time {
 	if p.HoldTTLMS == 0 {
 		return r.order.ExpiresAt
 	}
@@ -255,7 +256,7 @@ func (s *sku) byID(id stock.OrderID) *row {
 	return nil
 }
 
-func (s *sku) decide(at stock.Position, c *stock.Decide) stock.Outcome {
+func (s *sku) decide(at stock.Position, c *ledger.Decide) stock.Outcome {
 	r := s.byID(c.Order)
 	switch {
 	case r == nil || r.open == nil || r.seq != c.Seq:
@@ -371,7 +372,7 @@ func (r *row) status() (s stock.Status) {
 	return s
 }
 
-func (s *sku) finish(at stock.Position, c *stock.Done) stock.Outcome {
+func (s *sku) finish(at stock.Position, c *ledger.Done) stock.Outcome {
 	switch r := s.byID(c.Order); {
 	case r.decision() == nil || r.seq != c.Seq:
 	case late(&c.Meta, at.Now):

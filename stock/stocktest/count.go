@@ -1,8 +1,11 @@
 package stocktest
 
-import "holdfast/stock"
+import (
+	"holdfast/stock"
+	"holdfast/stock/ledger"
+)
 
-func (o *Oracle) upsert(at stock.Position, c *stock.Upsert) stock.Outcome {
+func (o *Oracle) upsert(at stock.Position, c *ledger.Upsert) stock.Outcome {
 	s, out := o.owner(c.SKU, c)
 	switch {
 	case s != nil:
@@ -17,7 +20,7 @@ func (o *Oracle) upsert(at stock.Position, c *stock.Upsert) stock.Outcome {
 	return out
 }
 
-func (o *Oracle) upsertNew(at stock.Position, c *stock.Upsert) stock.Outcome {
+func (o *Oracle) upsertNew(at stock.Position, c *ledger.Upsert) stock.Outcome {
 	defaults := stock.Spec{SKU: c.SKU, Stock: *c.Stock, Mode: stock.ModeHold, HoldTTLMS: 600_000, MaxQty: 1}
 	setImmutable(&defaults, &c.Patch)
 	spec, no := patched(defaults, &c.Patch, o.settings.RetentionMS)
@@ -31,7 +34,7 @@ func (o *Oracle) upsertNew(at stock.Position, c *stock.Upsert) stock.Outcome {
 	case c.Count != nil && c.Count.At > at.Now+60_000:
 		return countAhead()
 	}
-	o.create(at, &stock.Create{Meta: c.Meta, Spec: spec, Seed: c.Seed})
+	o.create(at, &ledger.Create{Meta: c.Meta, Spec: spec, Seed: c.Seed})
 	s, _ := o.find(c.SKU)
 	if c.Count != nil {
 		s.lastCount, s.row.CountedAt = *c.Count, max(at.Now, c.Count.At)
@@ -45,7 +48,7 @@ func countAhead() stock.Outcome {
 	return invalidValue("counted_at", "is more than 60 s in the future; check the sender's clock and time zone")
 }
 
-func (o *Oracle) upsertExisting(s *sku, at stock.Position, c *stock.Upsert) stock.Outcome {
+func (o *Oracle) upsertExisting(s *sku, at stock.Position, c *ledger.Upsert) stock.Outcome {
 	spec, no := s.patched(at.Now, &c.Patch, o.settings.RetentionMS)
 	differs := differingImmutable(&s.row.Spec, &c.Patch)
 	switch {
@@ -78,7 +81,7 @@ func (o *Oracle) upsertExisting(s *sku, at stock.Position, c *stock.Upsert) stoc
 }
 
 // count applies a count, or returns its refusal.
-func (s *sku) count(at stock.Position, c stock.Count) stock.Outcome {
+func (s *sku) count(at stock.Position, c ledger.Count) stock.Outcome {
 	unseen := s.row.SoldTotal - c.SoldSeen
 	left := c.OnHand - unseen - s.row.Held
 	switch last := s.lastCount; {
@@ -123,8 +126,8 @@ func RandomCounts(seed uint64, n int) []Step {
 }
 
 // upsert draws a count, or an item of a batch for a new or an existing SKU.
-func (g *generator) upsert() stock.Command {
-	c := &stock.Upsert{Meta: g.nodeMeta(), SKU: g.sku()}
+func (g *generator) upsert() ledger.Command {
+	c := &ledger.Upsert{Meta: g.nodeMeta(), SKU: g.sku()}
 	if g.roll(3) != 2 {
 		c.Count = g.count(c.SKU)
 		return c
@@ -137,7 +140,7 @@ func (g *generator) upsert() stock.Command {
 	mode := oneOf(g, 0, 0, g.oracle.Counters(c.SKU).Mode, spec.Mode)
 	switch g.roll(4) {
 	case 1:
-		c.Patch = g.update().(*stock.Update).Patch
+		c.Patch = g.update().(*ledger.Update).Patch
 	case 2:
 		c.Patch = stock.Patch{HoldTTLMS: &spec.HoldTTLMS, MaxQty: &spec.MaxQty, LatePaymentMS: &spec.LatePaymentMS}
 	case 3:
@@ -156,14 +159,14 @@ func (g *generator) upsert() stock.Command {
 }
 
 // count draws a count near the SKU's balances, or the last count again.
-func (g *generator) count(name string) *stock.Count {
+func (g *generator) count(name string) *ledger.Count {
 	row := g.oracle.Counters(name)
 	if s, _ := g.oracle.find(name); s != nil && s.lastCount.At != 0 && g.roll(8) == 7 {
 		booked := min(s.lastCount.OnHand, stock.MaxStock-s.lastCount.SoldSeen, int64(g.roll(2)))
-		return &stock.Count{OnHand: s.lastCount.OnHand - booked, SoldSeen: s.lastCount.SoldSeen + booked, At: s.lastCount.At}
+		return &ledger.Count{OnHand: s.lastCount.OnHand - booked, SoldSeen: s.lastCount.SoldSeen + booked, At: s.lastCount.At}
 	}
 	inRange := func(n int64) int64 { return min(max(n, 0), stock.MaxStock) }
-	c := &stock.Count{
+	c := &ledger.Count{
 		OnHand:   inRange(oneOf(g, 0, 0, row.Held-1, row.Held, row.Held+row.Available-row.Shortfall, 3, 6, 9, stock.MaxStock)),
 		SoldSeen: inRange(row.SoldTotal - oneOf(g, 0, 0, 0, 0, 1, 2, row.SoldTotal, -1)),
 		At:       max(g.at.Now, row.CountedAt+1),

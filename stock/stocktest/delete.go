@@ -6,12 +6,13 @@ import (
 	"slices"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 func (s *sku) deleted() bool { return s.row.DeletedAt != 0 }
 
 // owner returns the deleted SKU that has the request's key, or else the result of find.
-func (o *Oracle) owner(name string, request stock.Request) (*sku, stock.Outcome) {
+func (o *Oracle) owner(name string, request ledger.Request) (*sku, stock.Outcome) {
 	for _, s := range slices.Backward(o.skus) {
 		if s.deleted() && s.row.SKU == name && s.hasKeyOf(request, o.now) {
 			return s, stock.Outcome{}
@@ -20,21 +21,21 @@ func (o *Oracle) owner(name string, request stock.Request) (*sku, stock.Outcome)
 	return o.find(name)
 }
 
-func (s *sku) hasKeyOf(request stock.Request, now stock.Time) bool {
-	refused := func(c stock.Command) bool { return now < s.refused[retryKeyOf(c)].until }
+func (s *sku) hasKeyOf(request ledger.Request, now stock.Time) bool {
+	refused := func(c ledger.Command) bool { return now < s.refused[retryKeyOf(c)].until }
 	switch c := request.(type) {
-	case *stock.GetOutcome:
+	case *ledger.GetOutcome:
 		return s.byKey(scope{c.Caller, c.Key}) != nil
-	case *stock.Fence:
+	case *ledger.Fence:
 		return s.byKey(scopeOf(&c.Meta)) != nil
-	case *stock.Place:
+	case *ledger.Place:
 		return s.byKey(scopeOf(&c.Meta)) != nil || refused(c)
-	case *stock.BeginPlace:
+	case *ledger.BeginPlace:
 		return s.byKey(scopeOf(&c.Meta)) != nil || refused(c)
-	case *stock.Adjust:
+	case *ledger.Adjust:
 		same := func(a adjustment) bool { return scopeOf(&a.command.Meta) == scopeOf(&c.Meta) }
 		return slices.ContainsFunc(s.adjusted, same) || refused(c)
-	case stock.Command:
+	case ledger.Command:
 		return now < s.done[scopeOf(c.Head())].until
 	}
 	return false
@@ -51,7 +52,7 @@ func (s *sku) hasKeys(now stock.Time) bool {
 	return len(s.rows) > 0 || len(s.adjusted) > 0 || now < until
 }
 
-func (o *Oracle) delete(s *sku, at stock.Position, c *stock.Delete) stock.Outcome {
+func (o *Oracle) delete(s *sku, at stock.Position, c *ledger.Delete) stock.Outcome {
 	withKeys := 0
 	for _, old := range o.skus {
 		if old.deleted() && old.row.SKU == c.SKU && old.hasKeys(at.Now) {
@@ -99,7 +100,7 @@ func (o *Oracle) retentions(s *sku) (keys, sold int64) {
 }
 
 // removeDeleted drops the deleted SKUs that a flush mark has left empty, after the sold retention.
-func (o *Oracle) removeDeleted(now stock.Time, c *stock.FlushSpan) {
+func (o *Oracle) removeDeleted(now stock.Time, c *ledger.FlushSpan) {
 	o.skus = slices.DeleteFunc(o.skus, func(s *sku) bool {
 		_, retention := o.retentions(s)
 		reached := c.First <= s.row.Number && s.row.Number <= c.Last
@@ -117,7 +118,7 @@ func (o *Oracle) SKUs() (skus []stock.SKU) {
 }
 
 // deletionCommand draws the next step towards deleting a SKU, or something that may follow.
-func (g *generator) deletionCommand() stock.Command {
+func (g *generator) deletionCommand() ledger.Command {
 	if len(g.oracle.skus) == 0 {
 		return g.create()
 	}
@@ -125,22 +126,22 @@ func (g *generator) deletionCommand() stock.Command {
 	name := s.row.SKU
 	switch k := g.roll(12); {
 	case k >= 10:
-		return &stock.FlushSpan{Index: g.at.Index - uint64(g.roll(2)), First: 1, Last: math.MaxUint32}
+		return &ledger.FlushSpan{Index: g.at.Index - uint64(g.roll(2)), First: 1, Last: math.MaxUint32}
 	case s.deleted() && k < 5:
-		return &stock.Create{Meta: g.nodeMeta(), Spec: g.spec(name)}
+		return &ledger.Create{Meta: g.nodeMeta(), Spec: g.spec(name)}
 	case s.deleted() && len(s.rows) > 0:
 		o := oneOf(g, s.rows...).first
 		o.Key = cmp.Or(o.Key, "k0") // A participant's row has no key.
-		m := stock.Meta{Caller: o.Caller, Key: o.Key, Deadline: g.deadline(), Retry: true}
-		return &stock.Place{Meta: m, SKU: name, User: o.User, Qty: max(o.Qty, 1), ClientRef: o.ClientRef, Amount: o.Amount}
+		m := ledger.Meta{Caller: o.Caller, Key: o.Key, Deadline: g.deadline(), Retry: true}
+		return &ledger.Place{Meta: m, SKU: name, User: o.User, Qty: max(o.Qty, 1), ClientRef: o.ClientRef, Amount: o.Amount}
 	case s.deleted():
 		return g.repeat()
 	case s.earliest() != nil && k < 8:
-		return &stock.Cancel{Meta: g.nodeMeta(), Order: s.earliest().order.ID}
+		return &ledger.Cancel{Meta: g.nodeMeta(), Order: s.earliest().order.ID}
 	case s.hadOrders && k < 8:
-		g.emit(&stock.Freeze{Meta: g.nodeMeta(), SKU: name, Frozen: true})
+		g.emit(&ledger.Freeze{Meta: g.nodeMeta(), SKU: name, Frozen: true})
 	case !s.hadOrders && k < 8:
 		return g.place()
 	}
-	return &stock.Delete{Meta: g.nodeMeta(), SKU: name, Purge: g.roll(3) == 2}
+	return &ledger.Delete{Meta: g.nodeMeta(), SKU: name, Purge: g.roll(3) == 2}
 }

@@ -5,6 +5,7 @@ import (
 	"strconv"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 var (
@@ -29,12 +30,12 @@ func oneOf[T any](g *generator, values ...T) T { return values[g.roll(len(values
 
 func (g *generator) numbered(prefix string, n int) string { return prefix + strconv.Itoa(n) }
 
-func (g *generator) init() stock.Command {
+func (g *generator) init() ledger.Command {
 	epoch := uint16(1 + g.roll(2))
-	return &stock.Init{Epoch: epoch, Issuer: issuerIn(epoch), Partitions: home, Settings: g.settings()}
+	return &ledger.Init{Epoch: epoch, Issuer: issuerIn(epoch), Partitions: home, Settings: g.settings()}
 }
 
-func (g *generator) open() stock.Command { return &stock.OpenTerm{Term: uint64(1 + g.roll(3))} }
+func (g *generator) open() ledger.Command { return &ledger.OpenTerm{Term: uint64(1 + g.roll(3))} }
 
 func (g *generator) settings() stock.Settings {
 	s := stock.Settings{
@@ -67,8 +68,8 @@ func (g *generator) sku() string {
 }
 
 // meta draws a client's key. Keys repeat across key spaces, to expose mix-ups.
-func (g *generator) meta() stock.Meta {
-	m := stock.Meta{Key: g.numbered("n", len(g.steps)), Deadline: g.deadline(), Retry: g.roll(3) == 2}
+func (g *generator) meta() ledger.Meta {
+	m := ledger.Meta{Key: g.numbered("n", len(g.steps)), Deadline: g.deadline(), Retry: g.roll(3) == 2}
 	if g.roll(2) == 1 {
 		m.Key = g.numbered("k", g.roll(4))
 	}
@@ -79,8 +80,8 @@ func (g *generator) meta() stock.Meta {
 }
 
 // nodeMeta draws a unique key, as a node would generate it.
-func (g *generator) nodeMeta() stock.Meta {
-	return stock.Meta{Key: g.numbered("node-", len(g.steps)), Deadline: g.deadline()}
+func (g *generator) nodeMeta() ledger.Meta {
+	return ledger.Meta{Key: g.numbered("node-", len(g.steps)), Deadline: g.deadline()}
 }
 
 func (g *generator) deadline() stock.Time {
@@ -96,8 +97,8 @@ func (g *generator) deadline() stock.Time {
 	}
 }
 
-func (g *generator) place() stock.Command {
-	c := &stock.Place{Meta: g.meta(), SKU: g.sku(), User: g.numbered("u", g.roll(3)), Amount: g.amount(0)}
+func (g *generator) place() ledger.Command {
+	c := &ledger.Place{Meta: g.meta(), SKU: g.sku(), User: g.numbered("u", g.roll(3)), Amount: g.amount(0)}
 	c.Qty = g.qty(g.oracle.Counters(c.SKU).Available)
 	if g.roll(5) == 4 {
 		c.ClientRef = "ref"
@@ -181,7 +182,7 @@ func open(o *stock.Order) bool { return o.State == stock.StateOpen }
 
 func sold(o *stock.Order) bool { return o.State == stock.StateConfirmed }
 
-func (g *generator) confirm() stock.Command {
+func (g *generator) confirm() ledger.Command {
 	match := pending
 	switch g.roll(4) {
 	case 2:
@@ -189,7 +190,7 @@ func (g *generator) confirm() stock.Command {
 	case 3:
 		match = g.short
 	}
-	c := &stock.Confirm{Meta: g.nodeMeta(), Order: g.order(match), PaymentID: g.numbered("p", g.roll(3))}
+	c := &ledger.Confirm{Meta: g.nodeMeta(), Order: g.order(match), PaymentID: g.numbered("p", g.roll(3))}
 	if refused := g.refused(c.Order); refused != nil && g.roll(3) != 0 {
 		c.PaymentID = oneOf(g, refused...)
 	}
@@ -213,15 +214,15 @@ func (g *generator) refused(id stock.OrderID) (payments []string) {
 	return payments
 }
 
-func (g *generator) cancel() stock.Command {
-	return &stock.Cancel{Meta: g.nodeMeta(), Order: g.order(pending), Reason: oneOf(g, "", "changed my mind")}
+func (g *generator) cancel() ledger.Command {
+	return &ledger.Cancel{Meta: g.nodeMeta(), Order: g.order(pending), Reason: oneOf(g, "", "changed my mind")}
 }
 
-func (g *generator) returnOrder() stock.Command {
-	c := &stock.Return{Meta: g.meta(), Order: g.order(sold), Restock: g.roll(3) != 2}
+func (g *generator) returnOrder() ledger.Command {
+	c := &ledger.Return{Meta: g.meta(), Order: g.order(sold), Restock: g.roll(3) != 2}
 	if g.roll(2) == 1 {
 		left := int64(0)
-		if o := g.oracle.Read(&stock.GetOrder{Order: c.Order}).Order; o != nil {
+		if o := g.oracle.Read(&ledger.GetOrder{Order: c.Order}).Order; o != nil {
 			left = o.Qty - o.ReturnedQty
 		}
 		c.Qty = g.qty(left)
@@ -229,8 +230,8 @@ func (g *generator) returnOrder() stock.Command {
 	return c
 }
 
-func (g *generator) adjust() stock.Command {
-	c := &stock.Adjust{Meta: g.meta(), SKU: g.sku(), Reason: oneOf(g, "", "count")}
+func (g *generator) adjust() ledger.Command {
+	c := &ledger.Adjust{Meta: g.meta(), SKU: g.sku(), Reason: oneOf(g, "", "count")}
 	row := g.oracle.Counters(c.SKU)
 	switch g.roll(8) {
 	case 4, 5, 6:
@@ -244,7 +245,7 @@ func (g *generator) adjust() stock.Command {
 }
 
 // squeeze removes the stock that an open order needs, or adds it back.
-func (g *generator) squeeze() stock.Command {
+func (g *generator) squeeze() ledger.Command {
 	ids := g.orders(g.short)
 	if len(ids) == 0 {
 		ids = g.orders(open)
@@ -252,8 +253,8 @@ func (g *generator) squeeze() stock.Command {
 	if len(ids) == 0 {
 		return g.adjust()
 	}
-	o := g.oracle.Read(&stock.GetOrder{Order: oneOf(g, ids...)}).Order
-	c := &stock.Adjust{Meta: g.nodeMeta(), SKU: o.SKU, Delta: o.Qty}
+	o := g.oracle.Read(&ledger.GetOrder{Order: oneOf(g, ids...)}).Order
+	c := &ledger.Adjust{Meta: g.nodeMeta(), SKU: o.SKU, Delta: o.Qty}
 	if available := g.oracle.Counters(o.SKU).Available; available >= o.Qty {
 		c.Delta = -oneOf(g, available, available-o.Qty+1)
 	}
@@ -261,15 +262,15 @@ func (g *generator) squeeze() stock.Command {
 }
 
 // create draws a new SKU, or an existing SKU with the same or a different spec.
-func (g *generator) create() stock.Command {
+func (g *generator) create() ledger.Command {
 	n := len(g.oracle.skus)
 	if n < len(g.skus()) && (n == 0 || g.roll(2) == 0) {
-		return &stock.Create{Meta: g.nodeMeta(), Spec: g.spec(g.skus()[n])}
+		return &ledger.Create{Meta: g.nodeMeta(), Spec: g.spec(g.skus()[n])}
 	}
 	spec := oneOf(g, g.oracle.skus...).creation
 	live, _ := g.oracle.find(spec.SKU)
 	if live == nil { // an altered spec could be invalid
-		return &stock.Create{Meta: g.nodeMeta(), Spec: spec}
+		return &ledger.Create{Meta: g.nodeMeta(), Spec: spec}
 	}
 	spec = live.creation
 	switch g.roll(6) {
@@ -286,7 +287,7 @@ func (g *generator) create() stock.Command {
 			spec.SKU = g.skus()[0]
 		}
 	}
-	return &stock.Create{Meta: g.nodeMeta(), Spec: spec}
+	return &ledger.Create{Meta: g.nodeMeta(), Spec: spec}
 }
 
 func (g *generator) spec(name string) stock.Spec {
@@ -344,8 +345,8 @@ func (g *generator) opening() stock.Time {
 	return g.at.Now - 5 + stock.Time(g.roll(30))
 }
 
-func (g *generator) update() stock.Command {
-	c := &stock.Update{Meta: g.nodeMeta(), SKU: g.sku()}
+func (g *generator) update() ledger.Command {
+	c := &ledger.Update{Meta: g.nodeMeta(), SKU: g.sku()}
 	p := &c.Patch
 	switch g.roll(6) {
 	case 0:

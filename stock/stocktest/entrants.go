@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // RandomAllocations is like RandomCounts, but most SKUs have ranks, waves or a waitlist. Depending
@@ -85,13 +86,13 @@ func (g *generator) seed() stock.Hash {
 }
 
 // addSeed gives a ranked creation its seed. A copy of an earlier command keeps the seed.
-func (g *generator) addSeed(command stock.Command) {
+func (g *generator) addSeed(command ledger.Command) {
 	switch c := command.(type) {
-	case *stock.Create:
+	case *ledger.Create:
 		if c.Spec.Allocation != stock.AllocationFirstCome && c.Seed == (stock.Hash{}) {
 			c.Seed = g.seed()
 		}
-	case *stock.Upsert:
+	case *ledger.Upsert:
 		if c.Patch.Allocation != nil && c.Seed == (stock.Hash{}) {
 			c.Seed = g.seed()
 		}
@@ -99,9 +100,9 @@ func (g *generator) addSeed(command stock.Command) {
 }
 
 // options draws the options of an order. Most of them suit the SKU.
-func (g *generator) options(name string) *stock.PlaceOptions {
+func (g *generator) options(name string) *ledger.PlaceOptions {
 	spec := g.oracle.Counters(name).Spec
-	o := stock.PlaceOptions{Waitlist: g.roll(3) != 2 && spec.ClosesAt != 0 && spec.Mode == stock.ModeHold}
+	o := ledger.PlaceOptions{Waitlist: g.roll(3) != 2 && spec.ClosesAt != 0 && spec.Mode == stock.ModeHold}
 	if waves := spec.Waves.List(); len(waves) > 0 {
 		o.Wave = oneOf(g, waves...).Name
 	}
@@ -112,13 +113,13 @@ func (g *generator) options(name string) *stock.PlaceOptions {
 	case 36:
 		o.Waitlist = true
 	case 37:
-		o = stock.PlaceOptions{Line: true}
+		o = ledger.PlaceOptions{Line: true}
 	case 38:
 		o.Wave = oneOf(g, "", "near", "other")
 	case 39:
 		o.Score++
 	}
-	if o == (stock.PlaceOptions{}) {
+	if o == (ledger.PlaceOptions{}) {
 		return nil
 	}
 	return &o
@@ -131,7 +132,7 @@ func onceEntered(o *stock.Order) bool { return o.Entry != nil }
 func heldWinner(o *stock.Order) bool { return o.State == stock.StateHeld && o.Entry != nil }
 
 // entryCommand draws an entry, a step of the leader, or something that changes who is next.
-func (g *generator) entryCommand() stock.Command {
+func (g *generator) entryCommand() ledger.Command {
 	if len(g.oracle.skus) == 0 {
 		return g.create()
 	}
@@ -142,11 +143,11 @@ func (g *generator) entryCommand() stock.Command {
 	name := s.row.SKU
 	switch k := g.roll(44); {
 	case s.deleted():
-		return &stock.Create{Meta: g.nodeMeta(), Spec: g.spec(name)}
+		return &ledger.Create{Meta: g.nodeMeta(), Spec: g.spec(name)}
 	case k < 24 && s.nextStep(g.at) != nil:
-		return &stock.Expire{SKU: name}
+		return &ledger.Expire{SKU: name}
 	case k < 12 && s.draw.state == stock.DrawSealed, k == 24:
-		return &stock.SubmitDraw{Meta: g.nodeMeta(), SKU: name, PublicValue: oneOf(g, "7", "7", "8")}
+		return &ledger.SubmitDraw{Meta: g.nodeMeta(), SKU: name, PublicValue: oneOf(g, "7", "7", "8")}
 	case k < 24 && s.ended(g.at.Now), k == 25:
 		return g.windUp(s)
 	case k < 26:
@@ -155,23 +156,23 @@ func (g *generator) entryCommand() stock.Command {
 		}
 		return g.enter(name)
 	case k < 29:
-		return &stock.Cancel{Meta: g.nodeMeta(), Order: g.order(oneOf(g, entered, heldWinner))}
+		return &ledger.Cancel{Meta: g.nodeMeta(), Order: g.order(oneOf(g, entered, heldWinner))}
 	case k < 32:
-		return &stock.Confirm{Meta: g.nodeMeta(), Order: g.order(oneOf(g, heldWinner, heldWinner, onceEntered)), PaymentID: g.numbered("p", g.roll(3))}
+		return &ledger.Confirm{Meta: g.nodeMeta(), Order: g.order(oneOf(g, heldWinner, heldWinner, onceEntered)), PaymentID: g.numbered("p", g.roll(3))}
 	case k < 35:
-		return &stock.Pay{Meta: g.nodeMeta(), Order: g.order(oneOf(g, onceEntered, expired, expired)), PaymentID: g.numbered("p", g.roll(3))}
+		return &ledger.Pay{Meta: g.nodeMeta(), Order: g.order(oneOf(g, onceEntered, expired, expired)), PaymentID: g.numbered("p", g.roll(3))}
 	case k < 37:
-		return &stock.Adjust{Meta: g.nodeMeta(), SKU: name, Delta: 1 + int64(g.roll(3))}
+		return &ledger.Adjust{Meta: g.nodeMeta(), SKU: name, Delta: 1 + int64(g.roll(3))}
 	case k < 39:
-		return &stock.Return{Meta: g.meta(), Order: g.order(oneOf(g, sold, onceEntered)), Qty: int64(g.roll(2)), Restock: true}
+		return &ledger.Return{Meta: g.meta(), Order: g.order(oneOf(g, sold, onceEntered)), Qty: int64(g.roll(2)), Restock: true}
 	case k < 41 && len(s.rows) > 0:
 		return g.placeAgain(name, oneOf(g, s.rows...))
 	}
-	return &stock.Update{Meta: g.nodeMeta(), SKU: name, Patch: g.timePatch(s)}
+	return &ledger.Update{Meta: g.nodeMeta(), SKU: name, Patch: g.timePatch(s)}
 }
 
-func (g *generator) enter(name string) stock.Command {
-	c := &stock.Place{
+func (g *generator) enter(name string) ledger.Command {
+	c := &ledger.Place{
 		Meta: g.meta(), SKU: name, User: g.numbered("u", g.roll(6)), Qty: oneOf[int64](g, 1, 1, 1, 2, 2, 3), Options: g.options(name),
 		Amount: g.amount(0),
 	}
@@ -185,31 +186,31 @@ func (g *generator) enter(name string) stock.Command {
 }
 
 // placeAgain draws the retry of an order, which may have won since.
-func (g *generator) placeAgain(name string, r *row) stock.Command {
+func (g *generator) placeAgain(name string, r *row) ledger.Command {
 	o := r.first
-	return &stock.Place{
-		Meta: stock.Meta{Caller: o.Caller, Key: cmp.Or(o.Key, "k0"), Deadline: g.deadline(), Retry: true},
+	return &ledger.Place{
+		Meta: ledger.Meta{Caller: o.Caller, Key: cmp.Or(o.Key, "k0"), Deadline: g.deadline(), Retry: true},
 		SKU:  name, User: cmp.Or(o.User, "u0"), Qty: max(o.Qty, 1), ClientRef: o.ClientRef, Amount: o.Amount,
-		Options: &stock.PlaceOptions{Score: r.entry().Score, Wave: r.entry().Wave, Waitlist: true},
+		Options: &ledger.PlaceOptions{Score: r.entry().Score, Wave: r.entry().Wave, Waitlist: true},
 	}
 }
 
 // windUp draws the next step towards deleting a SKU that has ended.
-func (g *generator) windUp(s *sku) stock.Command {
+func (g *generator) windUp(s *sku) ledger.Command {
 	if r := s.earliest(); r != nil && g.roll(4) != 3 {
-		return &stock.Cancel{Meta: g.nodeMeta(), Order: r.order.ID}
+		return &ledger.Cancel{Meta: g.nodeMeta(), Order: r.order.ID}
 	}
 	if g.roll(3) == 2 {
-		return &stock.FlushSpan{Index: g.at.Index - uint64(g.roll(2)), First: 1, Last: math.MaxUint32}
+		return &ledger.FlushSpan{Index: g.at.Index - uint64(g.roll(2)), First: 1, Last: math.MaxUint32}
 	}
 	switch g.roll(4) {
 	case 2:
-		return &stock.Delete{Meta: g.nodeMeta(), SKU: s.row.SKU, Purge: g.roll(2) == 1}
+		return &ledger.Delete{Meta: g.nodeMeta(), SKU: s.row.SKU, Purge: g.roll(2) == 1}
 	case 3:
 		g.at.Index++
 		g.at.Now = max(g.at.Now, s.row.ClosesAt.Add(s.row.DeleteAfterMS-int64(g.roll(2))))
 	}
-	return &stock.Delete{Meta: g.nodeMeta(), SKU: s.row.SKU, Purge: true, Number: max(1, s.row.Number-uint32(g.roll(6)/5))}
+	return &ledger.Delete{Meta: g.nodeMeta(), SKU: s.row.SKU, Purge: true, Number: max(1, s.row.Number-uint32(g.roll(6)/5))}
 }
 
 // timePatch draws a change that entrants could suffer from.

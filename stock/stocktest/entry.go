@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 func (s *sku) ranked() bool { return s.row.Allocation != stock.AllocationFirstCome }
@@ -36,7 +37,9 @@ func (r *row) changeEntry(change func(*stock.Entry)) {
 // holdStart returns the time from which max_hold_ms counts.
 func (r *row) holdStart() stock.Time { return cmp.Or(r.entry().WonAt, r.order.CreatedAt) }
 
-func optionsOf(c *stock.Place) stock.PlaceOptions { return *cmp.Or(c.Options, new(stock.PlaceOptions)) }
+func optionsOf(c *ledger.Place) ledger.PlaceOptions {
+	return *cmp.Or(c.Options, new(ledger.PlaceOptions))
+}
 
 // waves returns the waves, each with the time at which it opens.
 func (s *sku) waves() []stock.Wave {
@@ -172,7 +175,7 @@ func notInCart() stock.Outcome {
 }
 
 // entryOf returns what a new order records of its options, or nil.
-func (s *sku) entryOf(c *stock.Place, enters bool) *stock.Entry {
+func (s *sku) entryOf(c *ledger.Place, enters bool) *stock.Entry {
 	o, scored := optionsOf(c), s.row.Allocation == stock.AllocationScore
 	if !enters && !scored && o.Wave == "" {
 		return nil
@@ -180,7 +183,7 @@ func (s *sku) entryOf(c *stock.Place, enters bool) *stock.Entry {
 	return &stock.Entry{Score: o.Score, Scored: scored, Wave: o.Wave, Incentive: s.wave(o.Wave).Incentive}
 }
 
-func (s *sku) enter(issuer stock.Issuer, at stock.Position, c *stock.Place) stock.Outcome {
+func (s *sku) enter(issuer stock.Issuer, at stock.Position, c *ledger.Place) stock.Outcome {
 	order := s.orderOf(at, c)
 	order.State, order.Entry = stock.StateEntered, s.entryOf(c, true)
 	r := s.add(issuer, order, false)

@@ -11,6 +11,7 @@ import (
 	"slices"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // poolNames are the SKUs from which skuNames may draw.
@@ -28,18 +29,18 @@ func RandomCarts(seed uint64, n int) []Step {
 type network struct {
 	// inFlight is in the order of sending. sent has all steps, because a copy may arrive at any
 	// time.
-	inFlight, sent []stock.Command
+	inFlight, sent []ledger.Command
 	rounds         []*round
 }
 
 // round is a node that waits for the votes of a transaction or the acknowledgements of a decision.
 type round struct {
-	missing []stock.Command
+	missing []ledger.Command
 	// passed is sent when no response is missing, and failed after a vote against the commit.
-	passed, failed stock.Command
+	passed, failed ledger.Command
 }
 
-func (g *generator) send(c stock.Command) {
+func (g *generator) send(c ledger.Command) {
 	if g.roll(30) == 29 {
 		c.Head().Deadline = g.deadline()
 	}
@@ -47,11 +48,11 @@ func (g *generator) send(c stock.Command) {
 }
 
 // react sends the steps that follow an outcome.
-func (g *generator) react(c stock.Command, out stock.Outcome) {
+func (g *generator) react(c ledger.Command, out stock.Outcome) {
 	for _, r := range g.rounds {
 		switch i := slices.Index(r.missing, c); {
 		case i < 0:
-		case out.Code == stock.OK, r.failed == nil && stock.Acknowledges(out.Code):
+		case out.Code == stock.OK, r.failed == nil && ledger.Acknowledges(out.Code):
 			r.missing = slices.Delete(r.missing, i, i+1)
 			if len(r.missing) == 0 {
 				g.send(r.passed)
@@ -61,10 +62,10 @@ func (g *generator) react(c stock.Command, out stock.Outcome) {
 		}
 	}
 	if t := out.Transaction; t != nil {
-		r := &round{passed: t.Decide(true), failed: t.Decide(false)}
+		r := &round{passed: ledger.NewDecide(t, true), failed: ledger.NewDecide(t, false)}
 		coordinator, _ := g.oracle.numbered(t.Order)
 		for _, voter := range t.Voters {
-			r.missing = append(r.missing, t.Prepare(voter, coordinator.byID(t.Order).order.User, g.ticket(voter.SKU)))
+			r.missing = append(r.missing, ledger.NewPrepare(t, voter, coordinator.byID(t.Order).order.User, g.ticket(voter.SKU)))
 		}
 		g.start(r)
 		if g.roll(10) == 9 { // a vote takes too long
@@ -78,9 +79,9 @@ func (g *generator) deliverDecision(d *stock.Decision) {
 	if d == nil {
 		return
 	}
-	r := &round{passed: d.Done()}
+	r := &round{passed: ledger.NewDone(d)}
 	for _, to := range d.To {
-		r.missing = append(r.missing, d.Resolve(to))
+		r.missing = append(r.missing, ledger.NewResolve(d, to))
 	}
 	g.start(r)
 }
@@ -93,7 +94,7 @@ func (g *generator) start(r *round) {
 }
 
 // arrival removes a step from the network: usually the oldest, or else any. It may be lost.
-func (g *generator) arrival() (c stock.Command, lost bool) {
+func (g *generator) arrival() (c ledger.Command, lost bool) {
 	i := 0
 	if g.roll(3) == 2 {
 		i = g.roll(len(g.inFlight))
@@ -104,7 +105,7 @@ func (g *generator) arrival() (c stock.Command, lost bool) {
 }
 
 // cartCommand delivers some steps, and then draws a request of a buyer or the copy of a step.
-func (g *generator) cartCommand() stock.Command {
+func (g *generator) cartCommand() ledger.Command {
 	for n := oneOf(g, 12, 0, 1, 2, 4); n > 0 && len(g.inFlight) > 0; n-- {
 		if c, lost := g.arrival(); !lost {
 			g.emit(c)
@@ -125,7 +126,7 @@ func (g *generator) cartCommand() stock.Command {
 		for _, r := range s.rows { // the resolver
 			g.deliverDecision(r.decision())
 		}
-		return &stock.Expire{SKU: s.row.SKU}
+		return &ledger.Expire{SKU: s.row.SKU}
 	case k < 33:
 		return g.contend()
 	case k < 35:
@@ -141,12 +142,12 @@ func heldOrder(o *stock.Order) bool { return pending(o) && !o.IsParticipant() }
 func soldOrder(o *stock.Order) bool { return sold(o) && !o.IsParticipant() }
 
 // disturb draws a fence or a freeze for a recent step, or a copy whose step 1 had another result.
-func (g *generator) disturb() stock.Command {
+func (g *generator) disturb() ledger.Command {
 	for _, c := range slices.Backward(g.sent) {
-		if vote, ok := c.(*stock.Prepare); ok && g.roll(6) == 5 {
-			return &stock.Freeze{Meta: g.nodeMeta(), SKU: vote.To.SKU, Frozen: true}
+		if vote, ok := c.(*ledger.Prepare); ok && g.roll(6) == 5 {
+			return &ledger.Freeze{Meta: g.nodeMeta(), SKU: vote.To.SKU, Frozen: true}
 		}
-		first, ok := c.(*stock.BeginPlace)
+		first, ok := c.(*ledger.BeginPlace)
 		if !ok {
 			continue
 		}
@@ -154,29 +155,29 @@ func (g *generator) disturb() stock.Command {
 		own := stock.Part{Address: stock.Address{SKU: again.SKU, Number: g.oracle.Counters(again.SKU).Number}, Qty: 1}
 		switch g.roll(4) {
 		case 0:
-			return &stock.Fence{Meta: first.Meta, SKU: first.SKU}
+			return &ledger.Fence{Meta: first.Meta, SKU: first.SKU}
 		case 1:
-			again.Plan = stock.Plan{Refusal: &stock.Refusal{SKU: again.SKU, Code: stock.SoldOut}}
+			again.Plan = ledger.Plan{Refusal: &stock.Refusal{SKU: again.SKU, Code: stock.SoldOut}}
 			return &again
 		case 2: // The SKU was created again.
 			own.Number++
 		}
-		again.Plan = stock.Plan{Contents: stock.Contents{Parts: []stock.Part{own}}, HoldTTLMS: 50, MaxHoldMS: 50}
+		again.Plan = ledger.Plan{Contents: stock.Contents{Parts: []stock.Part{own}}, HoldTTLMS: 50, MaxHoldMS: 50}
 		return &again
 	}
 	return g.beginPlace()
 }
 
 // contend draws a late payment or an order for a SKU that has prepared units.
-func (g *generator) contend() stock.Command {
-	c := g.place().(*stock.Place)
+func (g *generator) contend() ledger.Command {
+	c := g.place().(*ledger.Place)
 	for _, s := range g.oracle.skus {
 		if s.votes() == 0 {
 			continue
 		}
 		for _, r := range s.rows {
 			if expired(&r.order) && r.order.Cart == nil && g.roll(2) == 0 {
-				return &stock.Pay{Meta: g.nodeMeta(), Order: r.order.ID, PaymentID: g.numbered("p", len(g.steps))}
+				return &ledger.Pay{Meta: g.nodeMeta(), Order: r.order.ID, PaymentID: g.numbered("p", len(g.steps))}
 			}
 		}
 		c.SKU, c.Qty, c.Ticket = s.row.SKU, oneOf(g, 1, s.row.Available+1), g.ticket(s.row.SKU)
@@ -193,38 +194,38 @@ func (g *generator) ticket(name string) *stock.Ticket {
 	return &stock.Ticket{Queue: s.queue.id, QueuePosition: stock.QueuePosition{Cohort: oneOf(g, 0, max(s.queue.serving.Cohort, 1)-1)}}
 }
 
-func (g *generator) line() stock.Line {
+func (g *generator) line() ledger.Line {
 	name := oneOf(g, g.skus()...)
-	return stock.Line{SKU: name, Qty: oneOf(g, 1, 1, 1, 2, 2, 3, min(g.oracle.Counters(name).Available, 9)+1), Optional: g.roll(5) == 4}
+	return ledger.Line{SKU: name, Qty: oneOf(g, 1, 1, 1, 2, 2, 3, min(g.oracle.Counters(name).Available, 9)+1), Optional: g.roll(5) == 4}
 }
 
 // pricedLines sorts the lines, and gives some of them an amount.
-func (g *generator) pricedLines(wanted map[string]stock.Line) []stock.Line {
-	lines := slices.SortedFunc(maps.Values(wanted), func(a, b stock.Line) int { return cmp.Compare(a.SKU, b.SKU) })
+func (g *generator) pricedLines(wanted map[string]ledger.Line) []ledger.Line {
+	lines := slices.SortedFunc(maps.Values(wanted), func(a, b ledger.Line) int { return cmp.Compare(a.SKU, b.SKU) })
 	for i := range lines {
 		lines[i].Amount = g.amount(i)
 	}
 	return lines
 }
 
-func (g *generator) beginPlace() stock.Command {
-	wanted := map[string]stock.Line{}
+func (g *generator) beginPlace() ledger.Command {
+	wanted := map[string]ledger.Line{}
 	for range 2 + g.roll(2) {
 		line := g.line()
 		wanted[line.SKU] = line
 	}
 	lines := g.pricedLines(wanted)
-	coordinator := &lines[max(0, slices.IndexFunc(lines, func(l stock.Line) bool { return !l.Optional }))]
+	coordinator := &lines[max(0, slices.IndexFunc(lines, func(l ledger.Line) bool { return !l.Optional }))]
 	coordinator.Optional = false
-	c := &stock.BeginPlace{
-		Meta: g.meta(), SKU: coordinator.SKU, User: g.numbered("u", g.roll(3)), ClientRef: oneOf(g, "", "ref"), Lines: stock.DigestLines(lines),
+	c := &ledger.BeginPlace{
+		Meta: g.meta(), SKU: coordinator.SKU, User: g.numbered("u", g.roll(3)), ClientRef: oneOf(g, "", "ref"), Lines: ledger.DigestLines(lines),
 	}
 	c.Plan = g.plan(&stock.Order{SKU: c.SKU, User: c.User, Caller: c.Caller}, lines)
 	return g.sendBegin(c)
 }
 
 // sendBegin usually returns c, but may delay it, so that its plan is stale.
-func (g *generator) sendBegin(c stock.Command) stock.Command {
+func (g *generator) sendBegin(c ledger.Command) ledger.Command {
 	if g.roll(8) == 7 {
 		g.send(c)
 		return oneOf(g, g.place, g.adjust, g.beginPlace)()
@@ -233,23 +234,23 @@ func (g *generator) sendBegin(c stock.Command) stock.Command {
 	return c
 }
 
-func (g *generator) beginChange() stock.Command {
-	o := g.oracle.Read(&stock.GetOrder{Order: oneOf(g, g.orders(heldOrder)...)}).Order
-	wanted := map[string]stock.Line{}
+func (g *generator) beginChange() ledger.Command {
+	o := g.oracle.Read(&ledger.GetOrder{Order: oneOf(g, g.orders(heldOrder)...)}).Order
+	wanted := map[string]ledger.Line{}
 	for _, p := range o.Parts() {
 		if !p.Pool && g.roll(4) != 3 {
-			wanted[p.SKU] = stock.Line{SKU: p.SKU, Qty: max(1, min(p.Qty, 9)+oneOf[int64](g, 0, 1, -1)), Optional: g.roll(5) == 4}
+			wanted[p.SKU] = ledger.Line{SKU: p.SKU, Qty: max(1, min(p.Qty, 9)+oneOf[int64](g, 0, 1, -1)), Optional: g.roll(5) == 4}
 		}
 	}
 	if line := g.line(); len(wanted) == 0 || g.roll(2) == 1 && !slices.Contains(g.pools(), o.SKU) {
 		wanted[line.SKU] = line
 	}
 	lines := g.pricedLines(wanted)
-	c := &stock.BeginChange{Meta: g.meta(), Order: o.ID, Revision: o.Link().Revision, Plan: g.plan(o, lines)}
+	c := &ledger.BeginChange{Meta: g.meta(), Order: o.ID, Revision: o.Link().Revision, Plan: g.plan(o, lines)}
 	switch g.roll(16) {
 	case 15:
 		c.Order = g.order(pending)
-		c.Plan = stock.Plan{}
+		c.Plan = ledger.Plan{}
 	case 14:
 		c.Revision--
 	case 13, 12:
@@ -261,8 +262,8 @@ func (g *generator) beginChange() stock.Command {
 
 // plan is step 1 for an order, which has no ID if it is new. Some plans skip the checks, as if the
 // SKUs had changed since.
-func (g *generator) plan(o *stock.Order, lines []stock.Line) stock.Plan {
-	p, checked := stock.Plan{Ticket: g.ticket(o.SKU)}, g.roll(4) != 3
+func (g *generator) plan(o *stock.Order, lines []ledger.Line) ledger.Plan {
+	p, checked := ledger.Plan{Ticket: g.ticket(o.SKU)}, g.roll(4) != 3
 	parts := map[string]stock.Part{}
 	for _, line := range lines {
 		row := g.oracle.Counters(line.SKU)
@@ -271,7 +272,7 @@ func (g *generator) plan(o *stock.Order, lines []stock.Line) stock.Plan {
 		switch {
 		case no == nil, !checked && no.Code != stock.SKUNotFound:
 		case !line.Optional:
-			return stock.Plan{Refusal: no}
+			return ledger.Plan{Refusal: no}
 		default:
 			p.Dropped, line.Qty = append(p.Dropped, stock.DroppedLine{SKU: line.SKU, Code: no.Code}), has
 		}
@@ -303,13 +304,13 @@ func (g *generator) plan(o *stock.Order, lines []stock.Line) stock.Plan {
 
 // checkLine returns the refusal of a line or of one of its pools, or nil. parts has the earlier
 // lines.
-func (g *generator) checkLine(o *stock.Order, line stock.Line, has int64, parts map[string]stock.Part) (first *stock.Refusal) {
+func (g *generator) checkLine(o *stock.Order, line ledger.Line, has int64, parts map[string]stock.Part) (first *stock.Refusal) {
 	if line.Qty <= has {
 		return nil
 	}
 	for _, name := range append(g.oracle.Counters(line.SKU).Pools.Names(), line.SKU) {
-		ask := stock.Ask{Order: o.ID, User: o.User, Qty: parts[name].Qty + line.Qty, Pool: name != line.SKU, Ticket: g.ticket(name)}
-		out := g.oracle.Check(g.at.Now, &stock.Check{SKU: name, Caller: o.Caller, Ask: ask})
+		ask := ledger.Ask{Order: o.ID, User: o.User, Qty: parts[name].Qty + line.Qty, Pool: name != line.SKU, Ticket: g.ticket(name)}
+		out := g.oracle.Check(g.at.Now, &ledger.Check{SKU: name, Caller: o.Caller, Ask: ask})
 		if out.Code.Refused() && (first == nil || out.Code == stock.SKUNotFound) {
 			first = &stock.Refusal{SKU: name, Code: out.Code, Detail: out.Detail}
 		}
@@ -318,24 +319,24 @@ func (g *generator) checkLine(o *stock.Order, line stock.Line, has int64, parts 
 }
 
 // settleCart draws a payment, a cancellation or an extension of an unpaid order.
-func (g *generator) settleCart() stock.Command {
-	o := g.oracle.Read(&stock.GetOrder{Order: oneOf(g, g.orders(heldOrder)...)}).Order
+func (g *generator) settleCart() ledger.Command {
+	o := g.oracle.Read(&ledger.GetOrder{Order: oneOf(g, g.orders(heldOrder)...)}).Order
 	payment, revision := g.numbered("p", g.roll(3)), oneOf(g, o.Link().Revision, 0, 1, 2)
 	switch g.roll(6) {
 	case 0, 1:
-		return &stock.Pay{Meta: g.nodeMeta(), Order: o.ID, PaymentID: payment, Revision: revision}
+		return &ledger.Pay{Meta: g.nodeMeta(), Order: o.ID, PaymentID: payment, Revision: revision}
 	case 2, 3:
-		return &stock.Confirm{Meta: g.nodeMeta(), Order: o.ID, PaymentID: payment, Revision: revision}
+		return &ledger.Confirm{Meta: g.nodeMeta(), Order: o.ID, PaymentID: payment, Revision: revision}
 	case 4:
-		return &stock.Cancel{Meta: g.nodeMeta(), Order: o.ID}
+		return &ledger.Cancel{Meta: g.nodeMeta(), Order: o.ID}
 	}
-	return &stock.Amend{Meta: g.nodeMeta(), Order: o.ID, ExpiresAt: o.ExpiresAt + oneOf[stock.Time](g, 5, 3000, 20_000)}
+	return &ledger.Amend{Meta: g.nodeMeta(), Order: o.ID, ExpiresAt: o.ExpiresAt + oneOf[stock.Time](g, 5, 3000, 20_000)}
 }
 
-func (g *generator) returnLine() stock.Command {
-	o := g.oracle.Read(&stock.GetOrder{Order: oneOf(g, g.orders(soldOrder)...)}).Order
+func (g *generator) returnLine() ledger.Command {
+	o := g.oracle.Read(&ledger.GetOrder{Order: oneOf(g, g.orders(soldOrder)...)}).Order
 	part := oneOf(g, o.Parts()...)
-	return &stock.Return{
+	return &ledger.Return{
 		Meta: g.meta(), Order: o.ID, SKU: oneOf(g, part.SKU, part.SKU, part.SKU, ""), Qty: oneOf(g, 1, 0, 0, part.Qty), Restock: g.roll(3) != 2,
 	}
 }

@@ -5,13 +5,14 @@ import (
 	"strconv"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // erasedPrefix starts the alias of an erased user.
 const erasedPrefix = "\x00erased "
 
 // erase empties a name in every SKU of the shard. Only an executed erasure is remembered.
-func (o *Oracle) erase(at stock.Position, c *stock.EraseUser) stock.Outcome {
+func (o *Oracle) erase(at stock.Position, c *ledger.EraseUser) stock.Outcome {
 	if seen, ok := o.done[scopeOf(&c.Meta)]; ok && at.Now < seen.until {
 		return seen.replay()
 	}
@@ -70,8 +71,8 @@ func RandomErasures(seed uint64, n int) []Step {
 }
 
 // eraseUser draws the erasure of a user, who usually has orders.
-func (g *generator) eraseUser() stock.Command {
-	c := &stock.EraseUser{Meta: g.nodeMeta(), Partition: home[0], User: g.numbered("u", g.roll(4))}
+func (g *generator) eraseUser() ledger.Command {
+	c := &ledger.EraseUser{Meta: g.nodeMeta(), Partition: home[0], User: g.numbered("u", g.roll(4))}
 	if g.roll(20) == 19 {
 		c.Partition = stock.PartitionOf(farSKU)
 	}

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 	"holdfast/stock/stocktest"
 )
 
@@ -33,11 +34,11 @@ func newFixture(t *testing.T, tea stock.Spec) *fixture {
 	g := &fixture{t: t, o: stocktest.NewOracle(), at: stock.Position{Now: t0}}
 	settings := stock.DefaultSettings()
 	settings.RetentionMS, settings.SoldRetentionMS = 100, 100
-	g.do(&stock.Init{Epoch: 3, Issuer: 3, Partitions: allPartitions(), Settings: settings})
+	g.do(&ledger.Init{Epoch: 3, Issuer: 3, Partitions: allPartitions(), Settings: settings})
 	if !stock.IsShadow(tea.SKU) {
 		tea.SKU = "tea"
 	}
-	g.code(g.do(&stock.Create{Meta: stock.Meta{Key: "c"}, Spec: tea, Seed: stock.Hash{1}}), stock.OK)
+	g.code(g.do(&ledger.Create{Meta: ledger.Meta{Key: "c"}, Spec: tea, Seed: stock.Hash{1}}), stock.OK)
 	return g
 }
 
@@ -45,11 +46,11 @@ func tea(mode stock.Mode, units int64) stock.Spec {
 	return stock.Spec{Stock: units, Mode: mode, HoldTTLMS: 50, MaxQty: 10}
 }
 
-func (g *fixture) do(c stock.Command) stock.Outcome {
+func (g *fixture) do(c ledger.Command) stock.Outcome {
 	g.at.Index++
 	saved := reflect.New(reflect.TypeOf(c).Elem()) // tests modify and resend commands
 	saved.Elem().Set(reflect.ValueOf(c).Elem())
-	g.steps = append(g.steps, stocktest.Step{At: g.at, Command: saved.Interface().(stock.Command)})
+	g.steps = append(g.steps, stocktest.Step{At: g.at, Command: saved.Interface().(ledger.Command)})
 	outcome, meant := g.o.Apply(g.at, c)
 	if meant != (c.Head() != nil) {
 		g.t.Helper()
@@ -61,7 +62,7 @@ func (g *fixture) do(c stock.Command) stock.Outcome {
 func (g *fixture) now(t stock.Time) { g.at.Now = t }
 
 func (g *fixture) place(key, user string, qty int64) stock.Outcome {
-	return g.do(&stock.Place{Meta: stock.Meta{Key: key}, SKU: "tea", User: user, Qty: qty})
+	return g.do(&ledger.Place{Meta: ledger.Meta{Key: key}, SKU: "tea", User: user, Qty: qty})
 }
 
 // buy places an order that must be accepted.
@@ -73,18 +74,18 @@ func (g *fixture) buy(key, user string, qty int64) stock.OrderID {
 }
 
 func (g *fixture) confirm(id stock.OrderID, payment string) stock.Outcome {
-	return g.do(&stock.Confirm{Order: id, PaymentID: payment})
+	return g.do(&ledger.Confirm{Order: id, PaymentID: payment})
 }
 
-func (g *fixture) cancel(id stock.OrderID) stock.Outcome { return g.do(&stock.Cancel{Order: id}) }
+func (g *fixture) cancel(id stock.OrderID) stock.Outcome { return g.do(&ledger.Cancel{Order: id}) }
 
 func (g *fixture) giveBack(key string, id stock.OrderID, qty int64, restock bool) stock.Outcome {
-	return g.do(&stock.Return{Meta: stock.Meta{Key: key}, Order: id, Qty: qty, Restock: restock})
+	return g.do(&ledger.Return{Meta: ledger.Meta{Key: key}, Order: id, Qty: qty, Restock: restock})
 }
 
 func (g *fixture) order(id stock.OrderID) stock.Order {
 	g.t.Helper()
-	outcome := g.o.Read(&stock.GetOrder{Order: id})
+	outcome := g.o.Read(&ledger.GetOrder{Order: id})
 	g.code(outcome, stock.OK)
 	return *outcome.Order
 }
@@ -137,17 +138,17 @@ func (g *fixture) settings(change func(*stock.Settings)) {
 	s := stock.DefaultSettings()
 	s.RetentionMS, s.SoldRetentionMS = 100, 100
 	change(&s)
-	g.code(g.do(&stock.SetSettings{Settings: s}), stock.OK)
+	g.code(g.do(&ledger.SetSettings{Settings: s}), stock.OK)
 }
 
 func (g *fixture) freeze(frozen bool) {
 	g.t.Helper()
-	g.code(g.do(&stock.Freeze{SKU: "tea", Frozen: frozen}), stock.OK)
+	g.code(g.do(&ledger.Freeze{SKU: "tea", Frozen: frozen}), stock.OK)
 }
 
 func (g *fixture) update(p stock.Patch) {
 	g.t.Helper()
-	g.code(g.do(&stock.Update{SKU: "tea", Patch: p}), stock.OK)
+	g.code(g.do(&ledger.Update{SKU: "tea", Patch: p}), stock.OK)
 }
 
 // fork returns a second oracle that has applied the same commands.

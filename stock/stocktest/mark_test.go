@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // left lists the counters of the orders in memory.
@@ -35,21 +36,21 @@ func TestFlushMarkEvictsSettledOrders(t *testing.T) {
 	g.code(g.confirm(a, "p"), stock.OK)
 	settledAt := g.at.Index
 	g.now(t0 + 99)
-	g.do(&stock.FlushSpan{Index: g.at.Index, Last: math.MaxUint32})
+	g.do(&ledger.FlushSpan{Index: g.at.Index, Last: math.MaxUint32})
 	g.leaves(1, 2) // not old enough
 	g.now(t0 + 100)
 	g.update(stock.Patch{ClosesAt: new(t0 + 120)})
-	g.do(&stock.FlushSpan{Index: g.at.Index, Last: math.MaxUint32})
+	g.do(&ledger.FlushSpan{Index: g.at.Index, Last: math.MaxUint32})
 	g.leaves(1, 2) // the sale is not over
 	g.update(stock.Patch{ClosesAt: new(stock.Time(0))})
-	g.do(&stock.FlushSpan{Index: settledAt - 1, Last: math.MaxUint32})
+	g.do(&ledger.FlushSpan{Index: settledAt - 1, Last: math.MaxUint32})
 	g.leaves(1, 2) // not flushed
-	g.do(&stock.FlushSpan{Index: settledAt, Last: math.MaxUint32})
+	g.do(&ledger.FlushSpan{Index: settledAt, Last: math.MaxUint32})
 	g.leaves(2) // b is due but not yet released
 
-	g.code(g.o.Read(&stock.GetOrder{Order: a}), stock.OrderNotFound)
+	g.code(g.o.Read(&ledger.GetOrder{Order: a}), stock.OrderNotFound)
 	g.code(g.confirm(a, "p"), stock.OrderNotFound)
-	g.code(g.o.Read(&stock.GetOutcome{SKU: "tea", Key: "a"}), stock.OutcomeNotSeen)
+	g.code(g.o.Read(&ledger.GetOutcome{SKU: "tea", Key: "a"}), stock.OutcomeNotSeen)
 	g.units(6, 1, 2)
 	if g.buy("a", "v", 1).Counter != 3 {
 		t.Error("a reused key must get the next counter")
@@ -60,7 +61,7 @@ func TestFlushMarkEvictsSettledOrders(t *testing.T) {
 	g.update(stock.Patch{ClosesAt: new(t0 + 101)})
 	g.code(g.cancel(b), stock.InvalidState)
 	g.now(t0 + 200)
-	g.do(&stock.FlushSpan{Index: g.at.Index, Last: math.MaxUint32})
+	g.do(&ledger.FlushSpan{Index: g.at.Index, Last: math.MaxUint32})
 	g.leaves(3)
 }
 
@@ -73,7 +74,7 @@ func TestLimitOutlivesTheOrder(t *testing.T) {
 	g.code(g.giveBack("r", a, 1, true), stock.OK)
 	g.code(g.cancel(b), stock.OK)
 	g.now(t0 + 100)
-	g.do(&stock.FlushSpan{Index: g.at.Index, Last: math.MaxUint32})
+	g.do(&ledger.FlushSpan{Index: g.at.Index, Last: math.MaxUint32})
 	g.leaves()
 	g.refused(g.place("c", "u", 4), stock.LimitExceeded, stock.Detail{Limit: 5, Used: 2})
 	g.buy("c", "u", 3)
@@ -84,15 +85,15 @@ func TestRowsAreEvictedOldestFirst(t *testing.T) {
 	g.settings(func(s *stock.Settings) { s.EvictBatch = 2 })
 	a := g.buy("a", "u", 2)
 	g.buy("b", "u", 1)
-	g.code(g.do(&stock.Fence{Meta: stock.Meta{Key: "c"}, SKU: "tea"}), stock.OutcomeFenced)
+	g.code(g.do(&ledger.Fence{Meta: ledger.Meta{Key: "c"}, SKU: "tea"}), stock.OutcomeFenced)
 	g.buy("d", "u", 1)
 	g.now(t0 + 10)
 	g.code(g.giveBack("r", a, 1, true), stock.OK)
 	g.now(t0 + 200)
-	g.do(&stock.FlushSpan{Index: g.at.Index, Last: math.MaxUint32})
+	g.do(&ledger.FlushSpan{Index: g.at.Index, Last: math.MaxUint32})
 	g.leaves(1, 4) // b and the fence
 	g.buy("c", "u", 1)
-	g.do(&stock.FlushSpan{Index: g.at.Index, Last: math.MaxUint32})
+	g.do(&ledger.FlushSpan{Index: g.at.Index, Last: math.MaxUint32})
 	g.leaves(5)
 	if !g.keyIsFree("r") {
 		t.Error("a return key is forgotten with its order")
@@ -101,35 +102,35 @@ func TestRowsAreEvictedOldestFirst(t *testing.T) {
 	h := newFixture(t, tea(stock.ModeOnOrder, 9))
 	h.buy("a", "u", 1)
 	flushed := h.at.Index
-	h.code(h.do(&stock.Fence{Meta: stock.Meta{Key: "f"}, SKU: "tea"}), stock.OutcomeFenced)
+	h.code(h.do(&ledger.Fence{Meta: ledger.Meta{Key: "f"}, SKU: "tea"}), stock.OutcomeFenced)
 	h.buy("b", "u", 1)
-	h.code(h.do(&stock.Fence{Meta: stock.Meta{Key: "g"}, SKU: "tea"}), stock.OutcomeFenced)
+	h.code(h.do(&ledger.Fence{Meta: ledger.Meta{Key: "g"}, SKU: "tea"}), stock.OutcomeFenced)
 	h.now(t0 + 100)
-	h.do(&stock.FlushSpan{Index: flushed, Last: math.MaxUint32})
+	h.do(&ledger.FlushSpan{Index: flushed, Last: math.MaxUint32})
 	h.leaves(3)
 	// fences are never stored, so they need no flush
-	h.code(h.o.Read(&stock.GetOutcome{SKU: "tea", Key: "f"}), stock.OutcomeNotSeen)
+	h.code(h.o.Read(&ledger.GetOutcome{SKU: "tea", Key: "f"}), stock.OutcomeNotSeen)
 	// queued behind a row that must stay
-	h.code(h.o.Read(&stock.GetOutcome{SKU: "tea", Key: "g"}), stock.OutcomeFenced)
+	h.code(h.o.Read(&ledger.GetOutcome{SKU: "tea", Key: "g"}), stock.OutcomeFenced)
 }
 
 // keyIsFree tries a return under a key on a copy of the fixture.
 func (g *fixture) keyIsFree(key string) bool {
 	orders := g.o.Orders()
-	got, _ := g.fork().Apply(g.at, &stock.Return{Meta: stock.Meta{Key: key}, Order: orders[len(orders)-1].ID})
+	got, _ := g.fork().Apply(g.at, &ledger.Return{Meta: ledger.Meta{Key: key}, Order: orders[len(orders)-1].ID})
 	return got.Code == stock.OK && !got.Replayed
 }
 
 func TestAdjustmentKeysAreForgottenAtAMark(t *testing.T) {
 	g := newFixture(t, tea(stock.ModeHold, 1))
-	plus := &stock.Adjust{Meta: stock.Meta{Key: "a"}, SKU: "tea", Delta: 1}
+	plus := &ledger.Adjust{Meta: ledger.Meta{Key: "a"}, SKU: "tea", Delta: 1}
 	first := g.do(plus)
 	g.now(t0 + 99)
-	g.do(&stock.FlushSpan{Last: math.MaxUint32})
+	g.do(&ledger.FlushSpan{Last: math.MaxUint32})
 	g.replayed(g.do(plus), first)
 	g.now(t0 + 100)
 	g.replayed(g.do(plus), first) // not before a mark
-	g.do(&stock.FlushSpan{Last: math.MaxUint32})
+	g.do(&ledger.FlushSpan{Last: math.MaxUint32})
 	if g.do(plus).Replayed {
 		t.Error("still known")
 	}

@@ -14,6 +14,7 @@ import (
 	"slices"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // Oracle is the state of one shard. The zero value is not usable; see NewOracle.
@@ -35,17 +36,17 @@ type Oracle struct {
 
 type scope struct{ caller, key string }
 
-func scopeOf(m *stock.Meta) scope { return scope{m.Caller, m.Key} }
+func scopeOf(m *ledger.Meta) scope { return scope{m.Caller, m.Key} }
 
 type retryKey struct {
-	kind stock.Kind
+	kind ledger.Kind
 	scope
 }
 
 // retryKeyOf gives all placements one space of keys.
-func retryKeyOf(c stock.Command) retryKey {
-	if c.Kind() == stock.KindBeginPlace {
-		return retryKey{stock.KindPlace, scopeOf(c.Head())}
+func retryKeyOf(c ledger.Command) retryKey {
+	if c.Kind() == ledger.KindBeginPlace {
+		return retryKey{ledger.KindPlace, scopeOf(c.Head())}
 	}
 	return retryKey{c.Kind(), scopeOf(c.Head())}
 }
@@ -83,7 +84,7 @@ func clonePointer[T any](p *T) *T {
 func NewOracle() *Oracle { return &Oracle{done: map[scope]remembered{}} }
 
 // Apply applies a command. It returns false for an internal command, which has no outcome.
-func (o *Oracle) Apply(at stock.Position, c stock.Command) (stock.Outcome, bool) {
+func (o *Oracle) Apply(at stock.Position, c ledger.Command) (stock.Outcome, bool) {
 	out, meaningful := o.apply(at, c)
 	for _, s := range o.skus {
 		s.enforce(at, s.row.AutoFreeze)
@@ -95,44 +96,44 @@ func (o *Oracle) Apply(at stock.Position, c stock.Command) (stock.Outcome, bool)
 	return out, meaningful
 }
 
-func (o *Oracle) apply(at stock.Position, c stock.Command) (stock.Outcome, bool) {
+func (o *Oracle) apply(at stock.Position, c ledger.Command) (stock.Outcome, bool) {
 	o.now = at.Now
 	switch c := c.(type) {
-	case *stock.Init:
+	case *ledger.Init:
 		o.epoch, o.issuer, o.settings, o.owned = c.Epoch, c.Issuer, c.Settings, c.Partitions
-	case *stock.FlushSpan:
+	case *ledger.FlushSpan:
 		o.mark(at, c)
 		o.dropErasures(c.Index)
 		o.removeDeleted(at.Now, c)
-	case *stock.EraseUser:
+	case *ledger.EraseUser:
 		return o.erase(at, c), true
-	case *stock.Expire:
+	case *ledger.Expire:
 		o.expire(at, c)
-	case *stock.AdvanceQueue:
+	case *ledger.AdvanceQueue:
 		o.advanceQueue(at, c)
-	case *stock.Withhold:
+	case *ledger.Withhold:
 		o.withhold(at, c)
-	case *stock.RaiseEpoch:
+	case *ledger.RaiseEpoch:
 		if c.Epoch > o.epoch {
 			o.issuer = c.Issuer
 			o.forgetSales()
 			o.dropShadows(at)
 		}
 		o.epoch = max(o.epoch, c.Epoch)
-	case *stock.SetSettings:
+	case *ledger.SetSettings:
 		return once(o.done, at, &c.Meta, func() stock.Outcome {
 			o.settings = c.Settings
 			return stock.Outcome{Code: stock.OK}
 		}), true
-	case *stock.Create:
+	case *ledger.Create:
 		return o.create(at, c), true
-	case *stock.Upsert:
+	case *ledger.Upsert:
 		return o.upsert(at, c), true
-	case *stock.Pay:
+	case *ledger.Pay:
 		return o.handlePayment(at, c, c.Order, c.PaymentID), true
-	case *stock.MarkRefunded:
+	case *ledger.MarkRefunded:
 		return o.handlePayment(at, c, c.Order, c.PaymentID), true
-	case *stock.OpenTerm, *stock.HashMark, *stock.RaiseLevel: // no effect on outcomes
+	case *ledger.OpenTerm, *ledger.HashMark, *ledger.RaiseLevel: // no effect on outcomes
 	default:
 		return o.handle(at, c), true
 	}
@@ -140,66 +141,66 @@ func (o *Oracle) apply(at stock.Position, c stock.Command) (stock.Outcome, bool)
 }
 
 // Read answers a query. A command gets Internal.
-func (o *Oracle) Read(q stock.Request) stock.Outcome {
-	if _, ok := q.(stock.Command); ok {
+func (o *Oracle) Read(q ledger.Request) stock.Outcome {
+	if _, ok := q.(ledger.Command); ok {
 		return refuse(stock.Internal)
 	}
 	return o.handle(stock.Position{}, q)
 }
 
 // handle runs a request for an existing SKU or order.
-func (o *Oracle) handle(at stock.Position, request stock.Request) stock.Outcome {
+func (o *Oracle) handle(at stock.Position, request ledger.Request) stock.Outcome {
 	s, r, no := o.resolve(request)
 	if s == nil {
 		return no
 	}
-	if _, changes := request.(stock.Command); changes && r != nil && r.participant {
+	if _, changes := request.(ledger.Command); changes && r != nil && r.participant {
 		return cartLine()
 	}
 	switch c := request.(type) {
-	case *stock.BeginPlace:
+	case *ledger.BeginPlace:
 		return o.beginPlace(s, at, c)
-	case *stock.BeginChange:
+	case *ledger.BeginChange:
 		return o.unlessRefused(s, at, c, func() stock.Outcome { return o.beginChange(s, r, at, c) })
-	case *stock.Prepare:
+	case *ledger.Prepare:
 		return o.prepare(s, at, c)
-	case *stock.Decide:
+	case *ledger.Decide:
 		return s.decide(at, c)
-	case *stock.Resolve:
+	case *ledger.Resolve:
 		return o.follow(s, at, c)
-	case *stock.Done:
+	case *ledger.Done:
 		return s.finish(at, c)
-	case *stock.Repair:
+	case *ledger.Repair:
 		return o.repair(s, at, c)
-	case *stock.Place:
+	case *ledger.Place:
 		return o.place(s, at, c)
-	case *stock.Fence:
+	case *ledger.Fence:
 		return o.fence(s, at, c)
-	case *stock.Confirm:
+	case *ledger.Confirm:
 		return o.unlessRefused(s, at, c, func() stock.Outcome { return s.confirm(r, at, c) })
-	case *stock.Amend:
+	case *ledger.Amend:
 		return o.unlessRefused(s, at, c, func() stock.Outcome { return s.amend(r, at, c) })
-	case *stock.Cancel:
+	case *ledger.Cancel:
 		return s.cancel(r, at, c)
-	case *stock.Return:
+	case *ledger.Return:
 		return o.unlessRefused(s, at, c, func() stock.Outcome { return s.applyReturn(r, at, c) })
-	case *stock.Adjust:
+	case *ledger.Adjust:
 		return o.unlessRefused(s, at, c, func() stock.Outcome { return o.adjust(s, at, c) })
-	case *stock.Update:
+	case *ledger.Update:
 		return s.update(at, c, o.settings.RetentionMS)
-	case *stock.Freeze:
+	case *ledger.Freeze:
 		return s.freeze(at, c)
-	case *stock.Delete:
+	case *ledger.Delete:
 		return o.delete(s, at, c)
-	case *stock.SubmitDraw:
+	case *ledger.SubmitDraw:
 		return o.unlessRefused(s, at, c, func() stock.Outcome { return s.submitDraw(at, c) })
-	case *stock.GetDraw:
+	case *ledger.GetDraw:
 		return s.getDraw(c)
-	case *stock.GetOrder:
+	case *ledger.GetOrder:
 		return r.outcome()
-	case *stock.GetSKU:
+	case *ledger.GetSKU:
 		return s.outcome()
-	case *stock.GetOutcome:
+	case *ledger.GetOutcome:
 		return s.keyOutcome(scope{c.Caller, c.Key})
 	}
 	return refuse(stock.Internal)
@@ -223,7 +224,7 @@ func (o *Oracle) numbered(id stock.OrderID) (*sku, stock.Outcome) {
 }
 
 // resolve looks up the ledger that a step of a cart addresses, or the request's Order or SKU field.
-func (o *Oracle) resolve(request stock.Request) (*sku, *row, stock.Outcome) {
+func (o *Oracle) resolve(request ledger.Request) (*sku, *row, stock.Outcome) {
 	if target := request.Target(); target.IsLedger() {
 		s, no := o.numbered(target.Order)
 		return s, nil, no
@@ -237,7 +238,7 @@ func (o *Oracle) resolve(request stock.Request) (*sku, *row, stock.Outcome) {
 }
 
 // unlessRefused runs a command, or repeats the refusal of its retry until the deadline (R4).
-func (o *Oracle) unlessRefused(s *sku, at stock.Position, c stock.Command, run func() stock.Outcome) stock.Outcome {
+func (o *Oracle) unlessRefused(s *sku, at stock.Position, c ledger.Command, run func() stock.Outcome) stock.Outcome {
 	m := c.Head()
 	key := retryKeyOf(c)
 	if seen, ok := s.refused[key]; ok && at.Now < seen.until {
@@ -247,13 +248,13 @@ func (o *Oracle) unlessRefused(s *sku, at stock.Position, c stock.Command, run f
 		return seen.replay()
 	}
 	out := run()
-	if m.Retry && (out.Code.Refused() || out.Code == stock.Overloaded && c.Kind() == stock.KindPlace) {
+	if m.Retry && (out.Code.Refused() || out.Code == stock.Overloaded && c.Kind() == ledger.KindPlace) {
 		s.refused[key] = remember(out, m.Deadline)
 	}
 	return out
 }
 
-func (o *Oracle) expire(at stock.Position, c *stock.Expire) {
+func (o *Oracle) expire(at stock.Position, c *ledger.Expire) {
 	s, _ := o.find(c.SKU)
 	if s == nil || s.row.Broken {
 		return
@@ -318,7 +319,7 @@ func wrongShard() stock.Outcome {
 	return refuseWith(stock.InvalidValue, stock.Detail{Field: "sku", Reason: "wrong shard"})
 }
 
-func late(m *stock.Meta, now stock.Time) bool { return m.Deadline != 0 && now >= m.Deadline }
+func late(m *ledger.Meta, now stock.Time) bool { return m.Deadline != 0 && now >= m.Deadline }
 
 type field struct {
 	name string

@@ -7,9 +7,10 @@ import (
 	"slices"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
-func (o *Oracle) place(s *sku, at stock.Position, c *stock.Place) stock.Outcome {
+func (o *Oracle) place(s *sku, at stock.Position, c *ledger.Place) stock.Outcome {
 	if r := s.byKey(scopeOf(&c.Meta)); r != nil {
 		return replay(r, c)
 	}
@@ -17,7 +18,7 @@ func (o *Oracle) place(s *sku, at stock.Position, c *stock.Place) stock.Outcome 
 		if late(&c.Meta, at.Now) {
 			return refuse(stock.DeadlineExceeded)
 		}
-		if options := optionsOf(c); s.row.Pools != "" && options == (stock.PlaceOptions{Line: options.Line}) {
+		if options := optionsOf(c); s.row.Pools != "" && options == (ledger.PlaceOptions{Line: options.Line}) {
 			return refuse(stock.HasPools)
 		}
 		d := demand{caller: c.Caller, buyer: c.User, qty: c.Qty, units: c.Qty, holdTTLMS: c.HoldTTLMS, ticket: c.Ticket}
@@ -35,13 +36,13 @@ func (o *Oracle) place(s *sku, at stock.Position, c *stock.Place) stock.Outcome 
 	})
 }
 
-func replay(r *row, c *stock.Place) stock.Outcome {
+func replay(r *row, c *ledger.Place) stock.Outcome {
 	if r.fence {
 		return refuse(stock.Fenced)
 	}
 	single := r.lines == singleLine(c.SKU, r.first.Qty, r.first.Amount)
 	if r.placing || !single {
-		out := replayLines(r, &stock.BeginPlace{User: c.User, ClientRef: c.ClientRef, Lines: singleLine(c.SKU, c.Qty, c.Amount)})
+		out := replayLines(r, &ledger.BeginPlace{User: c.User, ClientRef: c.ClientRef, Lines: singleLine(c.SKU, c.Qty, c.Amount)})
 		if out.Transaction != nil {
 			return refuse(stock.HasPools)
 		}
@@ -143,14 +144,14 @@ func invalidValue(field, reason string) stock.Outcome {
 	return refuseWith(stock.InvalidValue, stock.Detail{Field: field, Reason: reason})
 }
 
-func (s *sku) orderOf(at stock.Position, c *stock.Place) stock.Order {
+func (s *sku) orderOf(at stock.Position, c *ledger.Place) stock.Order {
 	return stock.Order{
 		SKU: c.SKU, User: c.User, Caller: c.Caller, Key: c.Key, ClientRef: c.ClientRef, Qty: c.Qty, Amount: c.Amount,
 		Mode: s.row.Mode, CreatedAt: at.Now, UpdatedAt: at.Now, Version: at.Index,
 	}
 }
 
-func (s *sku) accept(issuer stock.Issuer, at stock.Position, c *stock.Place) stock.Outcome {
+func (s *sku) accept(issuer stock.Issuer, at stock.Position, c *ledger.Place) stock.Outcome {
 	order := s.orderOf(at, c)
 	order.Entry = s.entryOf(c, false)
 	expires := at.Now.Add(cmp.Or(c.HoldTTLMS, s.row.HoldTTLMS))
@@ -173,7 +174,7 @@ func (s *sku) accept(issuer stock.Issuer, at stock.Position, c *stock.Place) sto
 	return s.add(issuer, order, false).outcome()
 }
 
-func (o *Oracle) fence(s *sku, at stock.Position, c *stock.Fence) stock.Outcome {
+func (o *Oracle) fence(s *sku, at stock.Position, c *ledger.Fence) stock.Outcome {
 	switch r := s.byKey(scopeOf(&c.Meta)); {
 	case r != nil && r.fence:
 		return refuse(stock.OutcomeFenced)
@@ -190,7 +191,7 @@ func (o *Oracle) fence(s *sku, at stock.Position, c *stock.Fence) stock.Outcome 
 	return stock.Outcome{Code: stock.OutcomeFenced}
 }
 
-func (s *sku) confirm(r *row, at stock.Position, c *stock.Confirm) stock.Outcome {
+func (s *sku) confirm(r *row, at stock.Position, c *ledger.Confirm) stock.Outcome {
 	p := s.payment(r, c.Caller, c.Order, c.PaymentID)
 	paid := r.order.State == stock.StateConfirmed || r.order.State == stock.StateReturned
 	switch {
@@ -267,7 +268,7 @@ func invalidState(r *row, returnable int64) stock.Outcome {
 	return refuseWith(stock.InvalidState, stock.Detail{State: r.order.State, Returnable: returnable})
 }
 
-func (s *sku) cancel(r *row, at stock.Position, c *stock.Cancel) stock.Outcome {
+func (s *sku) cancel(r *row, at stock.Position, c *ledger.Cancel) stock.Outcome {
 	switch {
 	case r.order.State == stock.StateCancelled:
 		return r.outcome()
@@ -297,7 +298,7 @@ func (s *sku) markCancelled(r *row, at stock.Position, when stock.Time) {
 	r.touch(at)
 }
 
-func (s *sku) applyReturn(r *row, at stock.Position, c *stock.Return) stock.Outcome {
+func (s *sku) applyReturn(r *row, at stock.Position, c *ledger.Return) stock.Outcome {
 	if known := s.returnByKey(scopeOf(&c.Meta)); known != nil {
 		return known.replay(c, r.order.State)
 	}
@@ -346,7 +347,7 @@ func refundAmount(before, after []stock.Part) (sum stock.Amount) {
 
 // afterReturn returns the parts after a return, the number of lines that it selects, and their
 // returnable units.
-func afterReturn(before []stock.Part, c *stock.Return) (after []stock.Part, lines int, left int64) {
+func afterReturn(before []stock.Part, c *ledger.Return) (after []stock.Part, lines int, left int64) {
 	after = slices.Clone(before)
 	for i, line := range before {
 		if line.Pool || c.SKU != "" && c.SKU != line.SKU {
@@ -390,7 +391,7 @@ func (s *sku) returnByKey(k scope) *returnRecord {
 	return nil
 }
 
-func (g *returnRecord) replay(c *stock.Return, current stock.State) stock.Outcome {
+func (g *returnRecord) replay(c *ledger.Return, current stock.State) stock.Outcome {
 	differs := differing(
 		field{"order", c.Order == g.command.Order},
 		field{"sku", c.SKU == g.command.SKU},

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 func TestConfirmHeld(t *testing.T) {
@@ -11,7 +12,7 @@ func TestConfirmHeld(t *testing.T) {
 	id := g.buy("a", "u", 2)
 	g.freeze(true) // by an operator: does not stop a confirm
 	g.now(t0 + 49)
-	g.code(g.do(&stock.Confirm{Meta: stock.Meta{Deadline: t0 + 49}, Order: id, PaymentID: "p"}), stock.DeadlineExceeded)
+	g.code(g.do(&ledger.Confirm{Meta: ledger.Meta{Deadline: t0 + 49}, Order: id, PaymentID: "p"}), stock.DeadlineExceeded)
 	g.units(3, 2, 0)
 	got := g.confirm(id, "p")
 	g.code(got, stock.OK)
@@ -19,9 +20,9 @@ func TestConfirmHeld(t *testing.T) {
 		t.Errorf("confirmed: %+v", o)
 	}
 	g.units(3, 0, 2)
-	g.same(g.do(&stock.Confirm{Meta: stock.Meta{Deadline: t0}, Order: id, PaymentID: "p"}), got)
+	g.same(g.do(&ledger.Confirm{Meta: ledger.Meta{Deadline: t0}, Order: id, PaymentID: "p"}), got)
 	g.refused(g.confirm(id, "q"), stock.DuplicatePayment, stock.Detail{FirstPaymentID: "p"})
-	g.code(g.do(&stock.Confirm{Meta: stock.Meta{Deadline: t0}, Order: id, PaymentID: "q"}), stock.DuplicatePayment)
+	g.code(g.do(&ledger.Confirm{Meta: ledger.Meta{Deadline: t0}, Order: id, PaymentID: "q"}), stock.DuplicatePayment)
 
 	back := g.giveBack("r", id, 0, true)
 	g.same(g.confirm(id, "p"), stock.Outcome{Code: stock.OK, Order: back.Order})
@@ -57,8 +58,8 @@ func TestConfirmRefusals(t *testing.T) {
 	} {
 		other := id
 		change(&other)
-		for _, c := range []stock.Command{
-			&stock.Confirm{Order: other, PaymentID: "p"}, &stock.Cancel{Order: other}, &stock.Return{Order: other},
+		for _, c := range []ledger.Command{
+			&ledger.Confirm{Order: other, PaymentID: "p"}, &ledger.Cancel{Order: other}, &ledger.Return{Order: other},
 		} {
 			if got := g.do(c); got.Code != stock.OrderNotFound {
 				t.Errorf("another %s, %T: %v", name, c, got.Code)
@@ -72,7 +73,7 @@ func TestOnOrderRecordsItsPayment(t *testing.T) {
 	id := g.buy("a", "u", 1)
 	skuVersion := g.o.Counters("tea").Version
 	g.now(t0 + 5)
-	g.code(g.do(&stock.Confirm{Meta: stock.Meta{Deadline: t0 + 5}, Order: id, PaymentID: "p"}), stock.DeadlineExceeded)
+	g.code(g.do(&ledger.Confirm{Meta: ledger.Meta{Deadline: t0 + 5}, Order: id, PaymentID: "p"}), stock.DeadlineExceeded)
 	got := g.confirm(id, "p")
 	g.code(got, stock.OK)
 	if o := got.Order; o.PaymentID != "p" || o.ConfirmedAt != t0 || o.UpdatedAt != t0+5 || o.Version != g.at.Index {
@@ -110,7 +111,7 @@ func TestRefusedPaymentIsRemembered(t *testing.T) {
 	g := newFixture(t, tea(stock.ModeOnPayment, 2))
 	a, b := g.buy("a", "u", 2), g.buy("b", "u", 2)
 	g.code(g.confirm(a, "p"), stock.OK)
-	pay := &stock.Confirm{Meta: stock.Meta{Deadline: t0 + 10}, Order: b, PaymentID: "p"}
+	pay := &ledger.Confirm{Meta: ledger.Meta{Deadline: t0 + 10}, Order: b, PaymentID: "p"}
 	g.refused(g.do(pay), stock.SoldOut, stock.Detail{})
 	g.refused(g.confirm(b, "no deadline"), stock.SoldOut, stock.Detail{})
 	g.code(g.giveBack("r", a, 0, true), stock.OK)
@@ -129,7 +130,7 @@ func TestCancel(t *testing.T) {
 			id, due := g.buy("a", "u", 2), g.buy("b", "u", 1)
 			g.freeze(true)
 			g.now(t0 + 49)
-			g.code(g.do(&stock.Cancel{Meta: stock.Meta{Deadline: t0}, Order: id}), stock.DeadlineExceeded)
+			g.code(g.do(&ledger.Cancel{Meta: ledger.Meta{Deadline: t0}, Order: id}), stock.DeadlineExceeded)
 			got := g.cancel(id)
 			g.code(got, stock.OK)
 			if o := got.Order; o.State != stock.StateCancelled || o.CancelledAt != t0+49 || o.UpdatedAt != t0+49 || o.Version != g.at.Index {
@@ -140,7 +141,7 @@ func TestCancel(t *testing.T) {
 			g.refused(g.cancel(due), stock.InvalidState, stock.Detail{State: stock.StateExpired})
 			g.units(5, 0, 0)
 			g.refused(g.cancel(due), stock.InvalidState, stock.Detail{State: stock.StateExpired})
-			g.same(g.do(&stock.Cancel{Meta: stock.Meta{Deadline: t0}, Order: id}), got)
+			g.same(g.do(&ledger.Cancel{Meta: ledger.Meta{Deadline: t0}, Order: id}), got)
 		})
 	}
 	g := newFixture(t, tea(stock.ModeOnOrder, 5))
@@ -161,7 +162,7 @@ func TestReturn(t *testing.T) {
 	g.code(g.giveBack("b", id, 1, false), stock.OK)
 	g.units(2, 0, 2)
 	g.refused(g.giveBack("c", id, 3, true), stock.InvalidState, stock.Detail{State: stock.StateConfirmed, Returnable: 2})
-	g.code(g.do(&stock.Return{Meta: stock.Meta{Key: "c", Deadline: t0}, Order: id}), stock.DeadlineExceeded)
+	g.code(g.do(&ledger.Return{Meta: ledger.Meta{Key: "c", Deadline: t0}, Order: id}), stock.DeadlineExceeded)
 	all := g.giveBack("c", id, 0, true)
 	g.code(all, stock.OK)
 	if o := all.Order; o.State != stock.StateReturned || o.ReturnedQty != 4 || o.ReturnedAt != t0+5 {
@@ -170,7 +171,7 @@ func TestReturn(t *testing.T) {
 	g.units(4, 0, 0)
 	g.refused(g.giveBack("d", id, 1, true), stock.InvalidState, stock.Detail{State: stock.StateReturned})
 
-	g.replayedOrder(g.do(&stock.Return{Meta: stock.Meta{Key: "a", Deadline: t0}, Order: id, Qty: 1, Restock: true}), first, stock.StateReturned)
+	g.replayedOrder(g.do(&ledger.Return{Meta: ledger.Meta{Key: "a", Deadline: t0}, Order: id, Qty: 1, Restock: true}), first, stock.StateReturned)
 	g.replayedOrder(g.giveBack("c", id, 0, true), all, stock.StateReturned)
 	g.refused(g.giveBack("c", id, 2, true), stock.IdempotencyKeyReused, stock.Detail{Differs: []string{"qty"}})
 	g.freeze(false)
@@ -186,7 +187,7 @@ func TestReturnNeedsASale(t *testing.T) {
 	g.now(t0 + 50)
 	// due, not released yet
 	g.refused(g.giveBack("r", id, 0, true), stock.InvalidState, stock.Detail{State: stock.StateHeld})
-	g.do(&stock.Expire{SKU: "tea"})
+	g.do(&ledger.Expire{SKU: "tea"})
 	g.refused(g.giveBack("r", id, 0, true), stock.InvalidState, stock.Detail{State: stock.StateExpired})
 }
 
@@ -208,19 +209,19 @@ func TestExpire(t *testing.T) {
 			}
 			waits, gone := g.order(a).State, stock.StateExpired
 			g.now(t0 + 9)
-			g.do(&stock.Expire{SKU: "tea"})
+			g.do(&ledger.Expire{SKU: "tea"})
 			want(waits, waits, waits)
 			g.freeze(true)
 			g.now(t0 + 50)
-			g.do(&stock.Expire{SKU: "tea"})
+			g.do(&ledger.Expire{SKU: "tea"})
 			want(waits, gone, gone) // the batch, the earliest first
 			if o := g.order(b); o.ExpiredAt != t0+10 || o.UpdatedAt != t0+50 || o.Version != g.at.Index {
 				t.Errorf("expired: %+v", o)
 			}
-			g.do(&stock.Expire{SKU: "tea"})
+			g.do(&ledger.Expire{SKU: "tea"})
 			want(gone, gone, gone)
 			g.units(9, 0, 0)
-			g.do(&stock.Expire{SKU: "cup"})
+			g.do(&ledger.Expire{SKU: "cup"})
 		})
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // record is a vote that no Resolve has followed. Without voted, it only keeps a sequence number.
@@ -31,7 +32,7 @@ type demand struct {
 	rise, pool    bool
 	// single is set for a Place, which alone has options and may become an entry.
 	single bool
-	stock.PlaceOptions
+	ledger.PlaceOptions
 }
 
 func (s *sku) recordOf(id stock.OrderID) record {
@@ -76,7 +77,7 @@ func (r *row) units() int64 {
 	return 0
 }
 
-func (s *sku) demandOf(caller string, a stock.Ask) demand {
+func (s *sku) demandOf(caller string, a ledger.Ask) demand {
 	r, v := s.rowOf(a.Order), s.recordOf(a.Order)
 	has := r.units() + v.units
 	d := demand{order: a.Order, caller: caller, buyer: a.User, qty: a.Qty, units: max(0, a.Qty-has), ticket: a.Ticket, rise: has > 0, pool: a.Pool}
@@ -89,7 +90,7 @@ func (s *sku) demandOf(caller string, a stock.Ask) demand {
 }
 
 // Check answers step 1 on an idle leader. It returns OK without the SKU.
-func (o *Oracle) Check(now stock.Time, q *stock.Check) stock.Outcome {
+func (o *Oracle) Check(now stock.Time, q *ledger.Check) stock.Outcome {
 	s, no := o.find(q.SKU)
 	if s == nil {
 		return no
@@ -133,7 +134,7 @@ func (o *Oracle) waits(s *sku, now stock.Time, d demand) bool {
 	return s.checkSale(now, d).Code == 0 && o.blocked(s.withoutPrepared(now, d.order), now, d).Code == 0
 }
 
-func (o *Oracle) prepare(s *sku, at stock.Position, c *stock.Prepare) stock.Outcome {
+func (o *Oracle) prepare(s *sku, at stock.Position, c *ledger.Prepare) stock.Outcome {
 	d, seq := s.demandOf(c.Caller, c.Ask), max(s.rowOf(c.Order).seq, s.recordOf(c.Order).seq)
 	switch {
 	case s.deleted() || c.To != s.address():
@@ -182,7 +183,7 @@ func (s *sku) unhold(at stock.Position, units int64) {
 }
 
 // follow applies a Resolve.
-func (o *Oracle) follow(s *sku, at stock.Position, c *stock.Resolve) stock.Outcome {
+func (o *Oracle) follow(s *sku, at stock.Position, c *ledger.Resolve) stock.Outcome {
 	r, v := s.rowOf(c.Order), s.recordOf(c.Order)
 	switch {
 	case c.Part.Address != s.address():
@@ -200,7 +201,7 @@ func (o *Oracle) follow(s *sku, at stock.Position, c *stock.Resolve) stock.Outco
 	return stock.Outcome{Code: stock.OK}
 }
 
-func (o *Oracle) applyStatus(s *sku, at stock.Position, c *stock.Resolve) {
+func (o *Oracle) applyStatus(s *sku, at stock.Position, c *ledger.Resolve) {
 	r, v := s.rowOf(c.Order), s.takeRecord(c.Order)
 	s.unhold(at, v.units-max(0, c.Part.Qty-r.units()))
 	if c.Part.Qty > 0 && r.units() == 0 {
@@ -227,7 +228,7 @@ func (s *sku) keepSeq(now stock.Time, id stock.OrderID, seq uint64, until stock.
 	}
 }
 
-func (s *sku) followOrder(r *row, at stock.Position, c *stock.Resolve) {
+func (s *sku) followOrder(r *row, at stock.Position, c *ledger.Resolve) {
 	r.seq, r.until = c.Seq, c.Until
 	r.touch(at)
 	link := stock.Link{Cart: c.Order, Rows: c.Rows, Pool: c.Part.Pool, Revision: c.Revision}

@@ -6,10 +6,11 @@ import (
 	"slices"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // handlePayment runs a Pay or MarkRefunded, whose order need not be in memory.
-func (o *Oracle) handlePayment(at stock.Position, c stock.Command, id stock.OrderID, payment string) stock.Outcome {
+func (o *Oracle) handlePayment(at stock.Position, c ledger.Command, id stock.OrderID, payment string) stock.Outcome {
 	s, r, no := o.findOrder(id)
 	for _, other := range o.skus {
 		if no.Code == stock.OrderNotFound && other.row.Number == id.SKU && stock.PartitionOf(other.row.SKU) == id.Partition {
@@ -23,7 +24,7 @@ func (o *Oracle) handlePayment(at stock.Position, c stock.Command, id stock.Orde
 		return cartLine()
 	}
 	p := s.payment(r, c.Head().Caller, id, payment)
-	pay, isPay := c.(*stock.Pay)
+	pay, isPay := c.(*ledger.Pay)
 	ofAllOwners := slices.DeleteFunc(s.refundsOf(id), func(f *refund) bool { return f.PaymentID != payment })
 	if !isPay && c.Head().Admin {
 		p.known = ofAllOwners
@@ -91,7 +92,7 @@ func (s *sku) payment(r *row, caller string, id stock.OrderID, paymentID string)
 		}
 	}
 	owned := slices.DeleteFunc(s.refundsOf(id), func(f *refund) bool { return f.Owner != blank.Owner })
-	full := len(owned) == stock.MaxOrderRefunds
+	full := len(owned) == ledger.MaxOrderRefunds
 	return payment{blank, slices.DeleteFunc(owned, func(f *refund) bool { return f.PaymentID != paymentID }), full}
 }
 
@@ -115,7 +116,7 @@ func refundDue(r *row, f *refund, at stock.Position) stock.Outcome {
 }
 
 // pay decides a payment. r is nil if the order has left memory.
-func (o *Oracle) pay(s *sku, r *row, p payment, at stock.Position, c *stock.Pay) stock.Outcome {
+func (o *Oracle) pay(s *sku, r *row, p payment, at stock.Position, c *ledger.Pay) stock.Outcome {
 	switch {
 	case len(p.known) > 0 && !p.known[0].declined:
 		return refundDue(r, p.known[0], at)
@@ -142,7 +143,7 @@ func (o *Oracle) pay(s *sku, r *row, p payment, at stock.Position, c *stock.Pay)
 }
 
 // payOrder returns either the reason for a refund or the outcome.
-func (o *Oracle) payOrder(s *sku, r *row, at stock.Position, c *stock.Pay) (_ stock.RefundReason, out stock.Outcome) {
+func (o *Oracle) payOrder(s *sku, r *row, at stock.Position, c *ledger.Pay) (_ stock.RefundReason, out stock.Outcome) {
 	if r.due(at.Now) {
 		s.release(r, at)
 	}
@@ -200,7 +201,7 @@ func (s *sku) shortage(r *row) stock.RefundReason {
 	return 0
 }
 
-func (s *sku) markRefunded(r *row, p payment, at stock.Position, m *stock.Meta) stock.Outcome {
+func (s *sku) markRefunded(r *row, p payment, at stock.Position, m *ledger.Meta) stock.Outcome {
 	switch {
 	case r != nil && r.order.PaymentID == p.blank.PaymentID:
 		return refuseWith(stock.PaymentBoughtOrder, stock.Detail{Returnable: r.order.Qty - r.order.ReturnedQty})
@@ -229,7 +230,7 @@ func (s *sku) markRefunded(r *row, p payment, at stock.Position, m *stock.Meta) 
 
 func (s *sku) maxHold() int64 { return cmp.Or(s.row.MaxHoldMS, s.row.HoldTTLMS) }
 
-func (s *sku) amend(r *row, at stock.Position, c *stock.Amend) stock.Outcome {
+func (s *sku) amend(r *row, at stock.Position, c *ledger.Amend) stock.Outcome {
 	switch {
 	case !r.pending():
 		return invalidState(r, 0)
@@ -285,17 +286,17 @@ func (o *Oracle) Refunds() (refunds []stock.Refund) {
 }
 
 // paymentCommand draws a payment, a refund or a change, or a command that prepares for one.
-func (g *generator) paymentCommand() stock.Command {
+func (g *generator) paymentCommand() ledger.Command {
 	switch k := g.roll(40); {
 	case k < 16:
 		match := oneOf(g, pending, expired, expired, open, g.short, func(*stock.Order) bool { return true })
-		return &stock.Pay{Meta: g.nodeMeta(), Order: g.order(match), PaymentID: g.numbered("p", g.roll(3))}
+		return &ledger.Pay{Meta: g.nodeMeta(), Order: g.order(match), PaymentID: g.numbered("p", g.roll(3))}
 	case k < 22:
 		return g.aboutRefund()
 	case k < 29:
 		return g.about(pending, g.amend)
 	case k < 33:
-		c := g.place().(*stock.Place)
+		c := g.place().(*ledger.Place)
 		spec := g.oracle.Counters(c.SKU).Spec
 		c.HoldTTLMS = oneOf(g, 3, 1, 20, max(1, spec.MaxHold()), spec.MaxHold()+1)
 		return c
@@ -304,15 +305,15 @@ func (g *generator) paymentCommand() stock.Command {
 		if g.roll(3) == 2 {
 			patch = stock.Patch{MaxHoldMS: new(oneOf[int64](g, 150, 40, 0))}
 		}
-		return &stock.Update{Meta: g.nodeMeta(), SKU: g.sku(), Patch: patch}
+		return &ledger.Update{Meta: g.nodeMeta(), SKU: g.sku(), Patch: patch}
 	}
-	return &stock.FlushSpan{Index: g.at.Index - uint64(g.roll(2)), First: 1, Last: 3, Early: g.roll(2) == 1}
+	return &ledger.FlushSpan{Index: g.at.Index - uint64(g.roll(2)), First: 1, Last: 3, Early: g.roll(2) == 1}
 }
 
 func expired(o *stock.Order) bool { return o.State == stock.StateExpired }
 
 // aboutRefund draws a command for a payment that has a refund, or another payment for its order.
-func (g *generator) aboutRefund() stock.Command {
+func (g *generator) aboutRefund() ledger.Command {
 	f := stock.Refund{Order: g.order(sold), PaymentID: "p0"}
 	if all := g.oracle.Refunds(); len(all) > 0 && g.roll(6) != 5 {
 		f = oneOf(g, all...)
@@ -321,26 +322,26 @@ func (g *generator) aboutRefund() stock.Command {
 	case 5: // a refund that overtakes its payment
 		f = stock.Refund{Order: g.order(pending), PaymentID: g.numbered("p", g.roll(3))}
 	case 2:
-		c := &stock.Pay{Meta: g.nodeMeta(), Order: f.Order, PaymentID: f.PaymentID}
+		c := &ledger.Pay{Meta: g.nodeMeta(), Order: f.Order, PaymentID: f.PaymentID}
 		c.Caller = oneOf(g, f.Owner, "partner")
 		c.Admin = g.roll(3) == 2
 		return c
 	case 3:
-		return &stock.Confirm{Meta: g.nodeMeta(), Order: f.Order, PaymentID: f.PaymentID}
+		return &ledger.Confirm{Meta: g.nodeMeta(), Order: f.Order, PaymentID: f.PaymentID}
 	case 4:
 		for g.roll(12) != 0 { // approaches MaxOrderRefunds
-			g.emit(&stock.Pay{Meta: g.nodeMeta(), Order: f.Order, PaymentID: g.numbered("q", len(g.steps))})
+			g.emit(&ledger.Pay{Meta: g.nodeMeta(), Order: f.Order, PaymentID: g.numbered("q", len(g.steps))})
 		}
 	}
-	c := &stock.MarkRefunded{Meta: g.nodeMeta(), Order: f.Order, PaymentID: f.PaymentID}
+	c := &ledger.MarkRefunded{Meta: g.nodeMeta(), Order: f.Order, PaymentID: f.PaymentID}
 	c.Caller, c.Admin = oneOf(g, f.Owner, f.Owner, "partner"), g.roll(3) == 2
 	return c
 }
 
 // amend draws an extension, or a new quantity for an order with one SKU.
-func (g *generator) amend() stock.Command {
-	c := &stock.Amend{Meta: g.nodeMeta(), Order: g.order(pending)}
-	o := g.oracle.Read(&stock.GetOrder{Order: c.Order}).Order
+func (g *generator) amend() ledger.Command {
+	c := &ledger.Amend{Meta: g.nodeMeta(), Order: g.order(pending)}
+	o := g.oracle.Read(&ledger.GetOrder{Order: c.Order}).Order
 	if o != nil && g.roll(3) != 0 {
 		spec := g.oracle.Counters(o.SKU).Spec
 		last := (&row{order: *o}).holdStart().Add(spec.MaxHold())
@@ -351,8 +352,8 @@ func (g *generator) amend() stock.Command {
 	}
 	line := o.Parts()[0]
 	line.Qty, line.Returned, line.Discarded = int64(1+g.roll(3)), 0, 0
-	return &stock.BeginChange{
+	return &ledger.BeginChange{
 		Meta: c.Meta, Order: c.Order, Revision: o.Link().Revision, ExpiresAt: c.ExpiresAt,
-		Plan: stock.Plan{Contents: stock.Contents{Parts: []stock.Part{line}}},
+		Plan: ledger.Plan{Contents: stock.Contents{Parts: []stock.Part{line}}},
 	}
 }

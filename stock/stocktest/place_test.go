@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 func TestPlaceTakesStockByMode(t *testing.T) {
@@ -22,7 +23,7 @@ func TestPlaceTakesStockByMode(t *testing.T) {
 	} {
 		t.Run(tc.mode.String(), func(t *testing.T) {
 			g := newFixture(t, tea(tc.mode, 5))
-			got := g.do(&stock.Place{Meta: stock.Meta{Caller: "shop", Key: "k"}, SKU: "tea", User: "u", Qty: 2, ClientRef: "ref"})
+			got := g.do(&ledger.Place{Meta: ledger.Meta{Caller: "shop", Key: "k"}, SKU: "tea", User: "u", Qty: 2, ClientRef: "ref"})
 			g.same(got, stock.Outcome{Code: stock.OK, Order: &stock.Order{
 				ID:  stock.OrderID{Issuer: 3, Partition: stock.PartitionOf("tea"), SKU: 1, Counter: 1},
 				SKU: "tea", User: "u", Caller: "shop", Key: "k", ClientRef: "ref", Qty: 2, State: tc.state, Mode: tc.mode,
@@ -46,7 +47,7 @@ func TestPlacePrecedence(t *testing.T) {
 	g.freeze(true)
 	g.update(stock.Patch{OpensAt: new(t0 + 10), ClosesAt: new(t0 + 20)})
 
-	c := &stock.Place{Meta: stock.Meta{Key: "k", Deadline: t0}, SKU: "cup", User: "u", Qty: 3}
+	c := &ledger.Place{Meta: ledger.Meta{Key: "k", Deadline: t0}, SKU: "cup", User: "u", Qty: 3}
 	g.refused(g.do(c), stock.SKUNotFound, stock.Detail{})
 	c.SKU = "tea"
 	g.refused(g.do(c), stock.DeadlineExceeded, stock.Detail{})
@@ -107,7 +108,7 @@ func TestKnownKeyIsAnsweredFirst(t *testing.T) {
 	g.code(g.confirm(id, "p"), stock.OK)
 	g.code(g.giveBack("r", id, 0, false), stock.OK)
 	g.freeze(true)
-	again := &stock.Place{Meta: stock.Meta{Key: "k", Deadline: t0 - 1}, SKU: "tea", User: "u", Qty: 1}
+	again := &ledger.Place{Meta: ledger.Meta{Key: "k", Deadline: t0 - 1}, SKU: "tea", User: "u", Qty: 1}
 	g.replayedOrder(g.do(again), first, stock.StateReturned)
 
 	again.User, again.Qty, again.ClientRef = "v", 2, "x"
@@ -121,7 +122,7 @@ func TestKnownKeyIsAnsweredFirst(t *testing.T) {
 func TestRefusalOfARetryIsRemembered(t *testing.T) {
 	g := newFixture(t, tea(stock.ModeHold, 1))
 	id := g.buy("a", "u", 1)
-	retry := &stock.Place{Meta: stock.Meta{Key: "k", Deadline: t0 + 20, Retry: true}, SKU: "tea", User: "u", Qty: 1}
+	retry := &ledger.Place{Meta: ledger.Meta{Key: "k", Deadline: t0 + 20, Retry: true}, SKU: "tea", User: "u", Qty: 1}
 	no := g.do(retry)
 	g.refused(no, stock.SoldOutPending, stock.Detail{Held: 1, NextReleaseAt: t0 + 50})
 	g.code(g.place("plain", "u", 1), stock.SoldOutPending)
@@ -129,21 +130,21 @@ func TestRefusalOfARetryIsRemembered(t *testing.T) {
 
 	g.now(t0 + 19)
 	g.same(g.place("k", "u", 1), no)
-	g.same(g.o.Read(&stock.GetOutcome{SKU: "tea", Key: "k"}), stock.Outcome{Code: stock.OutcomeNotSeen})
+	g.same(g.o.Read(&ledger.GetOutcome{SKU: "tea", Key: "k"}), stock.Outcome{Code: stock.OutcomeNotSeen})
 	g.now(t0 + 20)
 	g.code(g.do(retry), stock.DeadlineExceeded)
 	g.buy("k", "u", 1)
 
 	other := newFixture(t, tea(stock.ModeHold, 0))
-	for _, c := range []*stock.Place{
-		{Meta: stock.Meta{Key: "no deadline", Retry: true}, SKU: "tea", User: "u", Qty: 1},
-		{Meta: stock.Meta{Key: "no retry", Deadline: t0 + 20}, SKU: "tea", User: "u", Qty: 1},
-		{Meta: stock.Meta{Key: "late", Deadline: t0, Retry: true}, SKU: "tea", User: "u", Qty: 1},
+	for _, c := range []*ledger.Place{
+		{Meta: ledger.Meta{Key: "no deadline", Retry: true}, SKU: "tea", User: "u", Qty: 1},
+		{Meta: ledger.Meta{Key: "no retry", Deadline: t0 + 20}, SKU: "tea", User: "u", Qty: 1},
+		{Meta: ledger.Meta{Key: "late", Deadline: t0, Retry: true}, SKU: "tea", User: "u", Qty: 1},
 	} {
 		if other.do(c).Code == stock.OK {
 			t.Fatalf("%s: accepted", c.Key)
 		}
-		other.code(other.do(&stock.Adjust{Meta: stock.Meta{Key: "+" + c.Key}, SKU: "tea", Delta: 1}), stock.OK)
+		other.code(other.do(&ledger.Adjust{Meta: ledger.Meta{Key: "+" + c.Key}, SKU: "tea", Delta: 1}), stock.OK)
 		other.buy(c.Key, "u", 1)
 	}
 }
@@ -238,7 +239,7 @@ func TestUsedUnitsDoNotOverflow(t *testing.T) {
 
 func TestFence(t *testing.T) {
 	g := newFixture(t, tea(stock.ModeHold, 5))
-	fence := func(key string) stock.Outcome { return g.do(&stock.Fence{Meta: stock.Meta{Key: key}, SKU: "tea"}) }
+	fence := func(key string) stock.Outcome { return g.do(&ledger.Fence{Meta: ledger.Meta{Key: key}, SKU: "tea"}) }
 	first := g.place("a", "u", 1)
 	g.code(g.cancel(first.Order.ID), stock.OK)
 	g.replayedOrder(fence("a"), first, stock.StateCancelled)
@@ -248,17 +249,17 @@ func TestFence(t *testing.T) {
 	g.same(fence("b"), stock.Outcome{Code: stock.OutcomeFenced})
 	g.freeze(false)
 	g.same(g.place("b", "u", 1), stock.Outcome{Code: stock.Fenced})
-	g.same(g.o.Read(&stock.GetOutcome{SKU: "tea", Key: "b"}), stock.Outcome{Code: stock.OutcomeFenced})
+	g.same(g.o.Read(&ledger.GetOutcome{SKU: "tea", Key: "b"}), stock.Outcome{Code: stock.OutcomeFenced})
 
 	id := first.Order.ID
 	id.Counter = 2
-	g.code(g.o.Read(&stock.GetOrder{Order: id}), stock.OrderNotFound)
+	g.code(g.o.Read(&ledger.GetOrder{Order: id}), stock.OrderNotFound)
 	g.code(g.cancel(id), stock.OrderNotFound)
 	if id := g.buy("c", "u", 1); id.Counter != 3 || len(g.o.Orders()) != 2 {
 		t.Errorf("the fence is counter 2 and no order: %v, %v", id, g.o.Orders())
 	}
 
-	late := &stock.Fence{Meta: stock.Meta{Key: "d", Deadline: t0}, SKU: "tea"}
+	late := &ledger.Fence{Meta: ledger.Meta{Key: "d", Deadline: t0}, SKU: "tea"}
 	g.code(g.do(late), stock.DeadlineExceeded)
 	late.Key = "b"
 	g.code(g.do(late), stock.OutcomeFenced)

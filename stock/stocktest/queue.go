@@ -6,6 +6,7 @@ import (
 	"math/big"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // queue keeps the size of every cohort, including the served cohorts. The last cohort is open.
@@ -35,7 +36,7 @@ func (s *sku) switchFeatures(at stock.Position, next *stock.Spec) {
 	s.enforce(at, next.AutoFreeze)
 }
 
-func (o *Oracle) advanceQueue(at stock.Position, c *stock.AdvanceQueue) {
+func (o *Oracle) advanceQueue(at stock.Position, c *ledger.AdvanceQueue) {
 	s, _ := o.find(c.SKU)
 	if s == nil || s.row.Broken || s.queue == nil || s.queue.id != c.Queue {
 		return
@@ -110,7 +111,7 @@ func (s *sku) unpaid(user string) (n int64) {
 }
 
 // queueCommand draws a command for a waiting room or for MaxUnpaid.
-func (g *generator) queueCommand() stock.Command {
+func (g *generator) queueCommand() ledger.Command {
 	name := g.sku()
 	q := &queue{id: g.at.Index, sizes: []int64{0}}
 	if s, _ := g.oracle.find(name); s != nil && s.queue != nil {
@@ -119,19 +120,19 @@ func (g *generator) queueCommand() stock.Command {
 	id := q.id - uint64(g.roll(12)/11)
 	switch k := g.roll(20); {
 	case k < 11:
-		c := g.place().(*stock.Place)
+		c := g.place().(*ledger.Place)
 		c.SKU, c.Ticket = name, &stock.Ticket{Queue: id, QueuePosition: g.near(q.serving)}
 		return c
 	case k < 17:
-		return &stock.AdvanceQueue{
+		return &ledger.AdvanceQueue{
 			SKU: name, Queue: id, Cohort: uint32(max(0, len(q.sizes)-1-g.roll(6)/5)),
 			Size: oneOf[int64](g, 3, 0, 1000, 1<<40), Close: g.roll(2) == 1, Serving: g.near(q.serving),
 		}
 	case k < 19:
-		return &stock.Update{Meta: g.nodeMeta(), SKU: name, Patch: stock.Patch{MaxUnpaid: new(oneOf[int32](g, 1, 1, 2, 0))}}
+		return &ledger.Update{Meta: g.nodeMeta(), SKU: name, Patch: stock.Patch{MaxUnpaid: new(oneOf[int32](g, 1, 1, 2, 0))}}
 	}
 	patch := stock.Patch{Queue: new(g.roll(3) != 2), ThinkMS: new(oneOf[int32](g, 0, 1000))}
-	return &stock.Update{Meta: g.nodeMeta(), SKU: name, Patch: patch}
+	return &ledger.Update{Meta: g.nodeMeta(), SKU: name, Patch: patch}
 }
 
 // near draws a position at, next to or around p.

@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 type draw struct {
@@ -113,7 +114,7 @@ func noDraw(reason string) stock.Outcome {
 
 const notRanked = "The SKU has no draw, because its allocation is first_come."
 
-func (s *sku) submitDraw(at stock.Position, c *stock.SubmitDraw) stock.Outcome {
+func (s *sku) submitDraw(at stock.Position, c *ledger.SubmitDraw) stock.Outcome {
 	switch d := &s.draw; {
 	case !s.ranked():
 		return noDraw(notRanked)
@@ -150,7 +151,7 @@ func (s *sku) publicDraw() *stock.Draw {
 	return view
 }
 
-func (s *sku) getDraw(q *stock.GetDraw) stock.Outcome {
+func (s *sku) getDraw(q *ledger.GetDraw) stock.Outcome {
 	if !s.ranked() {
 		return noDraw(notRanked)
 	}

@@ -12,6 +12,7 @@ import (
 
 	"holdfast/internal/longtest"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 	"holdfast/stock/stocktest"
 )
 
@@ -60,7 +61,7 @@ func TestRandomDependsOnTheSeedAlone(t *testing.T) {
 	if !reflect.DeepEqual(a, b) || reflect.DeepEqual(a, other) || len(a) != 80 {
 		t.Fatal("want 80 steps, the same for the same seed, others for another")
 	}
-	if _, ok := a[0].Command.(*stock.Init); !ok {
+	if _, ok := a[0].Command.(*ledger.Init); !ok {
 		t.Errorf("first %v", a[0])
 	}
 	if !strings.Contains(a[2].String(), `"SKU":"tea"`) || !strings.Contains(a[0].String(), "1023 partitions") {
@@ -76,7 +77,7 @@ func reached(seeds uint64) map[string]int {
 		for _, s := range stocktest.Random(seed, 60) {
 			before := o.Orders()
 			out, meant := o.Apply(s.At, s.Command)
-			name := strings.TrimPrefix(fmt.Sprintf("%T", s.Command), "*stock.")
+			name := strings.TrimPrefix(fmt.Sprintf("%T", s.Command), "*ledger.")
 			if meant {
 				n[name+" "+out.Code.String()]++
 			}
@@ -91,7 +92,7 @@ func reached(seeds uint64) map[string]int {
 				n[name+" evicts"]++
 			}
 			for _, was := range before {
-				now := o.Read(&stock.GetOrder{Order: was.ID}).Order
+				now := o.Read(&ledger.GetOrder{Order: was.ID}).Order
 				if now != nil && now.State == stock.StateExpired && !was.State.Settled() {
 					n[name+" expires "+was.State.String()]++
 				}
@@ -102,11 +103,11 @@ func reached(seeds uint64) map[string]int {
 }
 
 // remembered reports whether an out-of-stock refusal must be a replay.
-func remembered(o *stocktest.Oracle, c stock.Command, out stock.Outcome) bool {
+func remembered(o *stocktest.Oracle, c ledger.Command, out stock.Outcome) bool {
 	if out.Code != stock.SoldOut && out.Code != stock.SoldOutPending && out.Code != stock.InsufficientStock {
 		return false
 	}
-	order, ok := c.(*stock.Place)
+	order, ok := c.(*ledger.Place)
 	return ok && o.Counters(order.SKU).Available >= order.Qty
 }
 
@@ -184,16 +185,16 @@ func TestSequencesVaryTimeSteps(t *testing.T) {
 // ApplyNoReply and Apply produce the same state and the same changes for storage.
 func TestApplyNoReplyMatchesApplyOnSequences(t *testing.T) {
 	for seed := range uint64(300) {
-		heard, unheard := stock.NewBook(), stock.NewBook()
+		heard, unheard := ledger.NewBook(), ledger.NewBook()
 		var since uint64
 		for i, s := range stocktest.Random(seed, 60) {
-			h := stock.Header{Clock: s.At.Now}
+			h := ledger.Header{Clock: s.At.Now}
 			a := heard.Apply(heard.Begin(h, s.At.Index), s.Command)
 			b := unheard.ApplyNoReply(unheard.Begin(h, s.At.Index), s.Command)
 			if a.Code != b.Code || heard.Hash() != unheard.Hash() || !reflect.DeepEqual(heard.TakeTransitions(), unheard.TakeTransitions()) {
 				t.Fatalf("seed %d, step %d, %v: %v and %v", seed, i, s, a.Code, b.Code)
 			}
-			span := stock.Span{Since: since, Limit: 1000, Durable: since}
+			span := ledger.Span{Since: since, Limit: 1000, Durable: since}
 			rows, others := heard.Changes(span), unheard.Changes(span)
 			if !reflect.DeepEqual(rows, others) {
 				t.Fatalf("seed %d, step %d, %v: rows differ:\n%+v\n%+v", seed, i, s, rows, others)
@@ -203,7 +204,7 @@ func TestApplyNoReplyMatchesApplyOnSequences(t *testing.T) {
 			}
 		}
 		var snapshots [2]bytes.Buffer
-		for i, b := range []*stock.Book{heard, unheard} {
+		for i, b := range []*ledger.Book{heard, unheard} {
 			if _, err := b.Cut().WriteTo(&snapshots[i]); err != nil {
 				t.Fatal(err)
 			}
@@ -219,12 +220,12 @@ func TestApplyNoReplyMatchesApplyOnSequences(t *testing.T) {
 func TestPrefetchAndNextDueOnSequences(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(100) {
-		book := stock.NewBook()
+		book := ledger.NewBook()
 		for i, s := range stocktest.Random(seed, 60) {
-			book.Apply(book.Begin(stock.Header{Clock: s.At.Now}, s.At.Index), s.Command)
-			var ledgers []*stock.Ledger
+			book.Apply(book.Begin(ledger.Header{Clock: s.At.Now}, s.At.Index), s.Command)
+			var ledgers []*ledger.Ledger
 			var want stock.Time
-			book.Each(func(l *stock.Ledger) {
+			book.Each(func(l *ledger.Ledger) {
 				ledgers = append(ledgers, l)
 				if at, ok := l.NextDue(); ok && (want == 0 || at < want) {
 					want = at
@@ -233,8 +234,8 @@ func TestPrefetchAndNextDueOnSequences(t *testing.T) {
 			if got, _ := book.NextDue(); got != want {
 				t.Fatalf("seed %d, step %d, %v: next due at %d, want %d", seed, i, s, got, want)
 			}
-			stock.Prefetch(ledgers)
-			stock.PrefetchEnds(ledgers)
+			ledger.Prefetch(ledgers)
+			ledger.PrefetchEnds(ledgers)
 		}
 	}
 }

@@ -6,9 +6,10 @@ import (
 	"slices"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
-func (o *Oracle) repair(s *sku, at stock.Position, c *stock.Repair) stock.Outcome {
+func (o *Oracle) repair(s *sku, at stock.Position, c *ledger.Repair) stock.Outcome {
 	r := s.rowOf(c.Order)
 	switch {
 	case c.Part.Address != s.address():
@@ -19,7 +20,7 @@ func (o *Oracle) repair(s *sku, at stock.Position, c *stock.Repair) stock.Outcom
 		s.repairOrder(r, at, c)
 		return stock.Outcome{Code: stock.OK}
 	}
-	step := &stock.Resolve{Status: c.Status, Part: c.Part}
+	step := &ledger.Resolve{Status: c.Status, Part: c.Part}
 	step.Until = 0
 	covered := c.Part.Qty <= r.units()+s.recordOf(c.Order).units
 	switch {
@@ -41,7 +42,7 @@ func (o *Oracle) repair(s *sku, at stock.Position, c *stock.Repair) stock.Outcom
 	return stock.Outcome{Code: stock.OK}
 }
 
-func (s *sku) repairOrder(r *row, at stock.Position, c *stock.Repair) {
+func (s *sku) repairOrder(r *row, at stock.Position, c *ledger.Repair) {
 	switch cancels := c.State == stock.StateCancelled; {
 	case r.seq == 0:
 		return
@@ -88,7 +89,7 @@ func (s *sku) undoSale(r *row, at stock.Position, to stock.State) {
 
 // restore repairs one cart, which it keeps or cancels. A real restore has no step in flight, so the
 // order's last transaction must be past its deadline.
-func (g *generator) restore() stock.Command {
+func (g *generator) restore() ledger.Command {
 	var carts []*row
 	for _, s := range g.oracle.skus {
 		for _, r := range s.rows {
@@ -110,15 +111,15 @@ func (g *generator) restore() stock.Command {
 	if r.pending() && parts != nil && g.roll(2) == 1 { // A newer shard has the sale.
 		sale := status
 		sale.State, sale.PaymentID, sale.ConfirmedAt = stock.StateConfirmed, "newer", g.at.Now
-		g.emit(&stock.Repair{Status: sale, Part: parts[0]})
+		g.emit(&ledger.Repair{Status: sale, Part: parts[0]})
 	}
 	if (r.pending() || sold(&r.order)) && g.roll(2) == 1 {
 		status.State, status.EndedAt, status.PaymentID, status.ConfirmedAt = stock.StateCancelled, g.at.Now, "", 0
 	}
-	last := &stock.Repair{Status: status, Part: stock.Part{Address: r.address()}}
+	last := &ledger.Repair{Status: status, Part: stock.Part{Address: r.address()}}
 	for _, part := range parts {
 		g.emit(last)
-		last = &stock.Repair{Status: status, Part: part}
+		last = &ledger.Repair{Status: status, Part: part}
 	}
 	return last
 }

@@ -10,18 +10,19 @@ import (
 	"pgregory.net/rapid"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // Step is a command and its log position.
 type Step struct {
 	At      stock.Position
-	Command stock.Command
+	Command ledger.Command
 }
 
 // String returns the step in one line, for the log of a failed test.
 func (s Step) String() string {
 	name := fmt.Sprintf("%d@%d %T", s.At.Index, s.At.Now, s.Command)
-	if c, ok := s.Command.(*stock.Init); ok {
+	if c, ok := s.Command.(*ledger.Init); ok {
 		return fmt.Sprintf("%s epoch %d, %d partitions, %+v", name, c.Epoch, len(c.Partitions), c.Settings)
 	}
 	text, err := json.Marshal(s.Command)
@@ -104,11 +105,11 @@ type mix struct{ payments, queues, counts, erasures, deletions, carts, entries, 
 // generate returns n steps: Init, Open, two Creates, then random commands.
 func generate(roll func(int) int, n int, m mix) []Step {
 	g := &generator{roll: roll, mix: m, oracle: NewOracle(), at: stock.Position{Index: 1, Now: Start}, steps: make([]Step, 0, n)}
-	opening := []func() stock.Command{g.init, g.open, g.create, g.create}
+	opening := []func() ledger.Command{g.init, g.open, g.create, g.create}
 	if m.carts {
 		opening = opening[:2]
 		for _, name := range slices.Concat(g.pools(), g.skus()) {
-			opening = append(opening, func() stock.Command { return &stock.Create{Meta: stock.Meta{Key: name}, Spec: g.spec(name)} })
+			opening = append(opening, func() ledger.Command { return &ledger.Create{Meta: ledger.Meta{Key: name}, Spec: g.spec(name)} })
 		}
 	}
 	for len(g.steps) < n {
@@ -125,11 +126,11 @@ func generate(roll func(int) int, n int, m mix) []Step {
 	return g.steps[:n]
 }
 
-func (g *generator) setSettings() stock.Command {
-	return &stock.SetSettings{Meta: g.nodeMeta(), Settings: g.settings()}
+func (g *generator) setSettings() ledger.Command {
+	return &ledger.SetSettings{Meta: g.nodeMeta(), Settings: g.settings()}
 }
 
-func (g *generator) emit(c stock.Command) {
+func (g *generator) emit(c ledger.Command) {
 	g.addSeed(c)
 	if c.Head() != nil {
 		g.keyed = append(g.keyed, len(g.steps))
@@ -140,7 +141,7 @@ func (g *generator) emit(c stock.Command) {
 }
 
 // any draws a command, weighted toward order commands.
-func (g *generator) any() stock.Command {
+func (g *generator) any() ledger.Command {
 	if c := g.resume(); c != nil && g.roll(6) == 5 {
 		return c
 	}
@@ -181,9 +182,9 @@ func (g *generator) any() stock.Command {
 	case k < 58:
 		return g.about(sold, g.returnOrder)
 	case k < 62:
-		return &stock.Fence{Meta: g.meta(), SKU: g.sku()}
+		return &ledger.Fence{Meta: g.meta(), SKU: g.sku()}
 	case k < 66:
-		return &stock.Expire{SKU: g.sku()}
+		return &ledger.Expire{SKU: g.sku()}
 	case k < 70:
 		return g.adjust()
 	case k < 73:
@@ -191,7 +192,7 @@ func (g *generator) any() stock.Command {
 	case k < 75:
 		return g.update()
 	case k < 77:
-		return &stock.Freeze{Meta: g.nodeMeta(), SKU: g.sku(), Frozen: g.roll(4) != 3}
+		return &ledger.Freeze{Meta: g.nodeMeta(), SKU: g.sku(), Frozen: g.roll(4) != 3}
 	case k < 80:
 		return g.create()
 	case k < 82:
@@ -199,9 +200,9 @@ func (g *generator) any() stock.Command {
 	case k < 87:
 		index := g.at.Index - uint64(g.roll(2)*g.roll(int(g.at.Index)))
 		if first := uint32(g.roll(6)); first > 0 {
-			return &stock.FlushSpan{Index: index, First: first, Last: first + uint32(g.roll(4))}
+			return &ledger.FlushSpan{Index: index, First: first, Last: first + uint32(g.roll(4))}
 		}
-		return &stock.FlushSpan{Index: index, Last: math.MaxUint32}
+		return &ledger.FlushSpan{Index: index, Last: math.MaxUint32}
 	case k < 88:
 		return g.internal()
 	}
@@ -209,24 +210,24 @@ func (g *generator) any() stock.Command {
 }
 
 // internal draws an internal command.
-func (g *generator) internal() stock.Command {
+func (g *generator) internal() ledger.Command {
 	if g.counts && g.roll(3) == 2 {
 		return g.withhold()
 	}
 	switch g.roll(4) {
 	case 3:
 		epoch := g.oracle.epoch + uint16(g.roll(2))
-		return &stock.RaiseEpoch{Epoch: epoch, Issuer: issuerIn(epoch)}
+		return &ledger.RaiseEpoch{Epoch: epoch, Issuer: issuerIn(epoch)}
 	case 1:
-		return &stock.RaiseLevel{Level: stock.Level}
+		return &ledger.RaiseLevel{Level: stock.Level}
 	case 2:
-		return &stock.HashMark{Index: g.at.Index - 1, Reports: []stock.HashReport{{Replica: "a#1"}, {Replica: "b#1", Hash: 7}}}
+		return &ledger.HashMark{Index: g.at.Index - 1, Reports: []ledger.HashReport{{Replica: "a#1"}, {Replica: "b#1", Hash: 7}}}
 	}
 	return g.open()
 }
 
 // about calls draw, but usually places an order instead if no order matches.
-func (g *generator) about(match func(*stock.Order) bool, draw func() stock.Command) stock.Command {
+func (g *generator) about(match func(*stock.Order) bool, draw func() ledger.Command) ledger.Command {
 	if len(g.orders(match)) == 0 && g.roll(5) != 4 {
 		return g.place()
 	}
@@ -234,14 +235,14 @@ func (g *generator) about(match func(*stock.Order) bool, draw func() stock.Comma
 }
 
 // resume returns a command that reopens a frozen or closed SKU, or nil.
-func (g *generator) resume() stock.Command {
+func (g *generator) resume() ledger.Command {
 	for _, s := range g.oracle.skus {
 		switch row := &s.row; {
 		case s.deleted():
 		case row.Frozen:
-			return &stock.Freeze{Meta: g.nodeMeta(), SKU: row.SKU}
+			return &ledger.Freeze{Meta: g.nodeMeta(), SKU: row.SKU}
 		case s.ended(g.at.Now) && !s.ranked() && row.Entries == 0 && row.DeleteAfterMS == 0:
-			return &stock.Update{Meta: g.nodeMeta(), SKU: row.SKU, Patch: stock.Patch{ClosesAt: new(stock.Time(0))}}
+			return &ledger.Update{Meta: g.nodeMeta(), SKU: row.SKU, Patch: stock.Patch{ClosesAt: new(stock.Time(0))}}
 		}
 	}
 	return nil
@@ -271,7 +272,7 @@ func (g *generator) moment() stock.Time {
 			note(s.row.DeletedAt.Add(g.oracle.soldRetention()))
 		}
 		for _, v := range s.records {
-			note(v.at + stock.PreparedWaitMS)
+			note(v.at + ledger.PreparedWaitMS)
 			note(v.until)
 		}
 		for _, r := range s.rows {
@@ -295,12 +296,12 @@ func (g *generator) moment() stock.Time {
 }
 
 // repeat repeats an earlier command: unchanged, with a new deadline, or with a different body.
-func (g *generator) repeat() stock.Command {
+func (g *generator) repeat() ledger.Command {
 	if len(g.keyed) == 0 {
 		return g.place()
 	}
 	i := len(g.keyed) - 1 - g.roll(min(len(g.keyed), 20))
-	c := stock.Clone(g.steps[g.keyed[i]].Command).(stock.Command)
+	c := ledger.Clone(g.steps[g.keyed[i]].Command).(ledger.Command)
 	switch g.roll(4) {
 	case 2:
 		c.Head().Deadline, c.Head().Retry = g.deadline(), true
@@ -311,9 +312,9 @@ func (g *generator) repeat() stock.Command {
 }
 
 // alter changes one field that a client could change under the same key.
-func (g *generator) alter(c stock.Command) {
+func (g *generator) alter(c ledger.Command) {
 	switch c := c.(type) {
-	case *stock.Place:
+	case *ledger.Place:
 		if g.entries && g.roll(2) == 1 {
 			c.Options = g.options(c.SKU)
 			return
@@ -331,14 +332,14 @@ func (g *generator) alter(c stock.Command) {
 		case 3:
 			c.SKU = g.sku()
 		}
-	case *stock.BeginPlace:
+	case *ledger.BeginPlace:
 		c.Lines++
-	case *stock.Confirm:
+	case *ledger.Confirm:
 		// A node creates the key of a confirm, so another payment never has the same key.
 		if other := g.numbered("p", g.roll(3)); other != c.PaymentID {
 			c.PaymentID, c.Key = other, c.Key+"/"+other
 		}
-	case *stock.Return:
+	case *ledger.Return:
 		switch g.roll(3) {
 		case 0:
 			c.Qty = int64(g.roll(3))
@@ -350,7 +351,7 @@ func (g *generator) alter(c stock.Command) {
 		case 2:
 			c.Order = g.order(sold)
 		}
-	case *stock.Adjust:
+	case *ledger.Adjust:
 		c.Delta++
 		if c.Delta == 0 || g.roll(2) == 1 {
 			c.Delta, c.Reason = 1, c.Reason+"x"

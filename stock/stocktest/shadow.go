@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 func isShadow(name string) bool { return strings.HasPrefix(name, "\x01") }
@@ -48,7 +49,7 @@ func (o *Oracle) add(s *sku) {
 	slices.SortFunc(o.skus, func(a, b *sku) int { return cmp.Compare(a.row.Number, b.row.Number) })
 }
 
-func (s *sku) deleteShadow(at stock.Position, c *stock.Delete) stock.Outcome {
+func (s *sku) deleteShadow(at stock.Position, c *ledger.Delete) stock.Outcome {
 	ended := s.row.DeleteAfterMS != 0 && at.Now >= s.row.ClosesAt.Add(s.row.DeleteAfterMS) && !s.hasUnpaid()
 	due := ended || at.Now >= s.row.CreatedAt.Add(shadowTTL(&s.row.Spec))
 	if c.Number != 0 && (c.Number != s.row.Number || !due) {
@@ -65,7 +66,7 @@ func (s *sku) drop(at stock.Position) {
 	spec := stock.Spec{SKU: s.row.SKU, Pools: s.row.Pools, Mode: stock.ModeHold, HoldTTLMS: 600_000, MaxQty: 1}
 	*s = sku{
 		row:      stock.SKU{Spec: spec, Number: s.row.Number, CreatedAt: s.row.CreatedAt, DeletedAt: at.Now, Version: at.Index},
-		creation: s.creation, done: s.done, deletion: stock.Delete{Purge: true}, evictedUnits: map[string]int64{},
+		creation: s.creation, done: s.done, deletion: ledger.Delete{Purge: true}, evictedUnits: map[string]int64{},
 	}
 }
 
@@ -105,13 +106,13 @@ func (g *generator) pools() []string {
 }
 
 // shadowCommand creates a missing SKU, or draws a deletion or an item with shadow_ttl_ms.
-func (g *generator) shadowCommand() stock.Command {
+func (g *generator) shadowCommand() ledger.Command {
 	name := oneOf(g, g.skus()...)
 	s, _ := g.oracle.find(name)
 	if s == nil {
-		return &stock.Create{Meta: g.nodeMeta(), Spec: g.spec(name)}
+		return &ledger.Create{Meta: g.nodeMeta(), Spec: g.spec(name)}
 	}
-	c := &stock.Delete{Meta: g.nodeMeta(), SKU: name}
+	c := &ledger.Delete{Meta: g.nodeMeta(), SKU: name}
 	switch g.roll(6) {
 	case 0:
 		return c
@@ -119,7 +120,7 @@ func (g *generator) shadowCommand() stock.Command {
 		c.Number = s.row.Number - uint32(g.roll(2))
 		return c
 	case 2:
-		return &stock.Upsert{Meta: c.Meta, SKU: name, Patch: stock.Patch{ShadowTTLMS: new(oneOf[int64](g, 1000, 3_600_000))}}
+		return &ledger.Upsert{Meta: c.Meta, SKU: name, Patch: stock.Patch{ShadowTTLMS: new(oneOf[int64](g, 1000, 3_600_000))}}
 	}
 	return g.repeat()
 }

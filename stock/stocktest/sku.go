@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 type sku struct {
@@ -27,10 +28,10 @@ type sku struct {
 	queue     *queue
 	// unpaidAfter is the last counter before MaxUnpaid was turned on.
 	unpaidAfter uint64
-	lastCount   stock.Count
+	lastCount   ledger.Count
 	hadOrders   bool
 	// deletion is the command that deleted the SKU, or zero.
-	deletion stock.Delete
+	deletion ledger.Delete
 	draw     draw
 	history  history
 	// announced has the waves that have had their event.
@@ -53,13 +54,13 @@ type row struct {
 func (r *row) isOrder() bool { return !r.fence && !r.placing }
 
 type returnRecord struct {
-	command stock.Return
+	command ledger.Return
 	order   stock.Order
 	refund  stock.Amount
 }
 
 type adjustment struct {
-	command stock.Adjust
+	command ledger.Adjust
 	at      stock.Time
 	sku     stock.SKU
 }
@@ -199,7 +200,7 @@ func (r *row) outcome() stock.Outcome {
 }
 
 // once runs an administrative command, or repeats its outcome until the deadline (R5).
-func once(done map[scope]remembered, at stock.Position, m *stock.Meta, run func() stock.Outcome) stock.Outcome {
+func once(done map[scope]remembered, at stock.Position, m *ledger.Meta, run func() stock.Outcome) stock.Outcome {
 	if seen, ok := done[scopeOf(m)]; ok && at.Now < seen.until {
 		return seen.replay()
 	}
@@ -211,7 +212,7 @@ func once(done map[scope]remembered, at stock.Position, m *stock.Meta, run func(
 	return outcome
 }
 
-func (o *Oracle) create(at stock.Position, c *stock.Create) stock.Outcome {
+func (o *Oracle) create(at stock.Position, c *ledger.Create) stock.Outcome {
 	s, no := o.owner(c.Spec.SKU, c)
 	if s != nil {
 		return once(s.done, at, &c.Meta, func() stock.Outcome { return s.createAgain(&c.Spec) })
@@ -288,7 +289,7 @@ func lateAboveRetention() stock.Outcome {
 	return invalidValue("late_payment_ms", "must be 0 to retention_ms")
 }
 
-func (s *sku) update(at stock.Position, c *stock.Update, retention int64) stock.Outcome {
+func (s *sku) update(at stock.Position, c *ledger.Update, retention int64) stock.Outcome {
 	return once(s.done, at, &c.Meta, func() stock.Outcome {
 		if s.row.Broken {
 			return refuse(stock.Frozen)
@@ -356,7 +357,7 @@ func set[T any](field, value *T) {
 	}
 }
 
-func (s *sku) freeze(at stock.Position, c *stock.Freeze) stock.Outcome {
+func (s *sku) freeze(at stock.Position, c *ledger.Freeze) stock.Outcome {
 	return once(s.done, at, &c.Meta, func() stock.Outcome {
 		if s.row.Broken {
 			return refuse(stock.Frozen)
@@ -367,7 +368,7 @@ func (s *sku) freeze(at stock.Position, c *stock.Freeze) stock.Outcome {
 	})
 }
 
-func (o *Oracle) adjust(s *sku, at stock.Position, c *stock.Adjust) stock.Outcome {
+func (o *Oracle) adjust(s *sku, at stock.Position, c *ledger.Adjust) stock.Outcome {
 	for i := range s.adjusted {
 		if scopeOf(&s.adjusted[i].command.Meta) == scopeOf(&c.Meta) {
 			return s.adjusted[i].replay(c)
@@ -403,7 +404,7 @@ func (o *Oracle) releaseFor(s *sku, at stock.Position, delta int64) {
 	}
 }
 
-func (a *adjustment) replay(c *stock.Adjust) stock.Outcome {
+func (a *adjustment) replay(c *ledger.Adjust) stock.Outcome {
 	differs := differing(
 		field{"delta", c.Delta == a.command.Delta},
 		field{"reason", c.Reason == a.command.Reason})
@@ -414,7 +415,7 @@ func (a *adjustment) replay(c *stock.Adjust) stock.Outcome {
 }
 
 // mark evicts settled rows, refunds and old adjustment keys (R27).
-func (o *Oracle) mark(at stock.Position, c *stock.FlushSpan) {
+func (o *Oracle) mark(at stock.Position, c *ledger.FlushSpan) {
 	for _, s := range o.skus {
 		if s.row.Broken || s.row.Number < c.First || s.row.Number > c.Last {
 			continue
@@ -465,7 +466,7 @@ func (o *Oracle) settled(s *sku, early bool) []*row {
 	return rows
 }
 
-func (o *Oracle) evictable(s *sku, r *row, now stock.Time, c *stock.FlushSpan) bool {
+func (o *Oracle) evictable(s *sku, r *row, now stock.Time, c *ledger.FlushSpan) bool {
 	old := o.keptUntil(s, r, c.Early) <= now && s.deletion.Deadline <= now
 	durable := r.fence || s.shadow() || r.order.Version <= c.Index
 	over := s.row.ClosesAt == 0 || now >= s.row.ClosesAt

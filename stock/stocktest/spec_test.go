@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 	"holdfast/stock/stocktest"
 )
 
@@ -33,7 +34,7 @@ func TestOracleHasEverySetting(t *testing.T) {
 			g := newFixture(t, example)
 			other := example
 			reflect.ValueOf(s.In(&other)).Elem().Set(valueOf(s, defaults))
-			out := g.do(&stock.Create{Spec: other})
+			out := g.do(&ledger.Create{Spec: other})
 			if out.Detail == nil || !slices.Equal(out.Detail.Differs, []string{s.Name}) {
 				t.Errorf("the oracle does not compare it in a repeated creation: %v", out.Code)
 			}
@@ -62,10 +63,10 @@ func TestGeneratorDrawsEverySetting(t *testing.T) {
 			stocktest.RandomAutoFreezes(seed, 20), stocktest.RandomShadows(seed, 10),
 		) {
 			for _, s := range stock.SKUSettings() {
-				if c, ok := step.Command.(*stock.Create); ok && !valueOf(s, c.Spec).Equal(valueOf(s, defaults)) {
+				if c, ok := step.Command.(*ledger.Create); ok && !valueOf(s, c.Spec).Equal(valueOf(s, defaults)) {
 					created[s.Name] = true
 				}
-				if c, ok := step.Command.(*stock.Update); ok && s.Mutable() && !reflect.ValueOf(s.InPatch(&c.Patch)).Elem().IsNil() {
+				if c, ok := step.Command.(*ledger.Update); ok && s.Mutable() && !reflect.ValueOf(s.InPatch(&c.Patch)).Elem().IsNil() {
 					patched[s.Name] = true
 				}
 			}

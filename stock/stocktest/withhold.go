@@ -1,9 +1,12 @@
 package stocktest
 
-import "holdfast/stock"
+import (
+	"holdfast/stock"
+	"holdfast/stock/ledger"
+)
 
 // withhold books the whole margin as missing, and then covers it from the available units.
-func (o *Oracle) withhold(at stock.Position, c *stock.Withhold) {
+func (o *Oracle) withhold(at stock.Position, c *ledger.Withhold) {
 	s, _ := o.find(c.SKU)
 	if s == nil || s.row.Broken {
 		return
@@ -20,8 +23,8 @@ func (o *Oracle) withhold(at stock.Position, c *stock.Withhold) {
 	}
 }
 
-func (g *generator) withhold() stock.Command {
-	c := &stock.Withhold{SKU: g.sku(), Freeze: g.roll(5) == 4}
+func (g *generator) withhold() ledger.Command {
+	c := &ledger.Withhold{SKU: g.sku(), Freeze: g.roll(5) == 4}
 	c.Margin = oneOf(g, 1, 0, 2, g.oracle.Counters(c.SKU).Available+1, stock.MaxStock)
 	return c
 }

@@ -21,7 +21,7 @@ import (
 	"holdfast/cluster/peer"
 	"holdfast/internal/vfs"
 	"holdfast/node"
-	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 var errBadBackup = errors.New("the backup failed verification")
@@ -253,7 +253,7 @@ func (a *app) restore(ctx context.Context, path string, cfg node.Config) error {
 	return err
 }
 
-func (a *app) noteCancelled(cancelled []stock.PartialOrder) {
+func (a *app) noteCancelled(cancelled []ledger.PartialOrder) {
 	if len(cancelled) > 0 {
 		a.note("The listed orders are cancelled, because the backup holds only a part of each. Their payments are " +
 			"due for a refund; check what you have shipped or paid back before you pay it.")
@@ -261,7 +261,7 @@ func (a *app) noteCancelled(cancelled []stock.PartialOrder) {
 }
 
 // describeCancelled returns no table if the restore has cancelled no order.
-func describeCancelled(orders []stock.PartialOrder) ([]jsonObject, []table) {
+func describeCancelled(orders []ledger.PartialOrder) ([]jsonObject, []table) {
 	list := []jsonObject{}
 	if len(orders) == 0 {
 		return list, nil

@@ -17,6 +17,7 @@ import (
 	"holdfast/cluster/meta"
 	"holdfast/cluster/peer"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 func TestProgressIsPrintedOnce(t *testing.T) {
@@ -55,7 +56,7 @@ func TestDamagedAndNewerArchivesHaveDistinctExitCodes(t *testing.T) {
 
 func TestRestorePrintsCancelledOrders(t *testing.T) {
 	id := stock.OrderID{Issuer: 1, SKU: 1, Counter: 9}
-	list, tables := describeCancelled([]stock.PartialOrder{
+	list, tables := describeCancelled([]ledger.PartialOrder{
 		{ID: id, State: stock.StateConfirmed, PaymentID: "pay-1", Lacking: []string{"cap", "shoe"}},
 	})
 	if got, want := strings.Join(tables[0].rows[0], " "), id.String()+" confirmed - pay-1 no cap,shoe"; got != want {

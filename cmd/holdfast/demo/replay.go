@@ -10,6 +10,7 @@ import (
 
 	"holdfast/cluster/raftgroup"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 	"holdfast/stock/sale"
 	"holdfast/storage"
 	"holdfast/wal"
@@ -91,7 +92,7 @@ func Replay(dir, sku string, others ...string) (*Replayed, error) {
 	if err != nil {
 		return nil, err
 	}
-	books := make(map[uint32]*stock.Book)
+	books := make(map[uint32]*ledger.Book)
 	for _, g := range report.Groups {
 		if g.ID == 0 {
 			continue // membership
@@ -106,15 +107,15 @@ func Replay(dir, sku string, others ...string) (*Replayed, error) {
 		if book == nil || index <= r.hashes[shard][0].index {
 			return nil
 		}
-		p, err := stock.DecodeProposal(data)
+		p, err := ledger.DecodeProposal(data)
 		if err != nil || p.Term != term { // A proposal from another term is dropped (R14).
 			return err
 		}
 		at := book.Begin(p.Header, index)
 		for _, c := range p.Commands {
 			book.Apply(at, c)
-			if ledger := book.Owner(c).Ledger; ledger != nil && ledger.Name() == sku {
-				r.checkCounters(ledger.View(), index)
+			if l := book.Owner(c).Ledger; l != nil && l.Name() == sku {
+				r.checkCounters(l.View(), index)
 			}
 		}
 		r.entries++
@@ -125,12 +126,12 @@ func Replay(dir, sku string, others ...string) (*Replayed, error) {
 		return nil, fmt.Errorf("replay the log: %w", err)
 	}
 	for shard, book := range books {
-		if ledger := book.Owner(&stock.GetSKU{SKU: sku}).Ledger; ledger != nil {
-			r.shard, r.sku, r.orders, r.refunds = shard, *ledger.View(), ledger.Orders(), ledger.Refunds()
+		if l := book.Owner(&ledger.GetSKU{SKU: sku}).Ledger; l != nil {
+			r.shard, r.sku, r.orders, r.refunds = shard, *l.View(), l.Orders(), l.Refunds()
 		}
 		for _, other := range others {
-			if ledger := book.Owner(&stock.GetSKU{SKU: other}).Ledger; ledger != nil {
-				r.others, r.otherRows = append(r.others, *ledger.View()), append(r.otherRows, ledger.Orders()...)
+			if l := book.Owner(&ledger.GetSKU{SKU: other}).Ledger; l != nil {
+				r.others, r.otherRows = append(r.others, *l.View()), append(r.otherRows, l.Orders()...)
 			}
 		}
 	}
@@ -141,12 +142,12 @@ func Replay(dir, sku string, others ...string) (*Replayed, error) {
 }
 
 // loadSnapshot returns the initial state of a shard and records it as the shard's first hash.
-func (r *Replayed) loadSnapshot(dir string, shard uint32) (*stock.Book, error) {
-	book := stock.NewBook()
+func (r *Replayed) loadSnapshot(dir string, shard uint32) (*ledger.Book, error) {
+	book := ledger.NewBook()
 	snapshot, index, err := raftgroup.ReadSnapshot(nil, filepath.Join(dir, "snapshots"), shard)
 	if err == nil && snapshot != nil {
 		defer snapshot.Close()
-		book, err = stock.ReadSnapshot(snapshot)
+		book, err = ledger.ReadSnapshot(snapshot)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read the snapshot of shard %d: %w", shard, err)

@@ -24,6 +24,7 @@ import (
 	"holdfast/api"
 	"holdfast/node"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 	"holdfast/storage"
 	"holdfast/wal"
 )
@@ -204,7 +205,7 @@ func readLog(dir string, deep bool) logFacts {
 	l.verified = true
 	l.err = wal.ReadCommands(nil, dir, func(group uint32, _, _ uint64, data []byte) error {
 		// Group 0 holds membership.
-		if h, _, err := stock.PeekHeader(data); err == nil && group != 0 {
+		if h, _, err := ledger.PeekHeader(data); err == nil && group != 0 {
 			l.last = max(l.last, h.Clock)
 		}
 		return nil

@@ -1,0 +1,35 @@
+package stock
+
+// Erasure is an applied EraseUser. It covers the user's orders that last changed before Index; the
+// orders that changed since then are flushed without the name anyway.
+type Erasure struct {
+	User  string
+	Index uint64
+}
+
+// Changes are the rows of a shard that changed after an index, for storage.
+type Changes struct {
+	// UpTo guarantees that every row last changed in (Since, UpTo] is included. Rows may be newer.
+	UpTo uint64
+	// More means that the limit has ended the span, which may still have few rows.
+	More    bool
+	Orders  []Order
+	SKUs    []SKU
+	Refunds []Refund
+	// Erasures apply to the stored orders after these rows are written.
+	Erasures []Erasure
+}
+
+// Rows returns the number of rows.
+func (c *Changes) Rows() int { return len(c.Orders) + len(c.SKUs) + len(c.Refunds) }
+
+// Progress describes how much a replica has changed, so that storage can estimate its backlog
+// without reading rows. It is not replicated state.
+type Progress struct {
+	Index uint64 // of the last applied entry
+	Time  Time   // the log time at Index, or 0 if it is unknown
+	// Changes is a running count of changed rows. It lacks the changes up to the index From, which
+	// came from a snapshot.
+	Changes int64
+	From    uint64
+}

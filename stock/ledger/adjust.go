@@ -1,0 +1,112 @@
+package ledger
+
+import (
+	"strings"
+
+	"holdfast/stock"
+)
+
+// Adjust adds Delta units to a SKU's stock. A negative Delta removes only available units.
+type Adjust struct {
+	Meta
+	SKU    string
+	Delta  int64
+	Reason string
+}
+
+// Kind implements [Request].
+func (*Adjust) Kind() Kind { return KindAdjust }
+
+// Target implements [Request].
+func (c *Adjust) Target() Target { return skuTarget(c.SKU) }
+
+func (c *Adjust) fields(codec *stock.Codec) {
+	codeByReflection(codec, c)
+	codec.Check(len(stock.PublicName(c.SKU)) <= stock.MaxNameBytes, "SKU too long")
+	codec.Check(len(c.Reason) <= stock.MaxReasonBytes, "reason too long")
+}
+
+func (c *Adjust) apply(l *Ledger) stock.Outcome {
+	if a := l.adjustAt[adjustKey(c.Caller, c.Key)]; a != nil {
+		return a.replay(c)
+	}
+	switch {
+	case l.broken:
+		return refuse(stock.Frozen)
+	case c.late(l.now):
+		return refuse(stock.DeadlineExceeded)
+	case c.Delta > stock.MaxStock-l.spec.Stock:
+		return invalid("delta", "overflows a counter")
+	}
+	for n := int64(0); l.available+c.Delta < 0; n++ {
+		if n >= l.settings.ExpiryBatch || l.held == 0 || !l.releaseOne() {
+			return refuseWith(stock.InsufficientStock, stock.Detail{Available: l.available})
+		}
+	}
+	l.addStock(c.Delta)
+	if c.Delta > 0 {
+		l.restock(c.Delta)
+	} else {
+		l.available += c.Delta
+	}
+	// An earlier count does not know these units, and would undo the adjustment.
+	l.counts.CountedAt = max(l.counts.CountedAt, l.now)
+	l.touch()
+	l.recordSKU(stock.EventAdjusted, skuChange{delta: c.Delta, reason: c.Reason})
+	l.addAdjustment(&adjustment{
+		Caller: strings.Clone(c.Caller), Key: strings.Clone(c.Key), Delta: c.Delta,
+		Reason: strings.Clone(c.Reason), At: l.now, SKU: *l.View(),
+	})
+	return stock.Outcome{Code: stock.OK, SKU: l.View()}
+}
+
+// claim covers the units that a negative Delta removes.
+func (c *Adjust) claim(*Ledger, stock.Time) claim {
+	return claim{units: max(0, -max(c.Delta, -stock.MaxStock))}
+}
+
+// adjustment is an accepted Adjust, kept so that a retry gets the same outcome.
+type adjustment struct {
+	Caller, Key string
+	Delta       int64
+	Reason      string
+	At          stock.Time
+	SKU         stock.SKU
+}
+
+func adjustKey(caller, key string) outcomeKey { return outcomeKey{Caller: caller, Key: key} }
+
+func (l *Ledger) addAdjustment(a *adjustment) {
+	l.adjusts = append(l.adjusts, a)
+	l.adjustsHash.Push(a.hash())
+	if l.adjustAt == nil {
+		l.adjustAt = make(map[outcomeKey]*adjustment)
+	}
+	l.adjustAt[adjustKey(a.Caller, a.Key)] = a
+}
+
+func (a *adjustment) replay(c *Adjust) stock.Outcome {
+	d := differing(comparison{"delta", c.Delta == a.Delta}, comparison{"reason", c.Reason == a.Reason})
+	if d != nil {
+		return refuseWith(stock.IdempotencyKeyReused, stock.Detail{Differs: d})
+	}
+	sku := a.SKU
+	return stock.Outcome{Code: stock.OK, Replayed: true, SKU: &sku}
+}
+
+// evictAdjusts drops adjustments past retention. The list is sorted by time.
+func (l *Ledger) evictAdjusts() {
+	for n := int64(0); n < l.settings.EvictBatch && l.adjustExpired(l.now); n++ {
+		l.adjustsHash.Shift(l.adjusts[0].hash(), len(l.adjusts))
+		delete(l.adjustAt, adjustKey(l.adjusts[0].Caller, l.adjusts[0].Key))
+		l.adjusts[0] = nil
+		l.adjusts = l.adjusts[1:]
+		if len(l.adjusts) == 0 {
+			l.adjusts = nil
+		}
+	}
+}
+
+func (l *Ledger) adjustExpired(now stock.Time) bool {
+	return len(l.adjusts) > 0 && l.adjusts[0].At.Add(l.retention()) <= now && !l.keepsKeys(now)
+}

@@ -1,0 +1,63 @@
+package ledger
+
+import (
+	"holdfast/stock"
+	"holdfast/stock/internal/deadline"
+)
+
+// Amend extends the deadline of an unpaid order. An earlier deadline changes nothing, so a delayed
+// duplicate is harmless. BeginChange changes quantities.
+type Amend struct {
+	Meta
+	Order     stock.OrderID
+	ExpiresAt stock.Time
+}
+
+// Kind implements [Request].
+func (*Amend) Kind() Kind { return KindAmend }
+
+// Target implements [Request].
+func (c *Amend) Target() Target { return orderTarget(c.Order) }
+
+func (c *Amend) fields(codec *stock.Codec) {
+	codeKeyed(codec, KindAmend, &c.Meta, 2)
+	codec.OrderID(&c.Order)
+	codec.Time(&c.ExpiresAt)
+}
+
+func (c *Amend) apply(l *Ledger) stock.Outcome {
+	r := l.order(c.Order)
+	switch {
+	case r.state == 0:
+		return refuse(stock.OrderNotFound)
+	case !r.pending():
+		return refuseWith(stock.InvalidState, stock.Detail{State: r.state})
+	case l.broken:
+		return refuse(stock.Frozen)
+	case c.late(l.now):
+		return refuse(stock.DeadlineExceeded)
+	case l.now >= r.expires:
+		l.expireOrder(c.Order.Counter)
+		return refuseWith(stock.InvalidState, stock.Detail{State: stock.StateExpired})
+	case c.ExpiresAt <= r.expires:
+		return stock.Outcome{Code: stock.OK, Order: l.view(c.Order.Counter, &r)}
+	}
+	if latest := l.latestDeadline(&r, l.cartOf(&r)); c.ExpiresAt > latest {
+		return holdEndsBy(&r, latest)
+	}
+	l.editOrder(c.Order.Counter, &r)
+	r.placedQty, r.placedExpires = r.asPlaced()
+	r.expires = c.ExpiresAt
+	l.due.Push(deadline.Entry{At: r.expires, Counter: c.Order.Counter})
+	l.save(c.Order.Counter, &r)
+	l.recordFreed(stock.EventChanged, c.Order.Counter, &r, r.qty)
+	return stock.Outcome{Code: stock.OK, Order: l.view(c.Order.Counter, &r)}
+}
+
+// preview answers for a settled order, which apply does not change. An entry may still win.
+func (c *Amend) preview(l *Ledger) (stock.Outcome, bool) {
+	if l.order(c.Order).state.Unpaid() {
+		return stock.Outcome{}, false
+	}
+	return c.apply(l), true
+}

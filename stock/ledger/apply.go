@@ -1,0 +1,161 @@
+// This file applies one committed command to a ledger. It does what all commands have in common,
+// and calls the command's own rule.
+
+package ledger
+
+import "holdfast/stock"
+
+// Apply applies the SKU's next command in log order.
+func (l *Ledger) Apply(at stock.Position, c Command) stock.Outcome {
+	if erase, ok := c.(*EraseUser); ok {
+		return erase.apply(l) // leaves the ledger's time alone, so that Book.Apply may skip it
+	}
+	l.now, l.index = at.Now, at.Index
+	l.outcomes.expire(at.Now)
+	l.journal.events.begin(l)
+	if !l.idle() {
+		l.buf = l.buf[:0]
+	} else if traits := TraitsOf(c); !traits.Broadcast() && !traits.rowless {
+		l.allocTables()
+	}
+	out := l.applyOnce(c)
+	l.addDecisionTo(&out)
+	l.checkInvariants()
+	l.applyAutoFreeze()
+	l.compactDeadlines()
+	return out
+}
+
+// ApplyNoReply is like Apply, but saves building the outcome of a new order, as on a follower.
+func (l *Ledger) ApplyNoReply(at stock.Position, c Command) {
+	l.journal.noReply = true
+	l.Apply(at, c)
+	l.journal.noReply = false
+}
+
+// applyOnce calls the command's rule, unless an earlier copy of the command has decided its
+// outcome.
+func (l *Ledger) applyOnce(c Command) stock.Outcome {
+	if order, ok := c.(*Place); ok { // the fast path
+		return order.apply(l)
+	}
+	rule := c.(ledgerCommand)
+	switch {
+	case l.isCartLine(c.Target()):
+		return refuseCartLine()
+	case TraitsOf(c).duplicates == rememberOutcome:
+		return l.withSKU(l.rememberingOutcome(rule))
+	case l.remembersRefusal(c):
+		return l.rememberingRefusal(rule)
+	}
+	return rule.apply(l)
+}
+
+// isCartLine reports whether the target is a participant's row, which only a Resolve changes (R31).
+func (l *Ledger) isCartLine(t Target) bool {
+	if !t.IsOrder() {
+		return false
+	}
+	r := l.order(t.Order)
+	return r.participant()
+}
+
+func refuseCartLine() stock.Outcome {
+	return refuseWith(stock.InvalidState, stock.Detail{State: stock.StateCartLine})
+}
+
+// rememberingOutcome repeats any outcome until the deadline. So a delayed copy of a freeze cannot
+// stop a sale that was resumed in the meantime (R5).
+func (l *Ledger) rememberingOutcome(c ledgerCommand) stock.Outcome {
+	m := c.Head()
+	key := adminKey(m)
+	if out, ok := l.outcomes.get(key, l.now); ok {
+		return out
+	}
+	if m.late(l.now) {
+		return refuse(stock.DeadlineExceeded)
+	}
+	out := c.apply(l)
+	l.outcomes.remember(key, m.Deadline, l.now, out)
+	return out
+}
+
+// remembersRefusal reports whether a refusal of c is remembered if c is a retry. A command for an
+// order that is not in memory needs no record, because that order cannot come back.
+func (l *Ledger) remembersRefusal(c Command) bool {
+	if TraitsOf(c).duplicates != rememberRefusal || c.Head() == nil {
+		return false
+	}
+	target := c.Target()
+	return !target.IsOrder() || l.order(target.Order).state != 0
+}
+
+// rememberingRefusal repeats the refusal of a retry until the deadline, so that no other copy
+// succeeds after the client has seen the refusal (R4).
+func (l *Ledger) rememberingRefusal(c ledgerCommand) stock.Outcome {
+	m := c.Head()
+	key := retryKey(c)
+	if out, refused := l.outcomes.get(key, l.now); refused {
+		if m.Retry {
+			l.outcomes.extend(key, m.Deadline)
+		}
+		return out
+	}
+	out := c.apply(l)
+	if m.Retry && out.Code.Refused() {
+		l.outcomes.remember(key, m.Deadline, l.now, out)
+	}
+	return out
+}
+
+// checkInvariants runs after every command. A broken ledger refuses all further changes (R8).
+func (l *Ledger) checkInvariants() {
+	if !l.broken && !l.balanced() {
+		l.broken = true
+		l.touch()
+		l.recordSKU(stock.EventFrozen, skuChange{reason: "broken"})
+	}
+}
+
+// balanced checks the counters. The MaxStock bound rules out overflow in the sum.
+func (l *Ledger) balanced() bool {
+	units := l.spec.Stock
+	return min(l.available, l.held, l.sold, l.waiting) >= 0 && max(units, l.available, l.held, l.sold) <= stock.MaxStock &&
+		units == l.available+l.held+l.sold && l.countsBalanced()
+}
+
+func invalid(field, reason string) stock.Outcome {
+	return refuseWith(stock.InvalidValue, stock.Detail{Field: field, Reason: reason})
+}
+
+type comparison struct {
+	field string
+	equal bool
+}
+
+// differing builds Detail.Differs. It returns nil if all fields are equal.
+func differing(all ...comparison) (fields []string) {
+	for _, c := range all {
+		if !c.equal {
+			fields = append(fields, c.field)
+		}
+	}
+	return fields
+}
+
+func refuse(c stock.Code) stock.Outcome { return stock.Outcome{Code: c} }
+
+func refuseWith(c stock.Code, d stock.Detail) stock.Outcome {
+	return stock.Outcome{Code: c, Detail: &d}
+}
+
+func checkSettings(s *stock.Settings) stock.Outcome {
+	if field, reason := s.Check(); field != "" {
+		return invalid(field, reason)
+	}
+	return stock.Outcome{}
+}
+
+// lateRange is the reason for a late_payment_ms above the shard's retention. The table cannot check
+// that, because the retention is not part of the Spec and may be lowered later.
+const lateRange = "must be 0 to retention_ms"

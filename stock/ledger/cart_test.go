@@ -1,0 +1,313 @@
+package ledger
+
+import (
+	"bytes"
+	"fmt"
+	"maps"
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+
+	"holdfast/stock"
+)
+
+// entryNode runs the steps of carts on one shard without faults. TestCarts adds the faults.
+type entryNode struct {
+	testing.TB
+	book  *Book
+	apply func(stock.Time, Command) stock.Outcome
+	now   stock.Time
+}
+
+// quantities maps the SKUs of an order to their units.
+type quantities map[string]int64
+
+// changeQty returns the change of a single order.
+func changeQty(id stock.OrderID, sku string, revision, qty int64) *BeginChange {
+	return &BeginChange{
+		Meta: Meta{Key: fmt.Sprint(id, revision, qty)}, Order: id, Revision: revision,
+		Plan: Plan{Contents: stock.Contents{Parts: []stock.Part{{Address: stock.Address{SKU: sku, Number: id.SKU}, Qty: qty}}}},
+	}
+}
+
+func newEntryNode(t testing.TB, units quantities) *entryNode {
+	n := &entryNode{TB: t, now: 1}
+	n.book, n.apply = shard(t)
+	for _, sku := range slices.Sorted(maps.Keys(units)) {
+		n.want(create(sku, units[sku]), stock.OK)
+	}
+	return n
+}
+
+func (n *entryNode) ledger(sku string) *Ledger { return n.book.byName[sku].ledger }
+
+// send takes a request through admission and the log.
+func (n *entryNode) send(r Request) stock.Outcome {
+	if l := n.book.Owner(r).Ledger; l != nil {
+		if action, out := new(Admission).Admit(l, n.now, &Flight{Req: r}); action == Reply {
+			return out
+		}
+	}
+	return n.apply(n.now, r.(Command))
+}
+
+func (n *entryNode) want(r Request, code stock.Code) stock.Outcome {
+	out := n.send(r)
+	if out.Code != code {
+		n.Helper()
+		n.Fatalf("%T %+v: %v %+v, want %v", r, r, out.Code, out.Detail, code)
+	}
+	return out
+}
+
+// plan is step 1, without the refusals.
+func (n *entryNode) plan(lines quantities) (p Plan) {
+	for _, sku := range slices.Sorted(maps.Keys(lines)) {
+		p.Parts = append(p.Parts, stock.Part{Address: n.ledger(sku).address(), Qty: lines[sku]})
+	}
+	return p
+}
+
+func (n *entryNode) placement(user, key string, lines quantities) *BeginPlace {
+	p := n.plan(lines)
+	p.HoldTTLMS, p.MaxHoldMS = 60_000, 120_000
+	return &BeginPlace{Meta: Meta{Key: key}, SKU: p.Parts[0].SKU, User: user, Plan: p}
+}
+
+func (n *entryNode) change(id stock.OrderID, revision int64, lines quantities) *BeginChange {
+	return &BeginChange{Meta: Meta{Key: fmt.Sprint(id, revision, lines)}, Order: id, Revision: revision, Plan: n.plan(lines)}
+}
+
+// run sends a command and the steps that follow it, and returns the outcome of the last decision.
+func (n *entryNode) run(c Command, user string) stock.Outcome {
+	out := n.send(c)
+	if t := out.Transaction; t != nil {
+		commit := true
+		for _, voter := range t.Voters {
+			commit = n.send(NewPrepare(t, voter, user, nil)).Code == stock.OK && commit
+		}
+		out = n.send(NewDecide(t, commit))
+	}
+	if d := out.Decision; d != nil {
+		for _, to := range d.To {
+			n.want(NewResolve(d, to), stock.OK)
+		}
+		n.want(NewDone(d), stock.OK)
+	}
+	return out
+}
+
+// wantBalances compares "available/held/sold" of all SKUs, also in a copy from a snapshot.
+func (n *entryNode) wantBalances(want ...string) {
+	n.Helper()
+	var snapshot bytes.Buffer
+	if _, err := n.book.Cut().WriteTo(&snapshot); err != nil {
+		n.Fatal(err)
+	}
+	restored, err := ReadSnapshot(&snapshot)
+	if err != nil || restored.Hash() != n.book.Hash() {
+		n.Fatalf("the snapshot restores another state: %v", err)
+	}
+	var got []string
+	restored.Each(func(l *Ledger) { got = append(got, fmt.Sprintf("%d/%d/%d", l.available, l.held, l.sold)) })
+	if !slices.Equal(got, want) {
+		n.Fatalf("balances %v, want %v", got, want)
+	}
+}
+
+func TestCartFromPlacementToReturn(t *testing.T) {
+	t.Parallel()
+	n := newEntryNode(t, quantities{"cap": 5, "shoe": 5, "sock": 1})
+	if out := n.run(n.placement("ann", "k", quantities{"cap": 1, "shoe": 1, "sock": 2}), "ann"); out.Code != stock.Aborted {
+		t.Fatalf("a cart with a short line: %v", out.Code)
+	}
+	n.wantBalances("5/0/0", "5/0/0", "1/0/0")
+
+	placement := n.placement("ann", "k", quantities{"cap": 1, "shoe": 2})
+	n.want(placement, stock.OK)
+	n.wantBalances("4/1/0", "5/0/0", "1/0/0")
+	id := n.run(placement, "ann").Order.ID // The duplicate joins the transaction.
+	n.wantBalances("4/1/0", "3/2/0", "1/0/0")
+
+	n.run(n.change(id, 1, quantities{"shoe": 6}), "ann")
+	n.wantBalances("4/1/0", "3/2/0", "1/0/0")
+	n.run(n.change(id, 1, quantities{"shoe": 5, "sock": 1}), "ann")
+	n.wantBalances("5/0/0", "0/5/0", "0/1/0")
+
+	if out := n.run(&Pay{Order: id, PaymentID: "old", Revision: 1}, ""); out.Refund == nil || out.Refund.Reason != stock.RefundChanged {
+		t.Fatalf("a payment for the first revision: %+v", out)
+	}
+	n.run(&Pay{Order: id, PaymentID: "new", Revision: 2}, "")
+	n.wantBalances("5/0/0", "0/0/5", "0/0/1")
+
+	n.run(&Return{Meta: Meta{Key: "r1"}, Order: id, SKU: "shoe", Qty: 2}, "")
+	n.wantBalances("5/0/0", "0/0/3", "0/0/1")
+	if out := n.run(&Return{Meta: Meta{Key: "r2"}, Order: id, Restock: true}, ""); out.Order.State != stock.StateReturned {
+		t.Fatalf("after the return of all lines: %+v", out.Order)
+	}
+	n.wantBalances("5/0/0", "3/0/0", "1/0/0")
+}
+
+// The voters of aborted changes stay in the order until their shards acknowledge.
+func TestChangeIsRefusedAtMaxParticipants(t *testing.T) {
+	t.Parallel()
+	units := quantities{"shoe": 1}
+	for i := range stock.MaxParticipants + 1 {
+		units[fmt.Sprint("seat", i)] = 1
+	}
+	n := newEntryNode(t, units)
+	id := n.want(order("shoe", "ann", "k", 1), stock.OK).Order.ID
+	var decision *stock.Decision
+	for i := range stock.MaxParticipants {
+		transaction := n.want(n.change(id, 1, quantities{fmt.Sprint("seat", i): 1}), stock.OK).Transaction
+		decision = n.want(NewDecide(transaction, false), stock.Aborted).Decision
+	}
+	last := n.change(id, 1, quantities{fmt.Sprint("seat", stock.MaxParticipants): 1})
+	if bound := n.want(last, stock.Overloaded).Detail.Bound; bound != stock.BoundParticipants || len(decision.To) != stock.MaxParticipants {
+		t.Fatalf("bound %q with %d participants", bound, len(decision.To))
+	}
+	restored(t, n.book)
+	n.want(NewDone(decision), stock.OK)
+	if out := n.run(last, "ann"); out.Code != stock.OK {
+		t.Errorf("after the acknowledgement: %v", out.Code)
+	}
+}
+
+// BenchmarkCartMemory compares a sold line of a three-line cart with a sold single order.
+func BenchmarkCartMemory(b *testing.B) {
+	const orders = 50_000
+	lines := quantities{"baseball-cap-red": 1, "sneaker-42-white": 1, "tennis-socks-42": 1}
+	sell := func(place func(n *entryNode, user, key string) Command) float64 {
+		n := newEntryNode(b, quantities{"baseball-cap-red": orders, "sneaker-42-white": orders, "tennis-socks-42": orders})
+		n.book.SetJournalLimit(changeChunkSize)
+		before := heap()
+		for i := range orders {
+			n.now = 1_700_000_000_000 + stock.Time(i)
+			user := fmt.Sprintf("user-%08d", i)
+			id := n.run(place(n, user, fmt.Sprintf("key-%08d", i)), user).Order.ID
+			n.run(&Confirm{Order: id, PaymentID: fmt.Sprintf("pay-%08d", i)}, user)
+		}
+		taken := heap() - before
+		runtime.KeepAlive(n)
+		return float64(taken) / orders
+	}
+	for b.Loop() {
+		single := sell(func(_ *entryNode, user, key string) Command { return order("sneaker-42-white", user, key, 1) })
+		line := sell(func(n *entryNode, user, key string) Command { return n.placement(user, key, lines) }) / float64(len(lines))
+		b.ReportMetric(single, "B/order")
+		b.ReportMetric(line, "B/line")
+		b.ReportMetric(line/single, "ratio")
+		if line > 3*single {
+			b.Errorf("a sold line takes %.0f bytes, more than 3 times the %.0f of a single order", line, single)
+		}
+	}
+}
+
+func TestChangeByRevision(t *testing.T) {
+	t.Parallel()
+	n := newEntryNode(t, quantities{"shoe": 10})
+	placement := order("shoe", "ann", "k", 3)
+	id := n.want(placement, stock.OK).Order.ID
+	wantOrder := func(o *stock.Order, qty, revision int64) {
+		t.Helper()
+		if o.ID != id || o.Qty != qty || o.Link() != (stock.Link{Rows: 1, Revision: revision}) {
+			t.Fatalf("%+v %+v, want %d units in revision %d", o, o.Link(), qty, revision)
+		}
+	}
+	toSeven := n.change(id, 1, quantities{"shoe": 7})
+	wantOrder(n.want(toSeven, stock.OK).Order, 7, 2)
+	wantOrder(n.want(toSeven, stock.OK).Order, 7, 2)
+	n.wantBalances("3/7/0")
+
+	if d := n.want(n.change(id, 2, quantities{"shoe": 11}), stock.InsufficientStock).Detail; d.Available != 3 || d.SKU != "shoe" {
+		t.Errorf("11 of 10 units: %+v", d)
+	}
+	wantOrder(n.want(&GetOrder{Order: id}, stock.OK).Order, 7, 2)
+	n.wantBalances("3/7/0")
+
+	toTen := n.change(id, 2, quantities{"shoe": 10})
+	n.want(&Check{SKU: "shoe", Ask: Ask{Order: id, User: "ann", Qty: 10}}, stock.OK)
+	wantOrder(n.want(toTen, stock.OK).Order, 10, 3)
+	wantOrder(n.want(n.change(id, 3, quantities{"shoe": 2}), stock.OK).Order, 2, 4)
+	for _, old := range []Command{toSeven, toTen} {
+		for _, out := range []stock.Outcome{n.send(old), n.apply(n.now, old)} {
+			if out.Code != stock.RevisionMismatch || out.Detail.Revision != 4 {
+				t.Errorf("the duplicate %+v: %v %+v", old, out.Code, out.Detail)
+			}
+		}
+	}
+	wantOrder(n.want(placement, stock.OK).Order, 3, 1)
+	wantOrder(n.want(&GetOrder{Order: id}, stock.OK).Order, 2, 4)
+	n.wantBalances("8/2/0")
+}
+
+// Readers of the database select an order's rows by revision, and a SKU's rows by their age.
+func TestRowsOfRemovedAndAddedLines(t *testing.T) {
+	n := newEntryNode(t, quantities{"cap": 5, "hat": 5})
+	id := n.run(n.placement("ann", "k", quantities{"cap": 1, "hat": 1}), "ann").Order.ID
+	n.now += 1000
+	n.want(create("new", 5), stock.OK)
+	n.run(n.change(id, 1, quantities{"cap": 1, "new": 1}), "ann")
+	n.run(&Cancel{Order: id}, "")
+	removed, added := n.ledger("hat").Orders()[0], n.ledger("new").Orders()[0]
+	if removed.Link().Revision != 1 || added.Link().Revision != 2 || added.CreatedAt < n.ledger("new").View().CreatedAt {
+		t.Errorf("removed %+v, added %+v at %d", removed.Link(), added.Link(), added.CreatedAt)
+	}
+}
+
+func TestPageOfLargeCartsEndsEarly(t *testing.T) {
+	t.Parallel()
+	units, lines := quantities{}, quantities{}
+	for i := range stock.MaxLines {
+		sku := fmt.Sprintf("s%03d", i)
+		units[sku], lines[sku] = 4, 1
+	}
+	n := newEntryNode(t, units)
+	for i := range 4 {
+		n.run(n.placement("ann", fmt.Sprint("k", i), lines), "ann")
+	}
+	first := n.want(&ListOrders{SKU: "s000", User: "ann", Limit: 10}, stock.OK).Page
+	rest := n.want(&ListOrders{SKU: "s000", User: "ann", Limit: 10, From: first.Next}, stock.OK).Page
+	if len(first.Orders) != 3 || len(rest.Orders) != 1 || rest.Next != 0 {
+		t.Errorf("pages of %d and %d carts, want 3 and 1", len(first.Orders), len(rest.Orders))
+	}
+	if kept := n.ledger("s000").TakeDecided(); len(kept) != 1 {
+		t.Errorf("without TakeDecided, the ledger kept %d orders, want that of the last entry", len(kept))
+	}
+}
+
+func TestPagesOfLargeCartsFitTheirReservation(t *testing.T) {
+	t.Parallel()
+	const carts = 20
+	units, lines := quantities{}, quantities{}
+	name := func(i int) string { return fmt.Sprintf("%03d", i) + strings.Repeat("s", stock.MaxNameBytes-3) }
+	for i := range stock.MaxLines {
+		units[name(i)], lines[name(i)] = carts, 1
+	}
+	n := newEntryNode(t, units)
+	for i := range carts {
+		n.run(n.placement("ann", fmt.Sprint("k", i), lines), "ann")
+	}
+	n.want(&Upsert{SKU: name(0), Count: &Count{At: n.now + 1}}, stock.OK)
+	for _, q := range []Request{&ListOrders{SKU: name(0), User: "ann", Limit: 1}, &GetShortfall{SKU: name(0)}} {
+		page := n.want(q, stock.OK).Page
+		size := len(stock.Encode((*stock.Codec).Page, page))
+		if len(page.Orders) == 0 || len(page.Orders) == carts || size > MaxPageBytes(q) {
+			t.Errorf("%T: %d carts in %d bytes, with %d reserved", q, len(page.Orders), size, MaxPageBytes(q))
+		}
+	}
+}
+
+func TestShortfallOmitsCartsWithoutItsUnits(t *testing.T) {
+	t.Parallel()
+	n := newEntryNode(t, quantities{"cap": 2, "shoe": 2})
+	both := quantities{"cap": 1, "shoe": 1}
+	holder := n.run(n.placement("ann", "a", both), "ann").Order.ID
+	former := n.run(n.placement("bob", "b", both), "bob").Order.ID
+	n.run(n.change(former, 1, quantities{"shoe": 1}), "bob")
+	n.want(&Upsert{SKU: "cap", Count: &Count{At: n.now + 1}}, stock.OK)
+	if orders := n.want(&GetShortfall{SKU: "cap"}, stock.OK).Page.Orders; len(orders) != 1 || orders[0].ID != holder {
+		t.Errorf("the shortfall lists %+v, want only %v", orders, holder)
+	}
+}

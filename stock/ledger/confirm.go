@@ -1,0 +1,156 @@
+package ledger
+
+import "holdfast/stock"
+
+// Confirm records the payment of an order. A payment that it refuses for the order's state or for
+// lack of stock can never buy the order, because the shop may then void or refund it (R28).
+type Confirm struct {
+	Meta
+	Order     stock.OrderID
+	PaymentID string
+	// Revision is the revision that the buyer was charged for, or 0 for any (R36).
+	Revision int64
+}
+
+// Kind implements [Request].
+func (*Confirm) Kind() Kind { return KindConfirm }
+
+// Target implements [Request].
+func (c *Confirm) Target() Target { return orderTarget(c.Order) }
+
+func (c *Confirm) fields(codec *stock.Codec) {
+	codeKeyed(codec, KindConfirm, &c.Meta, 3)
+	codec.OrderID(&c.Order)
+	codec.Text(&c.PaymentID, stock.MaxPaymentIDBytes)
+	codec.Int(&c.Revision)
+}
+
+// apply records a payment. It never confirms a hold past its deadline, released or not (R3).
+func (c *Confirm) apply(l *Ledger) stock.Outcome {
+	p := l.findPayment(c.Caller, c.Order, c.PaymentID)
+	if out, final := l.finalConfirm(&p, c.Revision); final {
+		return out
+	}
+	r := &p.row
+	switch {
+	case l.broken:
+		return refuse(stock.Frozen)
+	case c.late(l.now):
+		return refuse(stock.DeadlineExceeded)
+	case r.pending() && r.expires <= l.now:
+		l.expireOrder(c.Order.Counter)
+		*r = l.find(c.Order.Counter)
+	}
+	switch {
+	case r.state == stock.StateEntered:
+		return l.refuseConfirm(&p, stock.RefundNotWon, refuseWith(stock.InvalidState, stock.Detail{State: r.state}))
+	case r.state == stock.StateExpired:
+		return l.refuseConfirm(&p, stock.RefundTooLate, refuseWith(stock.OrderExpired, stock.Detail{ExpiredAt: r.ended}))
+	case r.changedFrom(c.Revision):
+		return l.refuseConfirm(&p, stock.RefundChanged, r.revisionMismatch())
+	case r.state == stock.StateOpen && l.frozen:
+		return refuse(stock.Frozen)
+	case r.state == stock.StateOpen && r.qty > l.available: // the order stays open (R7)
+		return l.refuseConfirm(&p, stock.RefundSoldOut, l.explainStock(l.checkStock(r.qty, 0)))
+	}
+	return l.sell(c.Order.Counter, r, c.PaymentID)
+}
+
+// changedFrom reports whether a payment names a revision that the order does not have.
+func (r *row) changedFrom(revision int64) bool { return revision != 0 && revision != r.link().Revision }
+
+func (r *row) revisionMismatch() stock.Outcome {
+	return refuseWith(stock.RevisionMismatch, stock.Detail{Revision: r.link().Revision})
+}
+
+// refuseConfirm records a refusal whose cause can pass, through a late payment, new stock or a win.
+func (l *Ledger) refuseConfirm(p *payment, reason stock.RefundReason, refusal stock.Outcome) stock.Outcome {
+	ok := l.decline(p, reason)
+	if !ok {
+		return refundsExhausted()
+	}
+	return refusal
+}
+
+func (c *Confirm) preview(l *Ledger) (stock.Outcome, bool) {
+	p := l.findPayment(c.Caller, c.Order, c.PaymentID)
+	return l.finalConfirm(&p, c.Revision)
+}
+
+// claim covers an open order, which takes its units only now, and the record of a refusal.
+func (c *Confirm) claim(l *Ledger, _ stock.Time) claim {
+	p := l.findPayment(c.Caller, c.Order, c.PaymentID)
+	refused := p.row.state == stock.StateExpired || p.row.state == stock.StateEntered
+	need := claim{settles: !refused}
+	if p.row.state == stock.StateOpen {
+		need.units = p.row.qty
+	}
+	if refused || need.units > l.available || p.row.changedFrom(c.Revision) {
+		need.refunds = l.refundsWith(&p)
+	}
+	return need
+}
+
+// sell records the payment of an order. For an open or expired order, the caller has checked that
+// the units are available.
+func (l *Ledger) sell(counter uint64, r *row, paymentID string) stock.Outcome {
+	l.markSold(counter, r, paymentID, l.now)
+	return stock.Outcome{Code: stock.OK, Order: l.view(counter, r)}
+}
+
+func (l *Ledger) markSold(counter uint64, r *row, paymentID string, at stock.Time) {
+	l.countSettled(r, stock.StateConfirmed)
+	l.editOrder(counter, r)
+	switch r.state {
+	case stock.StateHeld:
+		l.held -= r.qty
+		l.waiting--
+	case stock.StateOpen:
+		l.available -= r.qty
+		l.countTaken(r.qty)
+		l.waiting--
+	case stock.StateExpired:
+		l.available -= r.qty
+		l.countTaken(r.qty)
+		l.addUsed(r.user, r.qty)
+		l.addToWave(r, r.qty)
+		r.ended = 0
+	}
+	event := stock.EventPaymentRecorded
+	if !r.sold() {
+		event = stock.EventConfirmed
+		l.addSold(r.qty)
+		l.version = l.index
+		r.state, r.confirmed = stock.StateConfirmed, at
+		l.transitions().Confirmed++
+	}
+	r.paymentID = l.scratch(paymentID)
+	l.save(counter, r)
+	l.recordOrder(event, counter, r, orderChange{qty: r.qty})
+}
+
+// finalConfirm returns the outcome of a confirm that changes nothing. An order sold in ModeOnOrder
+// still accepts its first payment ID.
+func (l *Ledger) finalConfirm(p *payment, revision int64) (stock.Outcome, bool) {
+	switch r := &p.row; {
+	case r.state == 0:
+		return refuse(stock.OrderNotFound), true
+	case p.boughtOrder():
+		return l.paymentOutcome(p), true
+	case len(r.paymentID) > 0:
+		return refuseWith(stock.DuplicatePayment, stock.Detail{FirstPaymentID: string(r.paymentID)}), true
+	case r.state == stock.StateCancelled, r.state == stock.StateReturned, r.state == stock.StateLost:
+		return refuseWith(stock.InvalidState, stock.Detail{State: r.state}), true
+	case !p.recorded() && !p.full:
+		return stock.Outcome{}, false
+	case r.state == stock.StateEntered:
+		return refuseWith(stock.InvalidState, stock.Detail{State: r.state}), true
+	case r.state == stock.StateExpired:
+		return refuseWith(stock.OrderExpired, stock.Detail{ExpiredAt: r.ended}), true
+	case p.recorded() && r.changedFrom(revision):
+		return r.revisionMismatch(), true
+	case p.recorded():
+		return refuse(stock.PaymentRefused), true
+	}
+	return refuse(stock.TooManyRefunds), true
+}

@@ -1,0 +1,520 @@
+// This file has the life of an entry: an order that has a rank and takes no stock until it wins.
+//
+//	entered -> held | cancelled | lost
+//
+// An order becomes an entry in the entry period of a ranked SKU (draw.go), or if it requests the
+// waitlist and would be refused for stock. Rule R39 decides which entry wins next (ranking.go).
+// Wins and losses are steps of Expire, so that the work of one apply is bounded (R3).
+
+package ledger
+
+import (
+	"math"
+	"slices"
+
+	"holdfast/stock"
+	"holdfast/stock/internal/deadline"
+	"holdfast/stock/internal/ranking"
+	"holdfast/stock/internal/statehash"
+)
+
+// PlaceOptions are the fields of a Place that most orders lack.
+type PlaceOptions struct {
+	// Score ranks an entry under AllocationScore. Otherwise it must be 0.
+	Score int32
+	// Wave is required if the SKU has waves, and must be empty otherwise.
+	Wave string
+	// Waitlist turns a refusal for stock into an entry.
+	Waitlist bool
+	// Line is set if the buyer has sent a cart with this one line.
+	Line bool
+}
+
+func codePlaceOptions(c *stock.Codec, o *PlaceOptions) {
+	c.Array(4)
+	c.Int32(&o.Score)
+	c.Text(&o.Wave, stock.MaxWaveNameBytes)
+	c.Bool(&o.Waitlist)
+	c.Bool(&o.Line)
+}
+
+// noOptions must stay zero.
+var noOptions PlaceOptions
+
+func (o *PlaceOptions) orZero() *PlaceOptions {
+	if o == nil {
+		return &noOptions
+	}
+	return o
+}
+
+// rowEntry is Entry as a row stores it. It is zero for a plain order.
+type rowEntry struct {
+	won   stock.Time
+	score int32
+	// wave is the position in Spec.Waves plus 1, or 0.
+	wave uint8
+	// entered is set if the order was placed as an entry.
+	entered bool
+}
+
+func codeRowEntry(c *stock.Codec, e *rowEntry) {
+	if c.Nil(*e == rowEntry{}) {
+		return
+	}
+	c.Array(4)
+	c.Time(&e.won)
+	c.Int32(&e.score)
+	stock.Uint(c, &e.wave, stock.MaxWaves)
+	c.Bool(&e.entered)
+	c.Check(*e != rowEntry{}, "empty entry")
+}
+
+// validEntry is the part of validRow for the fields of an entry.
+func (l *Ledger) validEntry(r *row) bool {
+	e := r.entry
+	waiting := r.state == stock.StateEntered || r.state == stock.StateLost
+	switch {
+	case !r.isOrder() || r.participant():
+		return e == rowEntry{}
+	case int(e.wave) > len(l.allocation.allWaves()), (e.wave == 0) != (l.spec.Waves == ""):
+		return false
+	case e.score != 0 && l.spec.Allocation != stock.AllocationScore:
+		return false
+	case !e.entered:
+		return e.won == 0 && !waiting
+	case e.won == 0:
+		return (waiting || r.state == stock.StateCancelled) && r.qty <= stock.MaxEntryQty && r.expires == 0 && len(r.cart) == 0
+	}
+	return !waiting && r.created <= e.won && e.won <= r.updated
+}
+
+// entryAsPlaced returns Order.Entry of the first response, or nil.
+func (l *Ledger) entryAsPlaced(r *row) *stock.Entry {
+	scored := l.spec.Allocation == stock.AllocationScore
+	if r.entry == (rowEntry{}) && !scored {
+		return nil
+	}
+	w := l.allocation.wave(r.entry.wave)
+	return &stock.Entry{Score: r.entry.score, Scored: scored, Wave: w.Name, Incentive: w.Incentive}
+}
+
+// holdStart returns the time from which Spec.MaxHoldMS counts.
+func (r *row) holdStart() stock.Time { return max(r.created, r.entry.won) }
+
+// allocation is the state of a SKU with ranks, waves or a waitlist. Other SKUs have none.
+type allocation struct {
+	allocationState
+
+	// The remaining fields are derived from that state, the spec and the rows.
+
+	// waves all have their OpensAt.
+	waves      []stock.Wave
+	commitment stock.Hash
+	// key ranks the entries of a finished draw.
+	key stock.Hash
+	// entries counts the orders in StateEntered, and units is the sum of their quantities.
+	entries, units int64
+	// ranking has each such order, except those with Ranked < counter <= LastEntry.
+	ranking ranking.Ranking
+}
+
+// allocationState is the part of an allocation that is in snapshots and in the state hash. It is
+// zero for a SKU that has only a waitlist.
+type allocationState struct {
+	// Draw is 0 unless the SKU is ranked.
+	Draw stock.DrawState
+	// Digest is a hash chain over the commitment and the entries of the draw.
+	Seed, Digest stock.Hash
+	// DrawAt is 0 until the first entry has started a window.
+	DrawAt      stock.Time
+	PublicValue string
+	// All orders up to the counter LastEntry are entries of the draw. The steps after the draw have
+	// ranked those up to Ranked.
+	// Invariant: Ranked <= LastEntry.
+	LastEntry, Ranked uint64
+	// Evicted is set once an entry of the draw has left memory.
+	Evicted bool
+	// Taken has the held and sold units of each wave. Announced has a bit for each wave.
+	Taken     [stock.MaxWaves]int64
+	Announced uint8
+}
+
+func hashAllocation(d *statehash.Digest, s *allocationState) {
+	d.Texts(string(s.Seed[:]), string(s.Digest[:]), s.PublicValue)
+	d.Words(uint64(s.Draw), uint64(s.DrawAt), s.LastEntry, s.Ranked, bit(s.Evicted), uint64(s.Announced))
+	d.Ints(s.Taken[:]...)
+}
+
+// startAllocation is called when a SKU is created. Only a ranked SKU uses the seed.
+func (l *Ledger) startAllocation(seed stock.Hash) {
+	var s allocationState
+	if l.spec.Ranked() {
+		s = allocationState{Draw: stock.DrawEntering, Seed: seed, Digest: hashOf(seed[:]), DrawAt: l.spec.DrawAt}
+	}
+	if l.spec.Allocates() {
+		l.setAllocation(&s)
+	}
+}
+
+func (l *Ledger) setAllocation(s *allocationState) {
+	a := &allocation{allocationState: *s, waves: l.spec.Waves.From(l.createdAt)}
+	if a.Draw != 0 {
+		a.commitment = hashOf(a.Seed[:])
+	}
+	a.deriveKey()
+	l.allocation = a
+}
+
+// storedAllocation returns the state for snapshot and hash, or nil.
+func (l *Ledger) storedAllocation() *allocationState {
+	if !l.spec.Allocates() {
+		return nil
+	}
+	return &l.allocation.allocationState
+}
+
+// validAllocation reports whether the allocation in a snapshot is consistent with the head.
+func (h *ledgerHead) validAllocation() bool {
+	s := h.Allocation
+	if s == nil {
+		return !h.Spec.Allocates()
+	}
+	waves := len(h.Spec.Waves.List())
+	for i, taken := range s.Taken {
+		if taken < 0 || taken > 0 && i >= waves {
+			return false
+		}
+	}
+	switch {
+	case !h.Spec.Allocates(), s.Draw > stock.DrawCalledOff, (s.Draw != 0) != h.Spec.Ranked(), s.Announced>>waves != 0:
+		return false
+	case s.Draw == 0 && s.LastEntry > 0, s.Draw != stock.DrawDrawn && s.PublicValue != "":
+		return false
+	case s.Ranked > 0 && !s.Draw.Decided():
+		return false
+	}
+	return s.Ranked <= s.LastEntry && s.LastEntry <= h.Rows && len(s.PublicValue) <= stock.MaxPublicValueBytes
+}
+
+// countEntry is the part of countRow for an order in StateEntered.
+func (l *Ledger) countEntry(r *row, n int64) {
+	if l.allocation == nil {
+		l.allocation = new(allocation)
+	}
+	l.allocation.entries += n
+	l.allocation.units += n * r.qty
+}
+
+// Entries returns the number of orders in StateEntered.
+func (l *Ledger) Entries() int64 {
+	if l.allocation == nil {
+		return 0
+	}
+	return l.allocation.entries
+}
+
+// closed reports whether the sale has ended at a time.
+func (l *Ledger) closed(now stock.Time) bool { return l.spec.ClosesAt != 0 && now >= l.spec.ClosesAt }
+
+// checkOptions is the part of checkSale for ranks, waves and the waitlist.
+func (l *Ledger) checkOptions(d *demand, now stock.Time) stock.Outcome {
+	o := d.options.orZero()
+	mayEnter := o.Waitlist || l.entering(now)
+	switch {
+	case l.spec.Allocates() && (d.line || o.Line):
+		return l.checkLine(d)
+	case o.Score != 0 && l.spec.Allocation != stock.AllocationScore:
+		return invalid("score", "needs a SKU with the allocation score")
+	case o.Wave != "" && l.spec.Waves == "":
+		return invalid("wave", "is not allowed, because the SKU has no waves")
+	case l.spec.Waves != "" && l.allocation.waveNumber(o.Wave) == 0:
+		return invalid("wave", "must name one of the SKU's waves, which GET /v1/skus/{sku} lists")
+	case o.Waitlist && waitlistConflict(&l.spec) != "":
+		return invalid("waitlist", waitlistConflict(&l.spec))
+	case now < l.waveOf(d).OpensAt:
+		return refuseWith(stock.NotStarted, stock.Detail{OpensAt: l.waveOf(d).OpensAt})
+	case mayEnter && d.holdTTLMS != 0:
+		return invalid("hold_ttl_ms", "is not allowed on an order that could become an entry; a winner gets the SKU's hold")
+	case mayEnter && d.qty > stock.MaxEntryQty:
+		return refuseWith(stock.QtyAboveMax, stock.Detail{MaxQty: min(stock.MaxEntryQty, l.spec.MaxQty)})
+	}
+	return stock.Outcome{}
+}
+
+// checkLine refuses a step of a cart on a SKU with ranks or waves, unless it takes no units.
+func (l *Ledger) checkLine(d *demand) stock.Outcome {
+	switch {
+	case d.units == 0:
+		return stock.Outcome{}
+	case d.rise:
+		return invalid("qty", "cannot rise on a SKU with ranks or waves; place another order")
+	case d.pool:
+		return invalid("pools", "cannot have a SKU with ranks or waves")
+	}
+	return notInCart()
+}
+
+func notInCart() stock.Outcome {
+	return invalid("lines", "cannot have a SKU with ranks or waves; order that SKU by itself, with sku and qty")
+}
+
+// waitlistConflict returns why the SKU cannot have a waitlist, or "".
+func waitlistConflict(s *stock.Spec) string {
+	switch {
+	case s.Mode != stock.ModeHold:
+		return "needs a SKU in mode hold"
+	case s.Queue:
+		return "is not allowed on a SKU with a queue"
+	case s.Pools != "":
+		return "is not allowed on a SKU with pools"
+	case s.ClosesAt == 0:
+		return "needs a SKU with closes_at, so that every entry ends"
+	}
+	return ""
+}
+
+// checkEntrants returns the refusal of a new spec that would break what entrants rely on, or zero.
+func (l *Ledger) checkEntrants(next *stock.Spec, now stock.Time) stock.Outcome {
+	switch {
+	case !l.spec.Ranked() && l.Entries() == 0:
+	case next.ClosesAt == 0:
+		return invalid("closes_at", "cannot be cleared on a SKU that is ranked or has entries")
+	case next.ClosesAt != l.spec.ClosesAt && l.closed(now):
+		return invalid("closes_at", "has passed, and is final on a SKU that is ranked or has entries")
+	case next.Queue:
+		return invalid("queue", "cannot be turned on for a SKU that is ranked or has entries")
+	}
+	return stock.Outcome{}
+}
+
+// wouldEnter reports whether an order becomes an entry unless a due hold is released first. Only
+// log time ends the entry period, because the next leader's clock may be behind (R9).
+func (l *Ledger) wouldEnter(d *demand) bool {
+	return l.entering(l.now) || d.options != nil && d.options.Waitlist && l.checkUnits(d, 0) != 0
+}
+
+// entryOf returns the fields of a new row.
+func (l *Ledger) entryOf(d *demand) rowEntry {
+	o := d.options.orZero()
+	return rowEntry{score: o.Score, wave: l.allocation.waveNumber(o.Wave), entered: d.entry}
+}
+
+// enter follows the storing of a new entry.
+func (l *Ledger) enter(counter uint64, r *row) {
+	l.transitions().Entered++
+	if l.entering(l.now) {
+		l.addToDraw(counter, r)
+	}
+	l.rankIfDue(counter, r)
+}
+
+// rankIfDue adds an entry to the ranking, unless a later step of the draw will do that.
+func (l *Ledger) rankIfDue(counter uint64, r *row) {
+	if a := l.allocation; a.isRanked(counter) {
+		a.ranking.Add(classOf(r), l.rankOf(counter, r))
+	}
+}
+
+// unrank must be called when an order leaves StateEntered.
+func (l *Ledger) unrank(counter uint64, r *row) {
+	if a := l.allocation; a.isRanked(counter) {
+		a.ranking.Remove(classOf(r), l.rankOf(counter, r))
+	}
+}
+
+func (a *allocation) isRanked(counter uint64) bool {
+	return counter <= a.Ranked || counter > a.LastEntry
+}
+
+// nextEntry returns the best-ranked entry that has at most the given units and fits into the cap of
+// its wave (R39).
+func (a *allocation) nextEntry(units int64) (c ranking.Class, best ranking.Rank, found bool) {
+	return a.ranking.First(func(c ranking.Class) bool { return c.Qty <= units && a.fitsWave(c.Wave, c.Qty) })
+}
+
+// entriesGoFirst reports whether the available units are kept for entries (R39).
+func (l *Ledger) entriesGoFirst() bool {
+	a := l.allocation
+	if a == nil {
+		return false
+	}
+	_, _, found := a.nextEntry(l.available + l.held)
+	return found || !a.mayGrant()
+}
+
+// winner returns the entry that wins at a time, if there is one. While the sale is open, smaller
+// entries wait behind the next entry, because a hold may still give it the units that it lacks.
+func (l *Ledger) winner(now stock.Time) (c ranking.Class, best ranking.Rank, found bool) {
+	a := l.allocation
+	if l.frozen || l.available == 0 || !a.mayGrant() {
+		return c, best, false
+	}
+	if l.closed(now) {
+		return a.nextEntry(l.available)
+	}
+	c, best, found = a.nextEntry(l.available + l.held)
+	return c, best, found && c.Qty <= l.available
+}
+
+// dueStep returns the next step of the allocation at a time, or nil. It changes nothing.
+func (l *Ledger) dueStep(now stock.Time) func(*Ledger) {
+	a := l.allocation
+	if a == nil || l.broken || l.Deleted() {
+		return nil
+	}
+	if step := l.dueDrawStep(now); step != nil {
+		return step
+	}
+	if _, _, found := l.winner(now); found {
+		return (*Ledger).grant
+	}
+	if l.waveToAnnounce(now) != 0 {
+		return (*Ledger).announceWave
+	}
+	if a.entries > 0 && l.closed(now) {
+		return (*Ledger).lose
+	}
+	return nil
+}
+
+// NextStep returns when Expire next has a step of the allocation to take, unless another command
+// changes the SKU before. A SKU that is frozen or awaits its public value has none before it
+// closes.
+func (l *Ledger) NextStep() (stock.Time, bool) {
+	a := l.allocation
+	if a == nil {
+		return 0, false
+	}
+	if l.dueStep(l.now) != nil {
+		return l.now, true
+	}
+	const never = stock.Time(math.MaxInt64)
+	next := never
+	try := func(at stock.Time) {
+		if l.now < at && at < next && l.dueStep(at) != nil {
+			next = at
+		}
+	}
+	try(l.spec.OpensAt)
+	try(a.DrawAt)
+	for i := range a.waves {
+		try(a.waves[i].OpensAt)
+	}
+	try(l.spec.ClosesAt)
+	if next == never {
+		return 0, false
+	}
+	return next, true
+}
+
+// grant starts the hold of the winner (R7).
+func (l *Ledger) grant() {
+	c, best, _ := l.winner(l.now)
+	l.allocation.ranking.Remove(c, best)
+	counter := uint64(best.Counter)
+	r := l.find(counter)
+	l.edit(counter, &r)
+	r.state, r.entry.won, r.expires = stock.StateHeld, l.now, l.now.Add(l.spec.HoldTTLMS)
+	l.available -= r.qty
+	l.held += r.qty
+	l.countTaken(r.qty)
+	l.addToWave(&r, r.qty)
+	l.version = l.index
+	l.transitions().Won++
+	l.save(counter, &r)
+	l.due.Push(deadline.Entry{At: r.expires, Counter: counter})
+	l.recordOrder(stock.EventHeld, counter, &r, orderChange{qty: r.qty})
+}
+
+// lose ends the worst entry. Units that are released between two commands then still go to the
+// best entries.
+func (l *Ledger) lose() {
+	c, worst := l.allocation.ranking.Last()
+	l.allocation.ranking.Remove(c, worst)
+	counter := uint64(worst.Counter)
+	r := l.find(counter)
+	l.edit(counter, &r)
+	l.release(&r, stock.StateLost, l.now)
+	l.transitions().Lost++
+	l.save(counter, &r)
+	l.recordOrder(stock.EventLost, counter, &r, orderChange{qty: r.qty})
+}
+
+func classOf(r *row) ranking.Class { return ranking.Class{Wave: r.entry.wave, Qty: r.qty} }
+
+// allWaves, wave, waveNumber and fitsWave accept a nil allocation.
+func (a *allocation) allWaves() []stock.Wave {
+	if a == nil {
+		return nil
+	}
+	return a.waves
+}
+
+// noWave must stay zero. It is always open and has no cap.
+var noWave stock.Wave
+
+// wave returns the wave with a number, which starts at 1, or noWave for 0.
+func (a *allocation) wave(number uint8) *stock.Wave {
+	if number == 0 {
+		return &noWave
+	}
+	return &a.waves[number-1]
+}
+
+// waveNumber returns 0 if no wave has the name.
+func (a *allocation) waveNumber(name string) uint8 {
+	return uint8(1 + slices.IndexFunc(a.allWaves(), func(w stock.Wave) bool { return w.Name == name }))
+}
+
+func (l *Ledger) waveOf(d *demand) *stock.Wave { return l.allocation.wave(l.entryOf(d).wave) }
+
+// fitsWave reports whether the wave's cap allows more units.
+func (a *allocation) fitsWave(number uint8, units int64) bool {
+	limit := a.wave(number).Cap
+	return limit == 0 || units <= limit-a.Taken[number-1]
+}
+
+// addToWave counts units that an order has taken. Negative units were released or returned.
+func (l *Ledger) addToWave(r *row, units int64) {
+	if r.entry.wave != 0 {
+		l.allocation.Taken[r.entry.wave-1] += units
+	}
+}
+
+// firstOpening returns the time before which the SKU refuses every order, or 0.
+func (l *Ledger) firstOpening() stock.Time {
+	waves := l.allocation.allWaves()
+	if len(waves) == 0 {
+		return l.spec.OpensAt
+	}
+	first := waves[0].OpensAt
+	for _, w := range waves {
+		first = min(first, w.OpensAt)
+	}
+	if first <= l.createdAt {
+		return l.spec.OpensAt
+	}
+	return max(first, l.spec.OpensAt)
+}
+
+// waveToAnnounce returns the number of a wave whose event is due at a time, or 0. While the entries
+// could take all available units, no further buyers are needed, and no higher incentive.
+func (l *Ledger) waveToAnnounce(now stock.Time) uint8 {
+	a := l.allocation
+	if l.frozen || now < l.spec.OpensAt || l.closed(now) || l.available <= a.units {
+		return 0
+	}
+	for i := range a.waves {
+		if a.Announced&(1<<i) == 0 && now >= a.waves[i].OpensAt {
+			return uint8(i + 1)
+		}
+	}
+	return 0
+}
+
+func (l *Ledger) announceWave() {
+	number := l.waveToAnnounce(l.now)
+	l.allocation.Announced |= 1 << (number - 1)
+	l.recordWaveOpened(l.allocation.wave(number))
+}

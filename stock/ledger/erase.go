@@ -1,0 +1,143 @@
+// This file erases a user's name from a shard (ADR 80). A ledger has the name in one place, its
+// table of users; orders, refunds and remembered outcomes refer to users by number or not at all.
+// The database has the name in every order, even if the order has left memory. So the shard
+// keeps a pending Erasure for storage, until a flush mark passes it.
+
+package ledger
+
+import (
+	"strings"
+
+	"github.com/cespare/xxhash/v2"
+
+	"holdfast/stock"
+)
+
+// MaxPendingErasures bounds the names that a shard keeps while its database lags. It also bounds
+// the names in one SQL statement.
+const MaxPendingErasures = 1000
+
+// EraseUser empties a user's name in all SKUs of one shard. The orders remain. A later order with
+// that name belongs to a new user.
+type EraseUser struct {
+	Meta
+	// Partition is any partition of the shard.
+	Partition stock.Partition
+	User      string
+}
+
+// Kind implements [Request].
+func (*EraseUser) Kind() Kind { return KindEraseUser }
+
+// Target implements [Request].
+func (c *EraseUser) Target() Target { return shardTarget(c.Partition) }
+
+func (c *EraseUser) fields(codec *stock.Codec) {
+	codeKeyed(codec, KindEraseUser, &c.Meta, 2)
+	stock.Uint(codec, &c.Partition, stock.Partitions-1)
+	codec.Text(&c.User, stock.MaxUserBytes)
+}
+
+// check returns the outcome of a command that erases nothing, or else zero. A duplicate is such a
+// command, because it must not erase the orders that the user has placed since the first copy (R5).
+func (c *EraseUser) check(b *Book, at stock.Position) stock.Outcome {
+	if out, ok := b.outcomes.get(adminKey(&c.Meta), at.Now); ok {
+		return out
+	}
+	switch {
+	case !b.Owns(c.Partition):
+		return b.NotFound(c)
+	case c.late(at.Now):
+		return refuse(stock.DeadlineExceeded)
+	case len(b.erasures) >= MaxPendingErasures:
+		return refuseWith(stock.Overloaded, stock.Detail{Bound: "max_pending_erasures"})
+	}
+	return stock.Outcome{}
+}
+
+func (c *EraseUser) applyToShard(b *Book, at stock.Position) stock.Outcome {
+	b.outcomes.expire(at.Now)
+	if out := c.check(b, at); out.Code != 0 {
+		return out
+	}
+	b.erasures = append(b.erasures, stock.Erasure{User: strings.Clone(c.User), Index: at.Index})
+	out := stock.Outcome{Code: stock.OK}
+	b.outcomes.remember(adminKey(&c.Meta), c.Deadline, at.Now, out)
+	return out
+}
+
+func (c *EraseUser) reach(b *Book, at stock.Position) Reach {
+	if c.check(b, at).Code != 0 {
+		return Reach{}
+	}
+	return allSKUs
+}
+
+// apply touches no order, so its cost does not depend on their number. The user keeps its number
+// and its totals, which the orders need when they end. A broken ledger erases the name too, because
+// that builds on no counter (R8).
+func (c *EraseUser) apply(l *Ledger) stock.Outcome {
+	user, known := l.userAt(c.User)
+	if !known {
+		return stock.Outcome{Code: stock.OK}
+	}
+	l.names.Remove(nameHash(xxhash.Sum64String(c.User)), user+1)
+	l.hash -= l.users.hash(user)
+	l.users.erase(user)
+	l.hash += l.users.hash(user)
+	return stock.Outcome{Code: stock.OK}
+}
+
+// changedBy reports whether a broadcast command may change the ledger. An erasure changes few
+// ledgers, and the next Book.Hash would otherwise hash all the others again.
+func (l *Ledger) changedBy(c Command) bool {
+	erase, ok := c.(*EraseUser)
+	if !ok {
+		return true
+	}
+	_, known := l.userAt(erase.User)
+	return known
+}
+
+// erasuresUpTo returns how many pending erasures have at most the given index.
+func (b *Book) erasuresUpTo(index uint64) (n int) {
+	for n < len(b.erasures) && b.erasures[n].Index <= index {
+		n++
+	}
+	return n
+}
+
+// dropErasures forgets the names that storage has erased. It copies the rest, so that the old array
+// does not keep these names in memory.
+func (b *Book) dropErasures(flushed uint64) {
+	if n := b.erasuresUpTo(flushed); n > 0 {
+		b.journal.noteEvicted(b.erasures[n-1].Index)
+		b.erasures = append([]stock.Erasure(nil), b.erasures[n:]...)
+	}
+}
+
+// ErasureMark returns a flush mark that covers no SKU if it would drop a pending erasure, and
+// otherwise nil. Without it, a shard that evicts no orders would keep the names.
+func (b *Book) ErasureMark(flushed uint64) *FlushSpan {
+	if b.erasuresUpTo(flushed) == 0 {
+		return nil
+	}
+	return &FlushSpan{Index: flushed}
+}
+
+// erasuresIn returns the pending erasures with an index in (since, upTo].
+func (b *Book) erasuresIn(since, upTo uint64) []stock.Erasure {
+	return append([]stock.Erasure(nil), b.erasures[b.erasuresUpTo(since):b.erasuresUpTo(upTo)]...)
+}
+
+// validErasures reports whether the pending erasures of a snapshot are consistent with its shard.
+func (h *bookHead) validErasures() bool {
+	last := uint64(0)
+	for _, e := range h.Erasures {
+		if e.Index < last || len(e.User) > stock.MaxUserBytes {
+			return false
+		}
+		last = e.Index
+	}
+	return last <= h.Index && len(h.Erasures) <= MaxPendingErasures
+}

@@ -1,0 +1,68 @@
+package ledger
+
+import (
+	"bytes"
+
+	"holdfast/stock"
+	"holdfast/stock/internal/packedtext"
+)
+
+// Records counts the SKUs, orders, fences, returns and refunds that the shard has ever stored, and
+// the votes, each of which may become a row.
+func (b *Book) Records() (n uint64) {
+	b.Each(func(l *Ledger) { n += l.rows.len() + l.returns.Len() + l.refunds.Len() + uint64(len(l.records.voted)) })
+	return n + uint64(b.lastNumber)
+}
+
+// UnitsOf returns the units of an order in its row and its record.
+func (l *Ledger) UnitsOf(order stock.OrderID) int64 {
+	s := l.standingOf(order)
+	return s.units()
+}
+
+// MakeValid adjusts a struct that reflection has filled, if the codec checks its fields. The fields
+// keep different values.
+func MakeValid(v any) {
+	switch v := v.(type) {
+	case *stock.Part:
+		v.Qty, v.Returned, v.Discarded = 103, 102, 101
+	case *stock.Contents:
+		line, pool := v.Parts[0], v.Parts[0]
+		line.Pool, line.Pools = false, []uint8{1}
+		pool.SKU, pool.Pools, pool.Amount = line.SKU+"s", nil, stock.NoAmount
+		v.Parts = []stock.Part{line, pool}
+	case *stock.DroppedLine:
+		v.Code = stock.SoldOut
+	case *stock.Refusal:
+		v.Code = stock.SoldOut
+	case *Plan:
+		for i := range v.Parts {
+			v.Parts[i].Returned, v.Parts[i].Discarded = 0, 0
+		}
+	case *stock.Draw:
+		v.State = stock.DrawDrawn
+	case *stock.DrawEntry:
+		v.Wave, v.Result = "near", stock.ResultLost
+	case *stock.Entry:
+		v.Wave = "far"
+	case *stock.Link:
+		v.Rows = 104
+	case *stock.Status:
+		v.State, v.Rows = stock.StateReturned, 104
+	}
+}
+
+// Erasures returns the pending erasures.
+func (b *Book) Erasures() []stock.Erasure { return b.erasures }
+
+// HasUserBytes reports whether the memory of any table of users contains the text.
+func (b *Book) HasUserBytes(text string) (found bool) {
+	wholePrefix := packedtext.Text{15 << 4}
+	b.Each(func(l *Ledger) {
+		for _, pg := range l.users.pages {
+			found = found || bytes.Contains(pg.names[:cap(pg.names)], []byte(text)) || bytes.Contains(wholePrefix.AppendTo(nil, &pg.prefix), []byte(text))
+		}
+		l.users.each(nil, func(_ uint32, u *userRow) { found = found || bytes.Contains(u.name, []byte(text)) })
+	})
+	return found
+}

@@ -1,0 +1,218 @@
+package ledger
+
+import (
+	"strings"
+
+	"holdfast/stock"
+	"holdfast/stock/internal/deadline"
+	"holdfast/stock/internal/hashindex"
+	"holdfast/stock/internal/paged"
+	"holdfast/stock/internal/statehash"
+)
+
+// Ledger holds the counters, orders and idempotency keys of one SKU. Its state depends only on the
+// commands addressed to it (R1, R3). One actor owns it; it is not safe for concurrent use.
+type Ledger struct {
+	// Invariant: spec.Stock == available + held + sold, and none of them is negative.
+	spec                  stock.Spec
+	available, held, sold int64
+	counts                counts
+	// creation is the original spec, for recognizing a repeated Create; nil while it equals spec.
+	creation *stock.Spec
+	settings stock.Settings
+	level    uint16
+
+	epoch     uint16
+	issuer    stock.Issuer // of new orders
+	number    uint32
+	partition stock.Partition
+	frozen    bool
+	broken    bool
+
+	createdAt stock.Time
+	// deletion is nil until the SKU is deleted.
+	deletion *deletion
+	// allocation is nil unless the SKU has ranks or waves, or has had a waitlist.
+	allocation *allocation
+
+	// now and index belong to the last command; version is the index of the last change.
+	now            stock.Time
+	index, version uint64
+
+	// tables is noTables while the ledger is idle.
+	*tables
+	outcomes outcomeCache
+
+	journal *Journal
+}
+
+type scopedKey struct {
+	caller uint32
+	key    string
+}
+
+func newLedger(spec stock.Spec, number uint32, epoch uint16, issuer stock.Issuer, settings stock.Settings, journal *Journal) *Ledger {
+	// Decoded strings share the memory of their log entry.
+	spec.SKU, spec.PublicSource = strings.Clone(spec.SKU), strings.Clone(spec.PublicSource)
+	spec.Pools, spec.Waves = stock.Pools(strings.Clone(string(spec.Pools))), stock.Waves(strings.Clone(string(spec.Waves)))
+	return &Ledger{
+		spec: spec, available: spec.Stock, settings: settings, tables: noTables,
+		number: number, epoch: epoch, issuer: issuer, partition: stock.PartitionOf(spec.SKU),
+		journal: journal,
+	}
+}
+
+// Name returns the SKU's name.
+func (l *Ledger) Name() string { return l.spec.SKU }
+
+// Number returns the SKU's number in its shard.
+func (l *Ledger) Number() uint32 { return l.number }
+
+// Hot reports whether the spec requests a dedicated actor.
+func (l *Ledger) Hot() bool { return l.spec.Hot }
+
+// Broken reports whether an invariant was violated, which freezes the SKU permanently.
+func (l *Ledger) Broken() bool { return l.broken }
+
+// touch records a change of the SKU itself for storage.
+func (l *Ledger) touch() {
+	l.version = l.index
+	l.noteChange(0)
+}
+
+// tables holds a ledger's rows. It is allocated lazily, because many SKUs are never used.
+type tables struct {
+	rows    rows
+	users   userTable
+	returns paged.Table[returnRecord]
+	refunds paged.Table[refundRecord]
+	adjusts []*adjustment
+	callers []string
+	records records
+
+	// hash is the incremental sum of the hashes of all rows, users, returns and refunds. Replicas
+	// compare it to detect divergence (R24).
+	hash uint64
+	// activity is nil until Spec.AutoFreeze has counted an order.
+	activity *activity
+	// Invariant: waiting is the number of open, held and entered orders.
+	waiting     int64
+	adjustsHash statehash.Chain
+	// maybeSold is the highest counter of an order that may have been sold and is not in memory.
+	maybeSold uint64
+	// queue is nil unless Spec.Queue is set.
+	queue *queueRecord
+	// unpaidAfter is the last counter before Spec.MaxUnpaid was turned on. Only later orders count,
+	// so turning it on scans no rows.
+	unpaidAfter uint64
+
+	// The remaining fields are derived from the tables above.
+	keys       hashindex.Index      // (caller, key) -> counter
+	names      hashindex.Index      // user name -> user number + 1
+	returnKeys map[scopedKey]uint64 // (caller, key) -> position in returns
+	lastReturn map[uint64]uint64    // counter -> position in returns + 1
+	adjustAt   map[outcomeKey]*adjustment
+	callerAt   map[string]uint32   // nil up to fewCallers
+	uses       []callerUse         // by caller
+	refundsOf  map[uint64][]uint64 // counter -> ascending positions in refunds
+	unpaid     map[uint32]int32    // user number -> open and held orders, for Spec.MaxUnpaid
+	refundsDue int64               // unpaid refunds
+	// cartRows has the newest row of each order that the ledger participates in.
+	cartRows map[stock.OrderID]uint32
+	// inProgress has the counters of the orders with an open transaction or a Decision.
+	inProgress map[uint64]bool
+	// decided is the result of TakeDecided, from the log entry decidedAt.
+	decided   []stock.OrderID
+	decidedAt uint64
+	// due sorts pending orders by deadline. sales sorts confirmed and returned orders by last
+	// change (see saleGroup), and settled the other rows. All may hold stale entries; see
+	// compactDeadlines.
+	due, sales, settled deadline.Queue
+	// orphans sorts the paid refunds whose order has left memory by last change, as position + 1.
+	orphans  deadline.Queue
+	expiring expiringUnits
+	// deleteRetryAt delays the timed deletion after a refusal. No outcome depends on it.
+	deleteRetryAt stock.Time
+	// buf is scratch space for one command.
+	buf []byte
+	// orderSlab is set by Preallocate.
+	orderSlab []stock.Order
+}
+
+// noTables is shared by all idle ledgers and must stay zero. Call allocTables before writing.
+var noTables = new(tables)
+
+func (l *Ledger) idle() bool { return l.tables == noTables }
+
+func (l *Ledger) allocTables() {
+	if l.idle() {
+		l.tables = new(tables)
+	}
+}
+
+func (l *Ledger) releaseEmptyTables() {
+	if l.rows.len() == 0 && l.users.len() == 0 && l.returns.Len() == 0 && len(l.adjusts) == 0 && len(l.callers) == 0 &&
+		l.queue == nil {
+		l.tables = noTables
+	}
+}
+
+// created returns the spec that the SKU was created with.
+func (l *Ledger) created() *stock.Spec {
+	if l.creation == nil {
+		return &l.spec
+	}
+	return l.creation
+}
+
+// keepCreation must be called before changing the spec.
+func (l *Ledger) keepCreation() {
+	if l.creation == nil {
+		l.creation = new(l.spec)
+	}
+}
+
+// Live returns how many orders and fences are in memory.
+func (l *Ledger) Live() uint64 { return l.rows.live() }
+
+// Orders returns every order in memory, by counter.
+func (l *Ledger) Orders() []stock.Order {
+	var orders []stock.Order
+	for i, r := range l.rows.all() {
+		if r.isOrder() {
+			orders = append(orders, *l.view(i+1, r))
+		}
+	}
+	return orders
+}
+
+// View returns the current state of the SKU.
+func (l *Ledger) View() *stock.SKU {
+	s := &stock.SKU{
+		Spec: l.spec, Number: l.number, Available: l.available, Held: l.held, Sold: l.sold,
+		SoldTotal: l.counts.SoldTotal, Shortfall: l.counts.Shortfall, CountedAt: l.counts.CountedAt,
+		Frozen: l.frozen || l.broken, Broken: l.broken, Version: l.version,
+		CreatedAt: l.createdAt, DeletedAt: l.deletedAt(),
+	}
+	if a := l.allocation; a != nil {
+		s.Entries, s.Commitment, s.DrawsAt = a.entries, a.commitment, a.DrawAt
+	}
+	return s
+}
+
+// Availability returns the public part of View.
+func (l *Ledger) Availability() stock.Availability {
+	v := stock.Availability{
+		SKU: l.spec.SKU, Frozen: l.frozen || l.broken, Available: l.available, Held: l.held, Sold: l.sold,
+		Shortfall: l.counts.Shortfall, OpensAt: l.spec.OpensAt, ClosesAt: l.spec.ClosesAt, Public: l.spec.Public, Index: l.version,
+		AutoFrozen: l.autoFrozen(), NotInCarts: l.spec.Mode != stock.ModeHold || l.spec.Allocates(),
+	}
+	if a := l.allocation; a != nil {
+		v.Entries, v.Draw, v.DrawAt, v.OpensAt = a.entries, a.Draw, a.DrawAt, l.firstOpening()
+		v.Allocating = l.available > 0 && l.entriesGoFirst()
+	}
+	return v
+}
+
+// Pools returns the SKU's pools, which never change.
+func (l *Ledger) Pools() stock.Pools { return l.spec.Pools }

@@ -1,0 +1,248 @@
+// This file has the queries that return a page of records: the orders of a user, and the refunds
+// that are due (ADR 81). They run in the actor that sells the SKU, so their work is bounded.
+
+package ledger
+
+import (
+	"cmp"
+	"math"
+	"slices"
+
+	"holdfast/stock"
+	"holdfast/stock/internal/paged"
+)
+
+const (
+	// maxRefundSKUBytes exceeds the size of a RefundSKU in a page, and maxPartBytes that of a Part
+	// or a DroppedLine.
+	maxRefundSKUBytes = 32
+	maxPartBytes      = 224
+)
+
+// MaxPageBytes returns an upper bound for the size of the page that a request returns, or 0 if it
+// returns none.
+func MaxPageBytes(r Request) int {
+	if q, ok := r.(interface{ maxPageBytes() int }); ok {
+		return q.maxPageBytes()
+	}
+	return 0
+}
+
+// maxPageParts is the number of parts above which a page of up to limit orders ends early. They
+// need about as many bytes as the orders. Without it, a page of large carts would exceed a frame.
+func maxPageParts(limit int) int { return 8*limit + stock.MaxParts }
+
+// maxOrderPageBytes includes the largest cart, which may be the order that exceeds maxPageParts.
+func maxOrderPageBytes(limit int) int {
+	return limit*stock.MaxOrderBytes + (maxPageParts(limit)+stock.MaxParts+stock.MaxLines)*maxPartBytes
+}
+
+func listedParts(o *stock.Order) int {
+	if o.Cart == nil {
+		return 0
+	}
+	return len(o.Cart.Parts) + len(o.Cart.Dropped)
+}
+
+// Reader is the caller of a listing.
+type Reader struct {
+	Caller string
+	// Admin shows the records of all callers.
+	Admin bool
+}
+
+func (r Reader) caller() string { return r.Caller }
+
+func (r Reader) mayRead(l *Ledger, owner uint32) bool { return r.Admin || l.callers[owner] == r.Caller }
+
+func codeReader(c *stock.Codec, r *Reader) {
+	c.Text(&r.Caller, stock.MaxNameBytes)
+	c.Bool(&r.Admin)
+}
+
+// ListOrders reads up to Limit orders of a user that are in memory, newest first.
+type ListOrders struct {
+	Reader
+	SKU, User string
+	Limit     int
+	// Number and From continue an earlier page: the orders have counters up to From. If the name
+	// now belongs to another SKU number, the page is empty. Both are 0 for the first page.
+	Number uint32
+	From   uint64
+}
+
+// Kind implements [Request].
+func (*ListOrders) Kind() Kind { return kindListOrders }
+
+// Target implements [Request].
+func (q *ListOrders) Target() Target { return skuTarget(q.SKU) }
+
+func (q *ListOrders) fields(codec *stock.Codec) {
+	codeKind(codec, kindListOrders, 7)
+	codeReader(codec, &q.Reader)
+	codec.SKUName(&q.SKU)
+	codec.Text(&q.User, stock.MaxUserBytes)
+	stock.Uint(codec, &q.Limit, stock.MaxPageSize)
+	stock.Uint(codec, &q.Number, math.MaxUint32)
+	stock.Uint(codec, &q.From, math.MaxUint64)
+}
+
+func (q *ListOrders) maxPageBytes() int { return maxOrderPageBytes(q.Limit) }
+
+func (q *ListOrders) answer(_ *Admission, l *Ledger, _ stock.Time, _ *Flight) (Action, stock.Outcome) {
+	page := &stock.Page{SKU: l.spec.SKU, Number: l.number}
+	user, known := l.userAt(q.User)
+	if !known || q.Number != 0 && q.Number != l.number {
+		return Reply, stock.Outcome{Code: stock.OK, Page: page}
+	}
+	counter, examined := l.seekOrder(user, cmp.Or(q.From, math.MaxUint64))
+	parts := 0
+	for ; counter != 0 && examined < stock.MaxExamined; examined++ {
+		r := l.find(uint64(counter))
+		if !r.isOrderOf(user) { // seekOrder has not reached the user's list
+			counter--
+			continue
+		}
+		if r.isOrder() && q.mayRead(l, r.caller) {
+			if len(page.Orders) == q.Limit || parts > maxPageParts(q.Limit) {
+				break
+			}
+			page.Orders = append(page.Orders, *l.view(uint64(counter), &r))
+			parts += listedParts(&page.Orders[len(page.Orders)-1])
+		}
+		counter = l.rows.link(counter).older
+	}
+	page.Next = uint64(counter)
+	return Reply, stock.Outcome{Code: stock.OK, Page: page}
+}
+
+// FindRefunds reads which SKUs of a shard have unpaid refunds, deleted SKUs included. It is the
+// first step of a listing; ListRefunds is the second.
+type FindRefunds struct {
+	// Caller selects only the share of the requests in flight; see PartyOf.
+	Caller string
+	// Partition is any partition of the shard.
+	Partition stock.Partition
+	// From is the lowest SKU number.
+	From uint32
+	// Shadow selects shadow SKUs instead of real ones, whatever From is.
+	Shadow bool
+}
+
+// Kind implements [Request].
+func (*FindRefunds) Kind() Kind { return kindFindRefunds }
+
+// Target implements [Request].
+func (q *FindRefunds) Target() Target { return shardTarget(q.Partition) }
+
+func (q *FindRefunds) fields(codec *stock.Codec) {
+	codeKind(codec, kindFindRefunds, 4)
+	codec.Text(&q.Caller, stock.MaxNameBytes)
+	stock.Uint(codec, &q.Partition, stock.Partitions-1)
+	stock.Uint(codec, &q.From, math.MaxUint32)
+	codec.Bool(&q.Shadow)
+}
+
+func (q *FindRefunds) caller() string { return q.Caller }
+
+func (*FindRefunds) maxPageBytes() int { return stock.MaxRefundSKUs * maxRefundSKUBytes }
+
+// RefundSKUs is the set of a shard's SKUs with unpaid refunds, sorted by number. The actors keep
+// it, because a Book cannot read the ledgers of hot SKUs.
+type RefundSKUs []stock.RefundSKU
+
+func (s RefundSKUs) search(number uint32) (int, bool) {
+	return slices.BinarySearchFunc(s, number, func(k stock.RefundSKU, n uint32) int { return cmp.Compare(k.Number, n) })
+}
+
+// Set stores a result of Ledger.RefundSKU, or removes the SKU if it has no unpaid refunds.
+func (s *RefundSKUs) Set(k stock.RefundSKU) {
+	switch i, found := s.search(k.Number); {
+	case found && k.Records == 0:
+		*s = slices.Delete(*s, i, i+1)
+	case found:
+		(*s)[i] = k
+	case k.Records != 0:
+		*s = slices.Insert(*s, i, k)
+	}
+}
+
+// Answer executes a FindRefunds.
+func (s RefundSKUs) Answer(q *FindRefunds) stock.Outcome {
+	firstShadow, _ := s.search(stock.ShadowBit)
+	if q.Shadow {
+		s = s[firstShadow:]
+	} else {
+		s = s[:firstShadow]
+	}
+	first, _ := s.search(q.From)
+	rest, page := s[first:], &stock.Page{}
+	if len(rest) > stock.MaxRefundSKUs {
+		rest, page.Next = rest[:stock.MaxRefundSKUs], uint64(rest[stock.MaxRefundSKUs].Number)
+	}
+	page.SKUs = append(page.SKUs, rest...)
+	return stock.Outcome{Code: stock.OK, Page: page}
+}
+
+// RefundSKU returns the ledger's element of RefundSKUs. Records is 0 if no refund is unpaid.
+func (l *Ledger) RefundSKU() stock.RefundSKU {
+	k := stock.RefundSKU{Partition: l.partition, Number: l.number}
+	if l.refundsDue > 0 {
+		k.Records = l.refunds.Len()
+	}
+	return k
+}
+
+// ListRefunds reads up to Limit unpaid refunds of a ledger, in the order of their records.
+type ListRefunds struct {
+	Reader
+	// Ledger has only the partition and the number, which also reach a deleted SKU.
+	Ledger stock.OrderID
+	Limit  int
+	// The query examines up to Examine records, starting at position From.
+	From    uint64
+	Examine int
+}
+
+// Kind implements [Request].
+func (*ListRefunds) Kind() Kind { return kindListRefunds }
+
+// Target implements [Request].
+func (q *ListRefunds) Target() Target { return orderTarget(q.Ledger) }
+
+func (q *ListRefunds) fields(codec *stock.Codec) {
+	codeKind(codec, kindListRefunds, 6)
+	codeReader(codec, &q.Reader)
+	codec.OrderID(&q.Ledger)
+	stock.Uint(codec, &q.Limit, stock.MaxPageSize)
+	stock.Uint(codec, &q.From, math.MaxUint64)
+	stock.Uint(codec, &q.Examine, stock.MaxExamined)
+}
+
+func (q *ListRefunds) maxPageBytes() int { return min(q.Limit, q.Examine) * stock.MaxRefundBytes }
+
+func (q *ListRefunds) answer(_ *Admission, l *Ledger, _ stock.Time, _ *Flight) (Action, stock.Outcome) {
+	page := &stock.Page{SKU: l.spec.SKU, Number: l.number}
+	if !q.Admin && l.useOf(q.Caller).refundsDue == 0 {
+		return Reply, stock.Outcome{Code: stock.OK, Page: page}
+	}
+	i := q.From
+	for examined := 0; i < l.refunds.Len() && examined < q.Examine; examined++ {
+		f := l.refunds.At(i)
+		if f == nil { // the whole page was evicted
+			i += paged.PageRows - i%paged.PageRows
+			continue
+		}
+		if f.unpaid() && q.mayRead(l, f.caller) {
+			if len(page.Refunds) == q.Limit {
+				break
+			}
+			page.Refunds = append(page.Refunds, stock.DueRefund{Refund: *l.viewRefund(f), Position: i})
+		}
+		i++
+	}
+	if i < l.refunds.Len() {
+		page.Next = i
+	}
+	return Reply, stock.Outcome{Code: stock.OK, Page: page}
+}

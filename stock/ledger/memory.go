@@ -1,0 +1,135 @@
+// This file limits what callers can keep in memory. Only admission enforces these limits, so they
+// may differ between nodes without making replicas diverge (R1).
+
+package ledger
+
+import "holdfast/stock"
+
+// MemoryPressure is how near the voters of a shard are to their memory limits. Each value includes
+// the measures of the lower values.
+type MemoryPressure int32
+
+const (
+	// NoPressure admits every command.
+	NoPressure MemoryPressure = iota
+	// RaisedPressure limits each caller's records that take no stock, such as fences, so that one
+	// caller cannot cause HighPressure (Admission.MemoryShort). It also evicts sold orders early.
+	RaisedPressure
+	// HighPressure refuses new orders and fences.
+	HighPressure
+	// CriticalPressure also refuses returns, new SKUs and new refund records of settled orders.
+	CriticalPressure
+)
+
+// Refuses reports whether a request would add a record that the voters have no memory for. l is nil
+// if the request's SKU does not exist yet.
+func (p MemoryPressure) Refuses(r Request, l *Ledger) bool {
+	if p == NoPressure {
+		return false
+	}
+	from := TraitsOf(r).RefusedFrom
+	if from == NoPressure || p < from {
+		return false
+	}
+	return l == nil || !claimOf(r, l, l.now).settles
+}
+
+// callerUse counts a caller's rows in one SKU. Only admission reads the counters, so they affect no
+// applied outcome (R1) and are in neither snapshot nor hash.
+type callerUse struct {
+	// open counts orders in StateOpen or StateEntered.
+	open int64
+	// records counts fences, returns, and orders that are neither held nor confirmed.
+	records int64
+	// refunds counts declined payments and refunds. They have their own count, so that a flood of
+	// cancelled orders cannot keep a refund from being recorded.
+	refunds int64
+	// refundsDue counts the unpaid refunds, for ListRefunds.
+	refundsDue int64
+}
+
+// countRow adds n, 1 or -1, to the derived counters. The stock bounds held and sold orders.
+func (l *Ledger) countRow(r *row, n int64) {
+	if r.state == stock.StateHeld && r.qty > 0 && !r.participant() {
+		l.expiring.add(r.expires, n*r.qty)
+	}
+	if r.state != stock.StateHeld && r.state != stock.StateConfirmed {
+		l.uses[r.caller].records += n
+	}
+	if r.state == stock.StateOpen || r.state == stock.StateEntered {
+		l.uses[r.caller].open += n
+	}
+	if r.state == stock.StateEntered {
+		l.countEntry(r, n)
+	}
+}
+
+// DefaultMaxRecords is the default limit of records without stock (100 to 400 bytes each) per
+// caller and SKU. Each unit of stock allows recordsPerUnit more.
+const DefaultMaxRecords = 1_000_000
+
+// recordsPerUnit allows for a sale in which most holds expire or are cancelled.
+const recordsPerUnit = 10
+
+func (a *Admission) recordsFull(l *Ledger, use callerUse) bool {
+	return use.records >= a.recordLimit(l)
+}
+
+func (a *Admission) recordLimit(l *Ledger) int64 {
+	limit := int64(orDefault(a.MaxRecords, DefaultMaxRecords))
+	if a.MemoryShort {
+		limit = 0
+	}
+	return limit + recordsPerUnit*l.spec.Stock
+}
+
+func tooManyRecords() stock.Outcome {
+	return refuseWith(stock.Overloaded, stock.Detail{Bound: "max-records-per-caller"})
+}
+
+// openFull reports whether a demand would exceed its caller's share of the unpaid orders that take
+// no stock.
+func (l *Ledger) openFull(d *demand, use callerUse) bool {
+	return (l.spec.Mode == stock.ModeOnPayment || d.entry) && ShareUsed(d.caller, use.open, l.waiting, l.settings.MaxOpenOrders)
+}
+
+func (l *Ledger) useOf(caller string) callerUse {
+	if i, ok := l.findCaller(caller); ok {
+		return l.uses[i]
+	}
+	return callerUse{}
+}
+
+// ShareUsed reports whether a caller has exhausted its share of a common limit. A caller may use as
+// much as is still free, so one caller gets at most half and others always find room. The anonymous
+// caller "" may use the whole limit.
+func ShareUsed(caller string, used, total, limit int64) bool {
+	free := limit - total
+	return free <= 0 || caller != "" && used >= free
+}
+
+// The costs in Ledger.MemoryBytes, each with its entries in indexes.
+const (
+	// ledgerBytes includes what the shard's actor keeps for a SKU.
+	ledgerBytes = 2048
+	// rowBytes and userBytes come on top of the packed bytes.
+	rowBytes, userBytes = 32, 24
+	// recordBytes is a return, refund, adjustment, vote or remembered outcome with long texts.
+	recordBytes = 640
+	// linkBytes is a participant's entry in cartRows, or a ranked entry.
+	linkBytes = 56
+)
+
+// MemoryBytes estimates the ledger's share of the heap in constant time. It is not replicated.
+func (l *Ledger) MemoryBytes() int64 {
+	records := int64(len(l.returnKeys) + len(l.adjusts) + len(l.records.byOrder) + len(l.outcomes.list))
+	records += min(int64(l.refunds.Len()), int64(len(l.refundsOf))*MaxOrderRefunds)
+	links := int64(len(l.cartRows))
+	if l.allocation != nil {
+		links += l.allocation.entries
+	}
+	packed := l.rows.bytes + l.users.bytes
+	spare := packed / 8
+	return ledgerBytes + packed + spare + int64(l.rows.live())*rowBytes + int64(l.users.len())*userBytes +
+		records*recordBytes + links*linkBytes
+}
