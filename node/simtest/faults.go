@@ -68,14 +68,17 @@ type faultSpan struct {
 }
 
 // injectFaults draws a weighted subset of the fault kinds, and injects them for the given time.
-// Faults sometimes overlap, and they prefer the leader.
-func (s *sim) injectFaults(total time.Duration) {
+// Faults sometimes overlap, and they prefer the leader. only replaces the subset, if it is given.
+func (s *sim) injectFaults(total time.Duration, only ...string) {
 	rng := rand.New(rand.NewPCG(s.seed, 5))
 	var kinds []string
 	for _, kind := range slices.Sorted(maps.Keys(faultKinds)) {
 		if rng.IntN(4) > 0 {
 			kinds = append(kinds, slices.Repeat([]string{kind}, 1+rng.IntN(4))...)
 		}
+	}
+	if len(only) > 0 {
+		kinds = only
 	}
 	before := lastN(s.raft.log(), 1) // A leader may have changed already, while the cluster formed.
 	s.injecting.Store(true)

@@ -7,7 +7,7 @@
 // received. Every check has a test with a wrong history. A run in which too little happened fails.
 //
 // A seed fixes the random choices but not the goroutine schedule, so a failure may need several
-// runs to reproduce. Each failure writes all faults, warnings and calls to a file.
+// runs to reproduce. Each failure writes its violations, faults, warnings and calls to a file.
 package simtest
 
 import (
@@ -50,7 +50,7 @@ func simulate(t *testing.T, seed uint64, nodes int, configure func(*member), sce
 }
 
 // simulateRandom derives the cluster size, the workload and the faults from a seed.
-func simulateRandom(t *testing.T, seed uint64, duration time.Duration) stats {
+func simulateRandom(t *testing.T, seed uint64, duration time.Duration, faults ...string) stats {
 	rng := rand.New(rand.NewPCG(seed, 6))
 	configure := func(m *member) {
 		if seed%2 == 0 { // A draw then needs several commands, and a fault can fall between them.
@@ -68,7 +68,7 @@ func simulateRandom(t *testing.T, seed uint64, duration time.Duration) stats {
 			background = append(background, s.replaceNodes)
 		}
 		stop := s.startSale(buyers, pause, background...)
-		s.injectFaults(duration)
+		s.injectFaults(duration, faults...)
 		stop()
 	})
 }
@@ -238,6 +238,10 @@ func (s *sim) check(final *finalState) stats {
 	return r.stats
 }
 
+// firstViolations has one line for each failed run. TestMain prints them last, because a build
+// server may keep only the end of the output, and a failure may not be reproducible.
+var firstViolations syncList[string]
+
 // report fails the test if there were violations, and saves the record of the run.
 func (s *sim) report(t *testing.T) {
 	t.Helper()
@@ -246,13 +250,14 @@ func (s *sim) report(t *testing.T) {
 		return
 	}
 	t.Errorf("%d violations:\n%s", len(violations), strings.Join(violations[:min(len(violations), 10)], "\n"))
+	firstViolations.add(fmt.Sprintf("%s: %.1500s", t.Name(), violations[0]))
 	f, err := os.CreateTemp("", fmt.Sprintf("holdfast-sim-%d-*.txt", s.seed))
 	if err != nil {
 		t.Fatal(err)
 	}
-	fmt.Fprintln(f, strings.Join(s.events.all(), "\n"))
+	fmt.Fprintln(f, strings.Join(slices.Concat(violations, s.events.all()), "\n"))
 	for _, c := range s.calls.all() {
-		fmt.Fprintf(f, "%v (%T)\n", &c.Op, c.request)
+		fmt.Fprintf(f, "%v (%T %+[2]v)\n", &c.Op, c.request)
 	}
 	faults := slices.DeleteFunc(slices.Clone(s.events.all()), func(e string) bool { return !strings.Contains(e, "s: fault:") })
 	t.Errorf("the full record is in %s; last faults:\n%s", f.Name(), strings.Join(lastN(faults, 12), "\n"))

@@ -3,7 +3,9 @@ package simtest
 import (
 	"flag"
 	"fmt"
+	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -20,11 +22,15 @@ var (
 	seeds = flag.Int("seeds", 0, "number of simulated clusters, five virtual minutes each; 0 runs four for one minute")
 	from  = flag.Uint64("from", 1, "first seed")
 	long  = flag.Duration("long", 0, "virtual time under faults per cluster; overrides the default of -seeds")
+	only  = flag.String("faults", "", "the only fault kinds of TestSim, separated by spaces, to make a rare failure more likely")
 )
 
 func TestMain(m *testing.M) {
 	longtest.RelaxGC()
 	m.Run()
+	for _, violation := range firstViolations.all() {
+		fmt.Println(violation)
+	}
 }
 
 func TestSim(t *testing.T) {
@@ -34,6 +40,12 @@ func TestSim(t *testing.T) {
 	}
 	if *long != 0 {
 		each = *long
+	}
+	kinds := strings.Fields(*only)
+	for _, kind := range kinds {
+		if faultKinds[kind] == nil {
+			t.Fatalf("-faults: %q is none of %v", kind, slices.Sorted(maps.Keys(faultKinds)))
+		}
 	}
 	var mu sync.Mutex
 	all := newStats()
@@ -47,7 +59,7 @@ func TestSim(t *testing.T) {
 						t.Logf("run it alone: go test ./node/simtest -run 'TestSim$' -v -args -seeds 1 -from %d -long %v", seed, each)
 					}
 				}()
-				r := simulateRandom(t, seed, each)
+				r := simulateRandom(t, seed, each, kinds...)
 				t.Logf("%v, released=%d slowest=%v", r, r.counts["released"], r.slowestRelease)
 				if missing := r.missing(); len(missing) > 0 {
 					t.Errorf("the run lacks %q", missing)
@@ -59,7 +71,7 @@ func TestSim(t *testing.T) {
 		}
 	})
 	took := time.Since(began)
-	if missing := all.missing(); all.counts["seeds"] > 0 && len(missing) > 0 {
+	if missing := all.missing(); all.counts["seeds"] > 0 && len(kinds) == 0 && len(missing) > 0 {
 		t.Errorf("the runs lack %q", missing)
 	}
 	fmt.Printf("%v\ninstalls=%d released=%d slowest_release=%v real=%v virtual/real=%.0f\n",
