@@ -67,6 +67,9 @@ func TestTypesMatchTheContract(t *testing.T) {
 // firstExample matches the first code of the README, and the output that follows it.
 var firstExample = regexp.MustCompile("(?s)```js\n(.*?)```.*?```text\n(.*?)```")
 
+// firstOrder matches the two examples of the project's README.
+var firstOrder = regexp.MustCompile("(?s)```sh\n(curl .*?)```.*?```ts\n(.*?)```")
+
 func TestPackageWorksInAnEmptyProject(t *testing.T) {
 	longtest.Skip(t, "packs, installs and compiles the client")
 	t.Parallel()
@@ -81,10 +84,15 @@ func TestPackageWorksInAnEmptyProject(t *testing.T) {
 	write(t, app, "consumer.mts", consumer)
 	write(t, app, "consumer.cts", consumer)
 	write(t, app, "readme.mts", example[1])
+	front := firstOrder.FindStringSubmatch(read(t, "../../README.md"))
+	if front == nil {
+		t.Fatal("the project's README.md has no first order in curl and TypeScript")
+	}
+	write(t, app, "front.mts", front[2])
 	tsc, err := filepath.Abs("node_modules/typescript/bin/tsc")
 	must(t, err)
 	app.Run(t, "node", tsc, "--strict", "--exactOptionalPropertyTypes", "--skipDefaultLibCheck",
-		"--module", "node16", "--target", "es2022", "--typeRoots", "none", "consumer.mts", "consumer.cts", "readme.mts")
+		"--module", "node16", "--target", "es2022", "--typeRoots", "none", "consumer.mts", "consumer.cts", "readme.mts", "front.mts")
 	for _, program := range []string{"consumer.mjs", "consumer.cjs"} {
 		if out := app.Run(t, "node", program); out != "3 WebhookVerificationError\n" {
 			t.Errorf("%s printed %q", program, out)
@@ -100,6 +108,16 @@ func TestPackageWorksInAnEmptyProject(t *testing.T) {
 		t.Errorf("the README's first example printed:\n%sThe README shows:\n%s", out, example[2])
 	}
 	app.Run(t, "node", "first.mjs") // A reader runs it twice.
+
+	programtest.Find(t, "curl", "curl")
+	script := strings.ReplaceAll(local.Replace(front[1]), "curl ", "curl --retry 20 ")
+	if out := app.Run(t, "sh", "-ec", script); !strings.Contains(out, `"state":"held"`) {
+		t.Errorf("the first order in curl printed %s", out)
+	}
+	write(t, app, "front.mjs", local.Replace(front[2]))
+	if out := app.Run(t, "node", "front.mjs"); out != "confirmed\n" {
+		t.Errorf("the first order in TypeScript printed %s", out)
+	}
 }
 
 // installPackage packs the client, which includes its strict type check, and installs the file into
