@@ -2,8 +2,10 @@ package raftgroup
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -17,7 +19,9 @@ import (
 // transport wraps Raft's network transport to record acks and to apply the guards. Tests leave a
 // guard nil to demonstrate the failure that it prevents.
 type transport struct {
-	*raft.NetworkTransport
+	*raft.NetworkTransport // only receives
+
+	pool      *pool
 	addressOf func(node string) string
 	acks      *ackTracker
 	positions *positionTracker
@@ -42,15 +46,16 @@ var (
 	_ raft.WithClose   = (*transport)(nil)
 )
 
-func newTransport(s *peer.Stream, cfg *Config, logger hclog.Logger) *transport {
+func newTransport(s raft.StreamLayer, cfg *Config, logger hclog.Logger) *transport {
+	network := raft.NetworkTransportConfig{
+		Stream: s, Timeout: cfg.rpcTimeout, Logger: logger,
+		MaxPool: 3, // one idle connection each for entries, heartbeats and votes
+		// Pipelining can stall replication, worsens p99, and breaks the message limit of
+		// package peer.
+		MaxRPCsInFlight: 1,
+	}
 	return &transport{
-		NetworkTransport: raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-			Stream: s, Timeout: cfg.rpcTimeout, Logger: logger,
-			MaxPool: 3, // one idle connection each for entries, heartbeats and votes
-			// Pipelining can stall replication, worsens p99, and breaks the message limit of
-			// package peer.
-			MaxRPCsInFlight: 1,
-		}),
+		NetworkTransport: raft.NewNetworkTransportWithConfig(&network), pool: newPool(network),
 		addressOf: cfg.AddressOf, acks: newAckTracker(), positions: new(positionTracker),
 		rpcs: make(chan raft.RPC), stop: make(chan struct{}),
 		heartbeatInterval: cfg.HeartbeatTimeout * 2 / 5,
@@ -70,6 +75,19 @@ func (t *transport) target(id raft.ServerID, configured raft.ServerAddress) raft
 	return raft.ServerAddress(peer.DialTarget(node, cmp.Or(t.addressOf(node), string(fallback))))
 }
 
+// useTarget is target for a request that is about to be sent.
+func (t *transport) useTarget(id raft.ServerID, configured raft.ServerAddress) raft.ServerAddress {
+	target := t.target(id, configured)
+	t.pool.use(target, t.isMember)
+	return target
+}
+
+func (t *transport) isMember(target raft.ServerAddress) bool {
+	return t.members == nil || slices.ContainsFunc(t.members.newest().members, func(s raft.Server) bool {
+		return t.target(s.ID, s.Address) == target
+	})
+}
+
 // AppendEntries implements raft.Transport.
 func (t *transport) AppendEntries(id raft.ServerID, at raft.ServerAddress,
 	req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
@@ -82,7 +100,7 @@ func (t *transport) AppendEntries(id raft.ServerID, at raft.ServerAddress,
 		t.extender.extend(id, req)
 	}
 	sequence, sentAt := t.acks.sent.Add(1), time.Now()
-	err := t.NetworkTransport.AppendEntries(id, t.target(id, at), req, resp)
+	err := t.pool.AppendEntries(id, t.useTarget(id, at), req, resp)
 	err = t.checkTerm(checkResponder(err, id, resp), req.Term, &resp.Term)
 	if extends {
 		t.extender.observe(id, req, err == nil && resp.Success, time.Since(sentAt))
@@ -139,7 +157,7 @@ func (t *transport) awaitHeartbeat(id raft.ServerID, term uint64) {
 // RequestVote implements raft.Transport.
 func (t *transport) RequestVote(id raft.ServerID, at raft.ServerAddress,
 	req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
-	err := t.NetworkTransport.RequestVote(id, t.target(id, at), req, resp)
+	err := t.pool.RequestVote(id, t.useTarget(id, at), req, resp)
 	err = t.checkTerm(checkResponder(err, id, resp), req.Term, &resp.Term)
 	if err == nil && resp.Granted {
 		t.positions.raise(id, Position{Term: req.Term})
@@ -150,7 +168,7 @@ func (t *transport) RequestVote(id raft.ServerID, at raft.ServerAddress,
 // RequestPreVote implements raft.WithPreVote.
 func (t *transport) RequestPreVote(id raft.ServerID, at raft.ServerAddress,
 	req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
-	err := t.NetworkTransport.RequestPreVote(id, t.target(id, at), req, resp)
+	err := t.pool.RequestPreVote(id, t.useTarget(id, at), req, resp)
 	return t.checkTerm(checkResponder(err, id, resp), req.Term, &resp.Term)
 }
 
@@ -159,14 +177,14 @@ func (t *transport) InstallSnapshot(id raft.ServerID, at raft.ServerAddress,
 	req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, state io.Reader) error {
 	t.acks.addInstalling(id, 1)
 	defer t.acks.addInstalling(id, -1)
-	err := t.NetworkTransport.InstallSnapshot(id, t.target(id, at), req, resp, state)
+	err := t.pool.InstallSnapshot(id, t.useTarget(id, at), req, resp, state)
 	return t.checkTerm(err, req.Term, &resp.Term)
 }
 
 // TimeoutNow implements raft.Transport.
 func (t *transport) TimeoutNow(id raft.ServerID, at raft.ServerAddress,
 	req *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
-	return t.NetworkTransport.TimeoutNow(id, t.target(id, at), req, resp)
+	return t.pool.TimeoutNow(id, t.useTarget(id, at), req, resp)
 }
 
 // checkResponder rejects a response from a different replica on the same node (R22). Otherwise a
@@ -264,7 +282,8 @@ func (t *transport) filter(rpc *raft.RPC) bool {
 // Close also closes the pooled connections, which Raft's own Close leaves open.
 func (t *transport) Close() error {
 	t.CloseStreams()
-	err := t.NetworkTransport.Close()
+	t.pool.CloseStreams()
+	err := errors.Join(t.pool.Close(), t.NetworkTransport.Close())
 	t.started.Do(func() {}) // prevents a later start
 	t.stopped.Do(func() { close(t.stop) })
 	t.wg.Wait()
