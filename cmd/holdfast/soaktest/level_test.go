@@ -28,7 +28,7 @@ var resources = [...]struct {
 }{
 	{"heap MiB", 0.1, 2},
 	{"goroutines", 0.1, 10},
-	{"descriptors", 0.1, 10},
+	{"descriptors", 0.1, 20}, // Elections fill the connection pools, and restarts empty them.
 	{"disk MiB", 0.2, 8},
 }
 
