@@ -157,6 +157,25 @@ func (p *fakePod) command(args ...string) *exec.Cmd {
 	return cmd
 }
 
+// runJob runs all containers in order, until one fails. The host provides the shell.
+func (p *fakePod) runJob() error {
+	for _, container := range append(p.spec.at("initContainers").items(), p.spec.at("containers").items()...) {
+		var words []string
+		for _, word := range append(container.at("command").items(), container.at("args").items()...) {
+			words = append(words, word.value.(string))
+		}
+		cmd := p.command(words...)
+		if container.text("command") != "" {
+			line := append(p.asUser("--wd="+p.root+container.text("workingDir")), words...)
+			cmd = exec.Command(line[0], line[1:]...)
+		}
+		if _, err := stdoutOf(cmd); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 func (p *fakePod) start() {
 	log, err := os.CreateTemp(p.dir, "log")
 	fatalIf(p.t, err)

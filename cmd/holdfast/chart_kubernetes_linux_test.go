@@ -171,16 +171,35 @@ func TestChartOnKubernetes(t *testing.T) {
 	// No pod needs a restart.
 	c.await("4", "get statefulset holdfast -o jsonpath={.status.updatedReplicas}")
 	c.rejects(c.upgrade("replicas=3"), "cluster remove holdfast-3")
+	c.rejects(c.upgrade("replicas=3,site.stopped=true"), "cluster remove holdfast-3")
 	fatalIf(t, c.upgrade("replicas=3,removedNodes={holdfast-3}"))
 	c.awaitStopping("holdfast-3")
 
 	c.rejects(c.upgrade("shards=8"), "shards is fixed")
 	c.rejects(c.upgrade("site.name=west"), "cannot change its site")
 	c.rejects(c.upgrade("site.generation=2"), "another data directory")
-	fatalIf(t, c.upgrade("site.stopped=true,promotion.enabled=true,database.sink=sqlite,database.password.secretName=,database.ca.secretName="))
+	c.rejects(c.upgrade("peers.authentication=certificates"), "restore peers.authentication")
+	c.checkPromotion()
+}
+
+// checkPromotion checks that only one volume is promoted, and that the old cluster cannot return.
+func (c *controlPlane) checkPromotion() {
+	fatalIf(c.t, c.upgrade("site.stopped=true,database.sink=sqlite,database.password.secretName=,database.ca.secretName="))
 	c.awaitStopping("holdfast-0 holdfast-1 holdfast-2 holdfast-3")
+	c.rejects(c.upgrade("promotion.enabled=true"), "wait until the pods are gone")
+	c.kubectl("delete pods --force --wait=false -l app.kubernetes.io/component=node", "")
+	fatalIf(c.t, c.upgrade("promotion.enabled=true"))
 	c.await("True", "get pods -l app.kubernetes.io/component=promotion -o jsonpath={.items[*].status.conditions[0].status}")
-	fatalIf(t, c.upgrade("site.stopped=false,promotion.enabled=false,site.generation=2"))
+	fatalIf(c.t, c.upgrade("promotion.args={--margin=1}"))
+	fatalIf(c.t, c.upgrade("promotion.ordinal=1,promotion.args={--dry-run}"))
+	c.rejects(c.upgrade("promotion.args={--margin=1}"), "restore promotion.ordinal to 0")
+	c.kubectl("delete pvc data-holdfast-0 --wait=false", "")
+	fatalIf(c.t, c.upgrade("promotion.args={--margin=1}"))
+
+	fatalIf(c.t, c.upgrade("site.stopped=false,promotion.enabled=false,site.generation=2,peers.authentication=certificates"))
+	fatalIf(c.t, c.upgrade("site.stopped=true"))
+	c.rejects(c.upgrade("site.generation=1"), "restore site.generation to 2")
+	c.rejects(c.upgrade("replicas=2,site.stopped=false"), "cluster remove holdfast-2")
 }
 
 // checkZones checks that each pod has its own zone, and that POD_ZONE is the zone of its machine.

@@ -151,7 +151,7 @@ func TestChartValues(t *testing.T) {
 			"PrometheusRule/holdfast spec.groups.0.rules": "HoldfastNoLeader",
 			"PodMonitor/holdfast metadata.labels.release": "prometheus",
 		}},
-		"standby omits itself from join": {chartGuide(t, "otherSite:"), map[string]string{
+		"standby omits itself from join": {strings.ReplaceAll(chartGuide(t, "otherSite:"), "holdfast-", "primary-"), map[string]string{
 			"ConfigMap/holdfast-nodes data": `"holdfast-0"\njoin: ".*east.example:8082,holdfast-1.west.example:8082,holdfast-2.west.example:8082"`,
 		}},
 		"other job": {"monitoring: {job: sale, dashboard: {enabled: true}, rules: {enabled: true, disabled: [HoldfastNotReady]}}", map[string]string{
@@ -159,8 +159,13 @@ func TestChartValues(t *testing.T) {
 			"PrometheusRule/holdfast spec.groups":                 `job="sale".*job="sale-relay"`,
 			"ConfigMap/holdfast-dashboard data":                   `job=\\"sale\\"`,
 		}},
-		"MySQL and settings": {"{database: {sink: 'mysql://u@db:3306/d', password: {secretName: db}}, settings: {feed-bytes: 4000000000, hot-rps: 0}}", map[string]string{
+		"MySQL and settings": {"{database: {sink: 'mysql://u@db:3306/d?tls=true', ca: {secretName: db}, password: {secretName: db}}, settings: {feed-bytes: 4000000000, hot-rps: 0}}", map[string]string{
 			node + "env": "MYSQL_PWD", node + "args": "--feed-bytes=4000000000 --hot-rps=0 ",
+		}},
+		"large numbers": {"{site: {generation: 20261228, stopped: true}, promotion: {enabled: true}, rollout: {drainSeconds: 1000000, catchUpSeconds: 1000000, partition: 1000000}}", map[string]string{
+			node + "args":                 "generation-20261228 .*--drain-timeout=1000000s",
+			"StatefulSet/holdfast spec":   "minReadySeconds:1000000 .*initialDelaySeconds:1000000 .*partition:1000000",
+			"Job/holdfast-promote-1 spec": "generation-20261228 --data-dir=.*generation-20261229",
 		}},
 		"new ID on one machine": {"{zones: {enabled: false}, onePodPerMachine: false, peers: {authentication: certificates}, nodeIds: {holdfast-1: b}}", map[string]string{
 			"ConfigMap/holdfast-nodes data": `holdfast-1.yaml:node-id: "b"\n.*\n.*/node-b.crt`,
@@ -190,6 +195,14 @@ func TestChartMistakes(t *testing.T) {
 		{"--kube-version=1.34.3", "set zones.podLabel"},
 		{"--set=database.sink=postgres://u:secret@db/d", "contains a password"},
 		{"--set=database.password.secretName=db", "set database.sink"},
+		{"--set=database.sink=postgres://app@srv:secret@db/d", "contains a password"},
+		{"--set=relay.enabled=true,relay.url=https://u:secret@shop/h", "contains a password"},
+		{"--set=database.ca.secretName=db,database.sink=postgres://u@db/d", "would not verify"},
+		{"--set=database.ca.secretName=db,database.sink=mysql://u@db/d?tls=skip-verify", "would not verify"},
+		{"--set=shards=513", "512"},
+		{"--set=site.name=" + strings.Repeat("a", 65), "maxLength"},
+		{"--set=nodeIds.holdfast-0=" + strings.Repeat("a", 65), "maxLength"},
+		{"--set=site.name=west,site.join={holdfast-1.east:8082},networkPolicy.enabled=false", "its own release name"},
 		{"--set=relay.enabled=true", "set relay.url"},
 		{"--set=relay.enabled=true,relay.url=http://shop", "add --allow-http"},
 		{"--set=site.join={a:8082}", "set networkPolicy.otherSite"},

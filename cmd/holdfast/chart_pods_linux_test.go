@@ -9,7 +9,7 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"os/exec"
+	"os"
 	"regexp"
 	"strings"
 	"sync/atomic"
@@ -77,13 +77,14 @@ func (k *fakeKubelet) promoteStandby(order string) {
 	const owner = "Job/holdfast-west-promote-1"
 	claim := stopped[owner].text("spec.template.spec.volumes.0.persistentVolumeClaim.claimName")
 	job := k.prepare(stopped, owner, strings.TrimPrefix(claim, "data-"), "d")
-	_, err := stdoutOf(job.command(job.args...))
-	fatalIf(k.t, err)
-	line := job.asUser("--wd=" + job.root + job.spec.text("containers.0.workingDir"))
-	for _, word := range job.spec.at("containers.0.command").items() {
-		line = append(line, word.value.(string))
+	database := job.root + "/var/lib/holdfast/generation-1/orders.db"
+	fatalIf(k.t, os.Chmod(database, 0))
+	if err := job.runJob(); err == nil {
+		k.t.Fatal("the Job succeeded with an unreadable database")
 	}
-	_, err = stdoutOf(exec.Command(line[0], line[1:]...))
+	fatalIf(k.t, os.Chmod(database, 0o600))
+	fatalIf(k.t, job.runJob())
+	_, err := os.Stat(job.root + "/var/lib/holdfast/generation-2/orders.db")
 	fatalIf(k.t, err)
 
 	k.shell("holdfast cluster certs secrets/certificates --node holdfast-west-0 --node holdfast-west-1")

@@ -46,11 +46,11 @@ site:
 # A Job that runs "holdfast cluster promote" on a stopped standby, and writes the next generation.
 promotion:
   enabled: false
-  # The pod whose volume is promoted.
+  # The pod whose volume is promoted. Never promote a second one: both would sell the same stock.
   ordinal: 0
   # For example [--dry-run] or [--margin=10].
   args: []
-  # Any image with sh and cp. It copies the SQLite file, and is not used with other databases.
+  # Any image with sh and coreutils. It copies the SQLite file, and is not used with other databases.
   shellImage: busybox:1.37
 
 # The chart creates no Secrets, so that none is stored in values or in Helm's history.
@@ -60,7 +60,7 @@ tls:
   caKey: ca.crt
 peers:
   # With token, the Secret has join.token. With certificates, it has ca.crt, and node-ID.crt and
-  # node-ID.key for each node.
+  # node-ID.key for each node. A change needs site.stopped, at both sites.
   authentication: token
   secretName: holdfast-peers
 apiKeys:
@@ -73,7 +73,7 @@ database:
   # sqlite, none, postgres://USER@HOST/DATABASE or mysql://USER@HOST/DATABASE, without a password.
   sink: sqlite
   password: {secretName: "", key: password}
-  # A private CA of the database server.
+  # A private CA of the database server. sink then needs sslmode=verify-full, or tls=true for MySQL.
   ca: {secretName: "", key: ca.crt}
 
 # The Service of the public listener.

@@ -18,9 +18,30 @@
 {{ if and (not .Values.site.join) (eq (int .Values.site.generation) 1) }}true{{ end }}
 {{- end }}
 
-{{/* Takes a generation. */}}
+{{/* Takes a generation. Numbers from a values file are floats, which print as 1e+06 without int. */}}
 {{- define "holdfast.dataDir" -}}
-/var/lib/holdfast/generation-{{ . }}
+/var/lib/holdfast/generation-{{ int . }}
+{{- end }}
+
+{{/* The IDs of the nodes by ordinal, separated by commas. */}}
+{{- define "holdfast.nodeIds" -}}
+{{- range until (int .Values.replicas) }}
+  {{- $pod := printf "%s-%d" (include "holdfast.name" $) . }}
+  {{- if . }},{{ end }}{{ get $.Values.nodeIds $pod | default $pod }}
+{{- end }}
+{{- end }}
+
+{{/* The generation that a promotion writes. Empty without a promotion, and for a dry run. */}}
+{{- define "holdfast.promotesTo" -}}
+{{ if and .Values.promotion.enabled (not (has "--dry-run" .Values.promotion.args)) }}{{ add1 .Values.site.generation }}{{ end }}
+{{- end }}
+
+{{/*
+What the installed release has recorded about its volumes, as JSON: the generation and nodeIds with
+which the nodes last ran, and the ordinal of each promotion as promoted-GENERATION.
+*/}}
+{{- define "holdfast.history" -}}
+{{ lookup "v1" "ConfigMap" .Release.Namespace (print (include "holdfast.name" .) "-nodes") | dig "data" "history.json" "{}" }}
 {{- end }}
 
 {{/* Takes the root context and a component. */}}

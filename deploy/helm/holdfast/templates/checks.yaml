@@ -18,11 +18,19 @@
 {{- if and $v.zones.enabled (not $v.zones.podLabel) (semverCompare "<1.35.0-0" .Capabilities.KubeVersion.Version) }}
   {{- fail (printf "Kubernetes %s does not label pods with their zone, as 1.35 does: set zones.podLabel, or zones.enabled=false; see docs/operating-kubernetes.md#zones" .Capabilities.KubeVersion.Version) }}
 {{- end }}
-{{- if regexMatch "^[a-z]+://[^/@]*:.*@|[?&]password=" $v.database.sink }}
+{{- $password := "^[a-z]+://[^/]*:.*@|[?&](ssl)?password=" }}
+{{- if regexMatch $password $v.database.sink }}
   {{- fail "database.sink contains a password, which everyone who can list pods could read: put it into a Secret, and set database.password.secretName" }}
 {{- end }}
 {{- if and (or $v.database.password.secretName $v.database.ca.secretName) (not (contains "://" $v.database.sink)) }}
   {{- fail "database has a password or a CA, but no server: set database.sink to a postgres:// or mysql:// URL" }}
+{{- end }}
+{{- $verifies := ternary "tls=true" "sslmode=verify-(full|ca)" (hasPrefix "mysql:" $v.database.sink) }}
+{{- if and $v.database.ca.secretName (not (regexMatch (printf "[?&]%s(&|$)" $verifies) $v.database.sink)) }}
+  {{- fail "database.ca is set, but the nodes would not verify the server: add sslmode=verify-full to database.sink, or tls=true for MySQL" }}
+{{- end }}
+{{- if regexMatch $password $v.relay.url }}
+  {{- fail "relay.url contains a password, which everyone who can list pods could read: remove it, and let the receiver verify the signature; write any other @ as %40" }}
 {{- end }}
 {{- if and $v.relay.enabled (not $v.relay.url) }}
   {{- fail "the relay has no receiver: set relay.url" }}
@@ -65,10 +73,15 @@
     {{- fail (printf "nodeIds.%s is not a pod of this release: use a name such as %s-0" $pod $name) }}
   {{- end }}
 {{- end }}
+{{- $ids := include "holdfast.nodeIds" . | splitList "," }}
+{{- range $v.site.join }}
+  {{- if has (regexFind "^[^.:]*" . | lower) $ids }}
+    {{- fail (printf "%s in site.join has the ID of a node of this release: list only the other site, and give each site its own release name" .) }}
+  {{- end }}
+{{- end }}
 {{- $taken := $v.removedNodes }}
-{{- range until $replicas }}
-  {{- $pod := printf "%s-%d" $name . }}
-  {{- $id := get $v.nodeIds $pod | default $pod }}
+{{- range $ordinal, $id := $ids }}
+  {{- $pod := printf "%s-%d" $name $ordinal }}
   {{- if has $id $taken }}
     {{- fail (printf "the ID %s belongs to a removed node or to another pod: set nodeIds.%s to a new ID, and give that pod an empty volume" $id $pod) }}
   {{- end }}
@@ -76,25 +89,42 @@
 {{- end }}
 
 {{- /* The rest compares with the installed release, which "helm template" cannot look up. */}}
+{{- $history := include "holdfast.history" . | fromJson }}
+{{- if lt (int $v.site.generation) (int $history.generation) }}
+  {{- fail (printf "an earlier generation is a replaced cluster, which would sell the same stock again: restore site.generation to %d" (int $history.generation)) }}
+{{- end }}
+{{- range $ordinal, $id := $history.nodeIds }}
+  {{- if and (ge $ordinal $replicas) (not (has $id $v.removedNodes)) }}
+    {{- fail (printf "pod %s-%d may still have replicas: run 'holdfast cluster remove %s', and add that ID to removedNodes" $name $ordinal $id) }}
+  {{- end }}
+{{- end }}
+{{- with include "holdfast.promotesTo" . }}
+  {{- $ordinal := int $v.promotion.ordinal | toString }}
+  {{- $earlier := get $history (print "promoted-" .) | default $ordinal }}
+  {{- $claim := lookup "v1" "PersistentVolumeClaim" $.Release.Namespace (printf "data-%s-%s" $name $earlier) }}
+  {{- /* No new pod can mount a claim that is being deleted. */}}
+  {{- if and (ne $earlier $ordinal) $claim (not $claim.metadata.deletionTimestamp) }}
+    {{- fail (printf "another volume may already have generation %s, and two promoted volumes would sell the same stock twice: restore promotion.ordinal to %s, or discard that volume with 'kubectl delete pvc %s --wait=false'" . $earlier $claim.metadata.name) }}
+  {{- end }}
+  {{- if lookup "v1" "Pod" $.Release.Namespace (printf "%s-%s" $name $ordinal) }}
+    {{- fail (printf "pod %s-%s may still write to its volume: apply site.stopped=true without promotion.enabled, and wait until the pods are gone" $name $ordinal) }}
+  {{- end }}
+{{- end }}
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
   {{- $running := int .spec.replicas }}
   {{- $args := (first .spec.template.spec.containers).args }}
   {{- if not (has (printf "--site=%s" $v.site.name) $args) }}
     {{- fail "a node cannot change its site: restore site.name, which 'helm get values' shows" }}
   {{- end }}
-  {{- if not (has (printf "--shards=%v" $v.shards) $args) }}
+  {{- if not (has (printf "--shards=%d" (int $v.shards)) $args) }}
     {{- fail "the number of shards is fixed: restore shards, which 'helm get values' shows" }}
   {{- end }}
   {{- if and $running (not $v.site.stopped) }}
     {{- if not (has (printf "--data-dir=%s" (include "holdfast.dataDir" $v.site.generation)) $args) }}
       {{- fail "running nodes would get another data directory: restore site.generation, or set site.stopped=true first" }}
     {{- end }}
-    {{- range untilStep $replicas $running 1 }}
-      {{- $pod := printf "%s-%d" $name . }}
-      {{- $id := get $v.nodeIds $pod | default $pod }}
-      {{- if not (has $id $v.removedNodes) }}
-        {{- fail (printf "pod %s may still have replicas: run 'holdfast cluster remove %s', and add that ID to removedNodes" $pod $id) }}
-      {{- end }}
+    {{- if ne (eq $v.peers.authentication "token") (has "--join-token-file=/run/holdfast/peers/join.token" $args) }}
+      {{- fail "nodes with a token and nodes with certificates reject each other: restore peers.authentication, or set site.stopped=true first" }}
     {{- end }}
     {{- /* A rolling update stops the last pod even while an earlier one is down. */}}
     {{- if eq $v.rollout.strategy "RollingUpdate" }}

@@ -14,6 +14,16 @@ kind: ConfigMap
 metadata:
   {{- include "holdfast.metadata" (list . "-nodes" "node") | nindent 2 }}
 data:
+  {{- $history := include "holdfast.history" . | fromJson }}
+  {{- if not $v.site.stopped }}
+    {{- $_ := set $history "generation" (int $v.site.generation) }}
+    {{- $_ := set $history "nodeIds" (include "holdfast.nodeIds" . | splitList ",") }}
+  {{- end }}
+  {{- with include "holdfast.promotesTo" . }}
+    {{- $_ := set $history (print "promoted-" .) (int $v.promotion.ordinal | toString) }}
+  {{- end }}
+  # For the checks of the next upgrade.
+  history.json: {{ toJson $history | quote }}
   {{- range until (int $v.replicas) }}
   {{- $pod := printf "%s-%d" $name . }}
   {{- $id := get $v.nodeIds $pod | default $pod }}
@@ -50,14 +60,14 @@ metadata:
   {{- include "holdfast.metadata" (list . "" "node") | nindent 2 }}
 spec:
   serviceName: {{ $name }}-peer
-  replicas: {{ ternary 0 $v.replicas $v.site.stopped }}
+  replicas: {{ ternary 0 (int $v.replicas) $v.site.stopped }}
   # Readiness takes a quorum, so no pod can wait for another to be ready.
   podManagementPolicy: Parallel
-  minReadySeconds: {{ $v.rollout.catchUpSeconds }}
+  minReadySeconds: {{ int $v.rollout.catchUpSeconds }}
   updateStrategy:
     type: {{ $v.rollout.strategy }}
     {{- if eq $v.rollout.strategy "RollingUpdate" }}
-    rollingUpdate: {partition: {{ $v.rollout.partition }}}
+    rollingUpdate: {partition: {{ int $v.rollout.partition }}}
     {{- end }}
   selector:
     matchLabels: {{ $selector }}
@@ -90,7 +100,7 @@ spec:
             - serve
             - --config=/etc/holdfast/$(POD_NAME).yaml
             - --data-dir={{ include "holdfast.dataDir" $v.site.generation }}
-            - --shards={{ $v.shards }}
+            - --shards={{ int $v.shards }}
             - --site={{ $v.site.name }}
             {{- if $v.zones.enabled }}
             - --zone=$(POD_ZONE)
@@ -110,7 +120,7 @@ spec:
             - --peer-ca=/run/holdfast/peers/ca.crt
             {{- end }}
             - {{ print "--sink=" $v.database.sink | quote }}
-            - --drain-timeout={{ $v.rollout.drainSeconds }}s
+            - --drain-timeout={{ int $v.rollout.drainSeconds }}s
             {{- if $v.waitingRoom.enabled }}
             - --waiting-room=0.0.0.0:8083
             {{- with $v.waitingRoom.checkoutUrl }}
@@ -167,7 +177,7 @@ spec:
           readinessProbe:
             httpGet: {path: /readyz, port: admin, scheme: HTTPS}
             # Evictions ignore minReadySeconds.
-            initialDelaySeconds: {{ $v.rollout.catchUpSeconds }}
+            initialDelaySeconds: {{ int $v.rollout.catchUpSeconds }}
             periodSeconds: 5
             timeoutSeconds: 3
             failureThreshold: 2

@@ -1,8 +1,18 @@
+{{- define "holdfast.shell" -}}
+image: {{ quote .Values.promotion.shellImage }}
+{{ include "holdfast.restricted" . }}
+workingDir: /var/lib/holdfast
+resources: {{ toJson .Values.resources }}
+volumeMounts:
+  - {name: data, mountPath: /var/lib/holdfast}
+{{- end }}
+
 {{- if .Values.promotion.enabled }}
 {{- $v := .Values }}
 {{- $from := include "holdfast.dataDir" $v.site.generation }}
 {{- $to := include "holdfast.dataDir" (add1 $v.site.generation) }}
-{{- $copies := and (eq $v.database.sink "sqlite") (not (has "--dry-run" $v.promotion.args)) -}}
+{{- $staging := print (base $to) ".database" }}
+{{- $copies := and (eq $v.database.sink "sqlite") (ne (include "holdfast.promotesTo" .) "") -}}
 # A Job cannot be changed, so each revision has its own. A repeated promotion fails without writing.
 apiVersion: batch/v1
 kind: Job
@@ -14,6 +24,20 @@ spec:
     {{- include "holdfast.pod" (list . "promotion") | nindent 4 }}
       restartPolicy: Never
       {{ ternary "initContainers" "containers" $copies }}:
+        {{- if $copies }}
+        # The image pull and the copy come first, because they can be repeated and a promotion cannot.
+        - name: copy-database
+          {{- include "holdfast.shell" . | nindent 10 }}
+          command:
+            - sh
+            - -ec
+            - |
+              if [ -e {{ base $from }}.tar ]; then exit 0; fi # promote reports the repetition
+              rm -rf {{ $staging }}
+              mkdir {{ $staging }}
+              cp {{ base $from }}/orders.db* {{ $staging }}/
+              sync {{ $staging }}/* {{ $staging }}
+        {{- end }}
         - name: promote
           {{- include "holdfast.container" . | nindent 10 }}
           args:
@@ -30,16 +54,11 @@ spec:
             - {name: data, mountPath: /var/lib/holdfast}
       {{- if $copies }}
       containers:
-        - name: copy-database
-          image: {{ quote $v.promotion.shellImage }}
-          {{- include "holdfast.restricted" . | nindent 10 }}
-          workingDir: /var/lib/holdfast
-          command: [sh, -c, "cp {{ base $from }}/orders.db* {{ base $to }}/ && sync {{ base $to }}/orders.db* {{ base $to }}"]
-          resources: {{ toJson $v.resources }}
-          volumeMounts:
-            - {name: data, mountPath: /var/lib/holdfast}
+        - name: move-database
+          {{- include "holdfast.shell" . | nindent 10 }}
+          command: [sh, -c, "mv {{ $staging }}/* {{ base $to }}/ && sync {{ base $to }} && rmdir {{ $staging }}"]
       {{- end }}
       volumes:
         - name: data
-          persistentVolumeClaim: {claimName: data-{{ include "holdfast.name" . }}-{{ $v.promotion.ordinal }}}
+          persistentVolumeClaim: {claimName: data-{{ include "holdfast.name" . }}-{{ int $v.promotion.ordinal }}}
 {{- end }}
