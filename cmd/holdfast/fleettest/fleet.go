@@ -15,7 +15,6 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
@@ -357,12 +356,12 @@ func (n *Node) Kill() {
 // Pause sends SIGSTOP.
 func (n *Node) Pause() {
 	n.MarkDown()
-	n.fleet.must(syscall.Kill(n.Process().PID(), syscall.SIGSTOP))
+	n.fleet.must(pause(n.Process().PID()))
 }
 
 // Resume sends SIGCONT.
 func (n *Node) Resume() {
-	n.fleet.must(syscall.Kill(n.Process().PID(), syscall.SIGCONT))
+	n.fleet.must(resume(n.Process().PID()))
 	n.uptime.Store(new(time.Now()))
 }
 
