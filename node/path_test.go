@@ -182,6 +182,14 @@ var belowSteps = map[string]string{
 	"monitor": "counts the outcome in", "feed": "copies its events to", "cluster/cart": "step 2 through",
 }
 
+// ownerOf returns the package of a file. The state machine's values and containers count as its own.
+func ownerOf(file string) string {
+	if path.Dir(file) == "stock" || strings.HasPrefix(file, "stock/internal/") {
+		return "stock/ledger"
+	}
+	return path.Dir(file)
+}
+
 // checkPath requires that the steps ran in the given order, and that they name every package that
 // the order passed through.
 func checkPath(steps callStack, trace [][]callStack) error {
@@ -209,7 +217,7 @@ func checkPath(steps callStack, trace [][]callStack) error {
 			continue
 		}
 		for _, at := range stack {
-			if dir := path.Dir(at.file); !steps.enters(dir) && !steps.enters(path.Dir(dir)) && belowSteps[dir] == "" {
+			if dir := ownerOf(at.file); !steps.enters(dir) && !steps.enters(path.Dir(dir)) && belowSteps[dir] == "" {
 				return fmt.Errorf("the order passes %v, but no step is in that package", at)
 			}
 		}
