@@ -22,6 +22,7 @@ import (
 	"holdfast/bench/recording"
 	"holdfast/bench/target"
 	"holdfast/client"
+	"holdfast/internal/longtest"
 	"holdfast/internal/waittest"
 	"holdfast/node/child"
 )
@@ -287,6 +288,7 @@ func TestRehearseGuard(t *testing.T) {
 }
 
 func TestRehearseInterruptedAndKilled(t *testing.T) {
+	longtest.Skip(t, "TestRehearseRecordedSale")
 	s := newRehearsalSite(t)
 	s.write("long.json", `{"skus":[{"sku":"sneaker","stock":77,"paid_percent":100,"arrivals":[`+strings.Repeat("9,", 3599)+`9]}]}`)
 	run := s.startRehearsal("--replay long.json --speed 2")

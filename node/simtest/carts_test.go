@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"holdfast/cluster/raftgroup"
+	"holdfast/internal/longtest"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 	"holdfast/storage"
@@ -187,7 +188,7 @@ func allAims() (aims []aim) {
 func TestCartsUnderFaults(t *testing.T) {
 	t.Parallel()
 	const aimsPerSeed = 2
-	count, aims := uint64(cmp.Or(*seeds, 20)), allAims()
+	count, aims := uint64(cmp.Or(*seeds, longtest.Or(20, 6))), allAims()
 	var mu sync.Mutex
 	all := newStats()
 	t.Run("seeds", func(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"holdfast/cluster/raftgroup"
+	"holdfast/internal/longtest"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 )
@@ -172,6 +173,9 @@ func TestStandbyDelaysNothing(t *testing.T) {
 		"diverged": {(*standbySale).diverge, (*standbySale).rebuild},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if name != "dead" {
+				longtest.Skip(t, "the case of dead standbys")
+			}
 			t.Parallel()
 			simulateStandbys(t, 3, func(s *standbySale) {
 				for _, m := range s.standbys {

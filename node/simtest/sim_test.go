@@ -19,7 +19,7 @@ import (
 )
 
 var (
-	seeds = flag.Int("seeds", 0, "number of simulated clusters, five virtual minutes each; 0 runs four for one minute")
+	seeds = flag.Int("seeds", 0, "number of simulated clusters, five virtual minutes each; 0 runs a few for one minute")
 	from  = flag.Uint64("from", 1, "first seed")
 	long  = flag.Duration("long", 0, "virtual time under faults per cluster; overrides the default of -seeds")
 	only  = flag.String("faults", "", "the only fault kinds of TestSim, separated by spaces, to make a rare failure more likely")
@@ -36,7 +36,7 @@ func TestMain(m *testing.M) {
 func TestSim(t *testing.T) {
 	count, each := *seeds, 5*time.Minute
 	if count == 0 {
-		count, each = 4, time.Minute
+		count, each = longtest.Or(4, 2), time.Minute
 	}
 	if *long != 0 {
 		each = *long

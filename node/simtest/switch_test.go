@@ -15,6 +15,7 @@ import (
 
 	"holdfast/cluster/membership"
 	"holdfast/cluster/meta"
+	"holdfast/internal/longtest"
 	"holdfast/node"
 )
 
@@ -27,7 +28,7 @@ var switchFaults = []func(*switcher){
 // The cluster switches to its standby site and back during a sale, with a fault in each switch.
 func TestSwitch(t *testing.T) {
 	t.Parallel()
-	for seed := *from; seed < *from+uint64(cmp.Or(*seeds, len(switchFaults))); seed++ {
+	for seed := *from; seed < *from+uint64(cmp.Or(*seeds, longtest.Or(len(switchFaults), 1))); seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			w := &switcher{random: rand.New(rand.NewPCG(seed, 7))}

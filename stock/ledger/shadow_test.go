@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"holdfast/internal/longtest"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 	"holdfast/stock/stocktest"
@@ -17,7 +18,7 @@ var shadowTea = stock.ShadowName("tea")
 
 func TestShadowMatchesOracle(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(400) {
+	for seed := range uint64(longtest.Or(400, 80)) {
 		if diff, _, _ := compareWithOracle(stocktest.RandomShadows(seed, 150), seed%5 == 0, 5); diff != "" {
 			t.Fatalf("seed %d: %s", seed, diff)
 		}
