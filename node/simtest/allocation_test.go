@@ -278,3 +278,20 @@ func TestChecksFindWrongDraws(t *testing.T) {
 		}
 	}
 }
+
+// Without a waiting entry, the end of the ranking is the last change of the SKU.
+func TestDrawOfCancelledEntriesIsFlushed(t *testing.T) {
+	t.Parallel()
+	simulate(t, 1, 3, nil, func(s *sim) {
+		c := s.newClient(10)
+		raffle := c.drawOffers(0)[0]
+		raffle.PublicSource = "dice"
+		c.offer(raffle)
+		entry := c.must(&ledger.Place{Meta: ledger.Meta{Key: "k"}, SKU: raffle.SKU, User: "u", Qty: 1}).Order
+		c.must(&ledger.Cancel{Order: entry.ID})
+		<-time.After(time.Until(raffle.DrawAt.Std().Add(maxClockLead)))
+		if out := c.decide(raffle.SKU, &ledger.SubmitDraw{SKU: raffle.SKU, PublicValue: "6"}); out.Code != stock.OK {
+			s.fail("the public value got %v", out.Code)
+		}
+	})
+}

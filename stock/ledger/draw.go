@@ -112,7 +112,7 @@ func (l *Ledger) rankNext() {
 		l.rankIfDue(a.Ranked, &r)
 	}
 	if a.Ranked == a.LastEntry {
-		l.version = l.index // The availability may have changed.
+		l.touch() // The availability may have changed.
 	}
 }
 

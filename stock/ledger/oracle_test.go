@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"flag"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -95,6 +96,9 @@ func compareWithOracle(steps []stocktest.Step, cuts bool, step int) (diff string
 				return fmt.Sprintf("step %d of copy %d, %v: %s", i, k, s, d), accepted, uint64(i)
 			}
 		}
+		if sku := unjournaled(books[0]); sku != "" {
+			return fmt.Sprintf("step %d, %v: the flush would miss the new version of %s", i, s, sku), accepted, uint64(i)
+		}
 		if i%step == 0 {
 			if d := compareState(o, books[0]); d != "" {
 				return fmt.Sprintf("after step %d, %v: %s", i, s, d), accepted, uint64(i)
@@ -122,6 +126,21 @@ func compareWithOracle(steps []stocktest.Step, cuts bool, step int) (diff string
 		}
 	}
 	return compareState(o, books[0]), accepted, uint64(len(steps))
+}
+
+// unjournaled returns a SKU whose version the last entry has raised without a journal entry, or "".
+// Its row in the database would depend on the moment of the flush.
+func unjournaled(b *ledger.Book) (sku string) {
+	b.Each(func(l *ledger.Ledger) {
+		if l.Availability().Index != b.Index() || l.Shadow() || l.Deleted() {
+			return
+		}
+		rows := b.Changes(ledger.Span{Since: b.Index() - 1, Limit: math.MaxInt}).SKUs
+		if !slices.Contains(rows, *l.View()) {
+			sku = l.Name()
+		}
+	})
+	return sku
 }
 
 func cutsAfter(step int) bool { return step%17 == 5 }
