@@ -182,7 +182,7 @@ var belowSteps = map[string]string{
 	"monitor": "counts the outcome in", "feed": "copies its events to", "cluster/cart": "step 2 through",
 }
 
-// ownerOf returns the package of a file. The state machine's values and containers count as its own.
+// ownerOf returns the package of a file. The ledger's values and containers count as its own.
 func ownerOf(file string) string {
 	if path.Dir(file) == "stock" || strings.HasPrefix(file, "stock/internal/") {
 		return "stock/ledger"

@@ -67,5 +67,6 @@ var allocation = []mutant{
 	{"lost-deletion-is-not-retried", "a SKU stays for good after a lost proposal",
 		"actors", "expiries || it.p == nil", "expiries || it.cmd.Kind() == ledger.KindExpire", "actors", "TestTimedDeletionSurvives"},
 	{"ranking-is-not-flushed", "the version of a drawn SKU in the database depends on the moment of the flush",
-		"stock/ledger", "l.touch() // The availability", "l.version = l.index // The availability", "stock/ledger", "TestAllocation$"},
+		"stock/ledger", "if a.Ranked == a.LastEntry { l.touch()", "if a.Ranked == a.LastEntry { l.version = l.index",
+		"stock/ledger", "TestAllocation$"},
 }
