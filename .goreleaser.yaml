@@ -30,6 +30,8 @@ archives:
       - {src: LICENSE, info: *info}
       - {src: README.md, info: *info}
       - {src: CHANGELOG.md, info: *info}
+      - {src: SECURITY.md, info: *info}
+      - {src: docs, info: *info}
       - {src: dist/stage/THIRD_PARTY_NOTICES, strip_parent: true, info: *info}
       - {src: dist/stage/man/*, dst: man, info: *info}
       - {src: dist/stage/completions/*, dst: completions, info: *info}
