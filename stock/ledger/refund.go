@@ -18,7 +18,7 @@ import (
 
 // MaxOrderRefunds bounds the records of one owner for one order, because each payment searches
 // them. An order that has reached the bound can no longer be bought, so a payment without a record
-// is still refused for good.
+// is refused on every retry too.
 const MaxOrderRefunds = 16
 
 // refundRecord is a stored Refund, or a declined payment. Counter 0 means no record.
