@@ -8,9 +8,9 @@ import (
 	"io"
 	"sync"
 
-	"holdfast/feed"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
+	"holdfast/storage/feed"
 )
 
 var eventBuffers = sync.Pool{New: func() any { return new([]byte) }}

@@ -12,9 +12,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"holdfast/feed"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
+	"holdfast/storage/feed"
 )
 
 // openFeed returns a feed in dir and the option that attaches it to a replica.

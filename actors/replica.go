@@ -12,9 +12,9 @@ import (
 
 	"github.com/asynkron/protoactor-go/actor"
 
-	"holdfast/feed"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
+	"holdfast/storage/feed"
 )
 
 // Replica is the state machine of one shard on this node; it implements raftgroup.Machine. It is

@@ -7,7 +7,7 @@ import (
 	"net/url"
 
 	"holdfast/api/access"
-	"holdfast/monitor/audit"
+	"holdfast/api/monitor/audit"
 )
 
 // authorize checks access and writes a denial to the audit log. r is nil if no route matched.

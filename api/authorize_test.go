@@ -19,7 +19,7 @@ import (
 	"testing"
 
 	"holdfast/api/access"
-	"holdfast/monitor/audit"
+	"holdfast/api/monitor/audit"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 )

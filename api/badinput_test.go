@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast/internal/badinputtest"
+	"holdfast/internal/testkit/badinputtest"
 )
 
 func handlerCases() []badCase {

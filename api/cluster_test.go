@@ -14,8 +14,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"holdfast/api/monitor/audit"
 	"holdfast/cluster/meta"
-	"holdfast/monitor/audit"
 	"holdfast/stock"
 )
 

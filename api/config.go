@@ -17,8 +17,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"holdfast/api/access"
+	"holdfast/api/monitor/audit"
 	"holdfast/cluster/cart"
-	"holdfast/monitor/audit"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 )

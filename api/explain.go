@@ -6,7 +6,7 @@ import (
 	"net/http"
 	"net/url"
 
-	"holdfast/monitor/explain"
+	"holdfast/api/monitor/explain"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 )

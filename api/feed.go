@@ -14,16 +14,16 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"holdfast/api/access"
-	"holdfast/feed"
-	"holdfast/feed/reader"
+	"holdfast/cluster/feedreader"
 	"holdfast/stock"
+	"holdfast/storage/feed"
 )
 
-// Feed reads the change feed of the whole cluster. A node uses *reader.Reader, which documents the
+// Feed reads the change feed of the whole cluster. A node uses *feedreader.Reader, which documents the
 // methods; tests use *apitest.Feed.
 type Feed interface {
-	Read(ctx context.Context, q reader.Query, visit reader.Visitor) (reader.Page, error)
-	Wait(ctx context.Context, page *reader.Page)
+	Read(ctx context.Context, q feedreader.Query, visit feedreader.Visitor) (feedreader.Page, error)
+	Wait(ctx context.Context, page *feedreader.Page)
 }
 
 const (
@@ -34,7 +34,7 @@ const (
 	// maxFeedPageBytes lets a consumer size its buffers regardless of the events' sizes.
 	maxFeedPageBytes = 1 << 20
 	// maxFeedEventsBytes leaves room for both cursors and the member names.
-	maxFeedEventsBytes = maxFeedPageBytes - 2*reader.MaxCursorBytes - 128
+	maxFeedEventsBytes = maxFeedPageBytes - 2*feedreader.MaxCursorBytes - 128
 	// maxFeedRead limits one read, so that the longest wait still ends before the write timeout.
 	maxFeedRead = 10 * time.Second
 )
@@ -50,7 +50,7 @@ func (s *Server) enableFeed() *route {
 }
 
 type feedQuery struct {
-	reader.Query
+	feedreader.Query
 	wait   time.Duration
 	latest bool
 }
@@ -76,7 +76,7 @@ func (req *request) getFeed() *problem {
 }
 
 // awaitEvents extends an empty page until it has events, the wait is over, or the node drains.
-func (req *request) awaitEvents(q feedQuery, page *reader.Page, events *eventBuffer) *problem {
+func (req *request) awaitEvents(q feedQuery, page *feedreader.Page, events *eventBuffer) *problem {
 	s := req.server
 	if s.draining.Load() { // An immediate empty page would make the client spin.
 		return &problem{code: stock.Draining, closeConn: true}
@@ -105,11 +105,11 @@ func (req *request) awaitEvents(q feedQuery, page *reader.Page, events *eventBuf
 	return nil
 }
 
-func (req *request) readFeed(q reader.Query, events *eventBuffer) (reader.Page, *problem) {
+func (req *request) readFeed(q feedreader.Query, events *eventBuffer) (feedreader.Page, *problem) {
 	s := req.server
 	ctx, cancel := context.WithTimeout(req.r.Context(), min(req.timeout, maxFeedRead))
 	defer cancel()
-	var page reader.Page
+	var page feedreader.Page
 	var err error
 	if p := req.inTurn(ctx, func() { page, err = s.cfg.Feed.Read(ctx, q, events.add) }); p != nil {
 		return page, p
@@ -134,21 +134,21 @@ type feedDetail struct {
 }
 
 func (req *request) feedProblem(err error) *problem {
-	if expired, ok := errors.AsType[*reader.ExpiredError](err); ok {
+	if expired, ok := errors.AsType[*feedreader.ExpiredError](err); ok {
 		return &problem{code: cursorExpired, feed: &feedDetail{oldestCursor: expired.Oldest}}
 	}
-	if restored, ok := errors.AsType[*reader.RestoredError](err); ok {
+	if restored, ok := errors.AsType[*feedreader.RestoredError](err); ok {
 		return &problem{code: clusterRestored, feed: &feedDetail{lostAfter: restored.LostAfter}}
 	}
 	switch {
-	case errors.Is(err, reader.ErrUnavailable):
+	case errors.Is(err, feedreader.ErrUnavailable):
 		req.log(slog.LevelDebug, "cannot read the change feed", slog.Any("error", err))
 		return &problem{code: stock.NoLeader, feed: &feedDetail{text: "A node that may have the events is unavailable."}}
-	case errors.Is(err, reader.ErrCursor):
+	case errors.Is(err, feedreader.ErrCursor):
 		return invalid("cursor", "must be start, now, stored or a cursor from a previous page")
-	case errors.Is(err, reader.ErrOtherCluster):
+	case errors.Is(err, feedreader.ErrOtherCluster):
 		return invalid("cursor", "belongs to another cluster")
-	case errors.Is(err, reader.ErrNoDatabase):
+	case errors.Is(err, feedreader.ErrNoDatabase):
 		return invalid("cursor", "must not be stored, because the cluster has no database")
 	case errors.Is(err, feed.ErrDisabled):
 		const text = "The change feed is disabled. Start the nodes with --feed-bytes above 0."
@@ -159,10 +159,10 @@ func (req *request) feedProblem(err error) *problem {
 }
 
 func parseFeedQuery(params url.Values) (q feedQuery, p *problem) {
-	q.Cursor, q.SKU, q.Limit = cmp.Or(params.Get("cursor"), reader.Now), params.Get("sku"), defaultFeedLimit
+	q.Cursor, q.SKU, q.Limit = cmp.Or(params.Get("cursor"), feedreader.Now), params.Get("sku"), defaultFeedLimit
 	var problems [5]*problem
 	if params.Get("limit") != "" {
-		q.Limit, problems[0] = intParam("limit", params["limit"], reader.MaxLimit)
+		q.Limit, problems[0] = intParam("limit", params["limit"], feedreader.MaxLimit)
 	}
 	q.wait, problems[1] = parseFeedWait(params.Get("wait_ms"))
 	if q.SKU != "" {

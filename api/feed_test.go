@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"holdfast/client"
-	"holdfast/feed/reader"
+	"holdfast/cluster/feedreader"
 	"holdfast/stock"
 )
 
@@ -109,15 +109,15 @@ func TestInvalidFeedQueries(t *testing.T) {
 			t.Errorf("%s: field %v, want %s", query, got, field)
 		}
 	}
-	for _, s.feed.Err = range []error{reader.ErrNoDatabase, reader.ErrOtherCluster} {
+	for _, s.feed.Err = range []error{feedreader.ErrNoDatabase, feedreader.ErrOtherCluster} {
 		s.want(s.admin("GET /v1/feed", ""), 400, "invalid_value")
 	}
 }
 
 func TestLongCursorExceedsTheProblemSizeLimit(t *testing.T) {
 	s := newFixture(t)
-	s.feed.Err = &reader.ExpiredError{Oldest: long(reader.MaxCursorBytes)}
-	if got := s.admin("GET /v1/feed", "").json(t); got["oldest_cursor"] != long(reader.MaxCursorBytes) {
+	s.feed.Err = &feedreader.ExpiredError{Oldest: long(feedreader.MaxCursorBytes)}
+	if got := s.admin("GET /v1/feed", "").json(t); got["oldest_cursor"] != long(feedreader.MaxCursorBytes) {
 		t.Errorf("%.300v", got)
 	}
 }

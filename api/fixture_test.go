@@ -15,7 +15,7 @@ import (
 
 	"holdfast/api/apitest"
 	"holdfast/cluster/meta"
-	"holdfast/internal/longtest"
+	"holdfast/internal/testkit/longtest"
 	"holdfast/stock"
 )
 

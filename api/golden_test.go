@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast/internal/racetest"
+	"holdfast/internal/testkit/racetest"
 )
 
 var updateGolden = flag.Bool("update", false, "rewrite "+goldenFile)

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/net/http2"
 
-	"holdfast/internal/badinputtest"
+	"holdfast/internal/testkit/badinputtest"
 )
 
 // http2Cases are run by TestBadInputOnTheWire.

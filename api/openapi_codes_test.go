@@ -15,12 +15,12 @@ import (
 
 	"github.com/golang-jwt/jwt/v5"
 
+	"holdfast/cluster/feedreader"
 	"holdfast/cluster/meta"
-	"holdfast/feed"
-	"holdfast/feed/reader"
-	"holdfast/internal/racetest"
+	"holdfast/internal/testkit/racetest"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
+	"holdfast/storage/feed"
 )
 
 // attempt is a valid request that a provoker modifies to cause a specific problem.
@@ -242,7 +242,7 @@ var provokers = map[stock.Code]func(t *testing.T, a *attempt){
 	},
 	stock.NoLeader: func(_ *testing.T, a *attempt) {
 		a.inject(stock.NoLeader)
-		a.s.feed.Err = reader.ErrUnavailable
+		a.s.feed.Err = feedreader.ErrUnavailable
 		a.s.health.checks = []Check{{Name: "shard 1"}}
 		if !a.op.callsCoreDo() {
 			a.s.server.real.core = unlistableCore{leaderlessCore{a.s.core}, stock.ErrNotExecuted}
@@ -296,9 +296,9 @@ var provokers = map[stock.Code]func(t *testing.T, a *attempt){
 
 	preconditionFailed: func(_ *testing.T, a *attempt) { a.header.Set("If-Match", `"7"`) },
 
-	cursorExpired: func(_ *testing.T, a *attempt) { a.s.feed.Err = &reader.ExpiredError{Oldest: "7"} },
+	cursorExpired: func(_ *testing.T, a *attempt) { a.s.feed.Err = &feedreader.ExpiredError{Oldest: "7"} },
 	clusterRestored: func(_ *testing.T, a *attempt) {
-		a.s.feed.Err = &reader.RestoredError{LostAfter: map[uint32]uint64{2: 1841}}
+		a.s.feed.Err = &feedreader.RestoredError{LostAfter: map[uint32]uint64{2: 1841}}
 	},
 
 	stock.SKUNotFound: func(_ *testing.T, a *attempt) {

@@ -11,8 +11,8 @@ import (
 
 	"github.com/getkin/kin-openapi/openapi3"
 
+	"holdfast/api/monitor/watch"
 	"holdfast/cluster/meta"
-	"holdfast/monitor/watch"
 	"holdfast/stock"
 )
 

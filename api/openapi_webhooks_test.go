@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"holdfast/client"
-	"holdfast/feed/webhook"
+	"holdfast/cmd/holdfast/relay"
 	"holdfast/internal/vfs/vfstest"
 )
 
@@ -37,13 +37,13 @@ func firstWebhook(t *testing.T, single bool) response {
 	}))
 	defer shop.Close()
 	secrets := "whsec_" + strings.Repeat("A", 32) + " whsec_" + strings.Repeat("B", 32)
-	receiver, err := webhook.NewReceiver(webhook.ReceiverConfig{URL: shop.URL, Secrets: secrets, Timeout: MaxTimeout})
+	receiver, err := relay.NewReceiver(relay.ReceiverConfig{URL: shop.URL, Secrets: secrets, Timeout: MaxTimeout})
 	if err != nil {
 		t.Fatal(err)
 	}
-	err = webhook.Run(ctx, webhook.Config{
+	err = relay.Run(ctx, relay.Config{
 		Nodes: []*client.Client{node}, Query: client.FeedQuery{Cursor: client.FeedStart}, Single: single, Receiver: receiver,
-		MaxEvents: webhook.DefaultPageEvents, MaxBytes: webhook.DefaultPageBytes, StateFile: "dir/state", FS: vfstest.NewFS(),
+		MaxEvents: relay.DefaultPageEvents, MaxBytes: relay.DefaultPageBytes, StateFile: "dir/state", FS: vfstest.NewFS(),
 		Logger: slog.New(slog.DiscardHandler), WithHint: func(err error) error { return err }, SkipCommand: strings.Clone,
 	})
 	if err != nil {

@@ -22,8 +22,8 @@ import (
 
 	"holdfast/api/waitingroom"
 	"holdfast/cluster/meta"
-	"holdfast/internal/docstest"
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/docstest"
+	"holdfast/internal/testkit/waittest"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 )

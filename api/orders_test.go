@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/monitor/audit"
+	"holdfast/api/monitor/audit"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 )

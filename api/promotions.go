@@ -18,8 +18,8 @@ import (
 
 	"holdfast/api/access"
 	"holdfast/cluster/meta"
-	"holdfast/pricing"
 	"holdfast/stock"
+	"holdfast/stock/pricing"
 )
 
 const (

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"holdfast/cluster/meta"
-	"holdfast/pricing"
 	"holdfast/stock"
+	"holdfast/stock/pricing"
 )
 
 const (

@@ -14,7 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"holdfast/internal/logtest"
+	"holdfast/internal/testkit/logtest"
 	"holdfast/stock/ledger"
 )
 

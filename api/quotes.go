@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"holdfast/cluster/meta"
-	"holdfast/pricing"
 	"holdfast/stock"
+	"holdfast/stock/pricing"
 )
 
 // maxQuoteWait limits how long a quote waits for other nodes. A query of a node that hangs ends

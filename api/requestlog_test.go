@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/internal/logtest"
+	"holdfast/internal/testkit/logtest"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 )

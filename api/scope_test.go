@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"holdfast/cluster/meta"
-	"holdfast/internal/logtest"
+	"holdfast/internal/testkit/logtest"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 )

@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/net/http2"
 
-	"holdfast/internal/logtest"
+	"holdfast/internal/testkit/logtest"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 )

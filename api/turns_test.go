@@ -9,9 +9,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 
-	"holdfast/feed/reader"
-	"holdfast/monitor/audit"
-	"holdfast/monitor/watch"
+	"holdfast/api/monitor/audit"
+	"holdfast/api/monitor/watch"
+	"holdfast/cluster/feedreader"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 )
@@ -46,7 +46,7 @@ func (s *slowReads) Audit(ctx context.Context, from audit.Cursor, limit int) aud
 	return s.Monitor.Audit(ctx, from, limit)
 }
 
-func (s *slowReads) Read(ctx context.Context, q reader.Query, visit reader.Visitor) (reader.Page, error) {
+func (s *slowReads) Read(ctx context.Context, q feedreader.Query, visit feedreader.Visitor) (feedreader.Page, error) {
 	s.block()
 	return s.Feed.Read(ctx, q, visit)
 }

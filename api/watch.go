@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"holdfast/api/access"
+	"holdfast/api/monitor/audit"
+	"holdfast/api/monitor/explain"
+	"holdfast/api/monitor/watch"
 	"holdfast/cluster/cart"
-	"holdfast/monitor/audit"
-	"holdfast/monitor/explain"
-	"holdfast/monitor/watch"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 )

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/monitor/watch"
+	"holdfast/api/monitor/watch"
 )
 
 // Every route of both listeners is tried with every role. A new route fails this test if a

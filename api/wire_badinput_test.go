@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"holdfast/internal/badinputtest"
+	"holdfast/internal/testkit/badinputtest"
 )
 
 func rawCases() map[string]string {

@@ -17,10 +17,10 @@ import (
 
 	"holdfast/api/operator"
 	"holdfast/bench/load"
+	"holdfast/bench/sale"
 	"holdfast/bench/target"
 	"holdfast/client"
 	"holdfast/stock"
-	"holdfast/stock/sale"
 )
 
 const (

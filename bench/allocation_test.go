@@ -9,10 +9,10 @@ import (
 	"testing"
 	"time"
 
+	"holdfast/bench/sale"
 	"holdfast/bench/target"
-	"holdfast/internal/longtest"
-	"holdfast/internal/waittest"
-	"holdfast/stock/sale"
+	"holdfast/internal/testkit/longtest"
+	"holdfast/internal/testkit/waittest"
 )
 
 func entriesConfig(scenario string) *Config {

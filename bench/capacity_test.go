@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast/internal/docstest"
+	"holdfast/internal/testkit/docstest"
 )
 
 // Assumptions that the text of docs/capacity.md states.

@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"holdfast/bench/load"
+	"holdfast/bench/sale"
 	"holdfast/bench/target"
-	"holdfast/stock/sale"
 )
 
 // cartLines is the size of every cart, and the pool's limit per user.

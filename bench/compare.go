@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"holdfast/bench/load"
+	"holdfast/bench/sale"
 	"holdfast/bench/target"
-	"holdfast/stock/sale"
 )
 
 // Names of the contestants in results.

@@ -11,10 +11,10 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"holdfast/bench/load"
+	"holdfast/bench/sale"
 	"holdfast/bench/target"
 	"holdfast/client"
 	"holdfast/stock"
-	"holdfast/stock/sale"
 )
 
 // A job runs about a hundred times faster than a real job, so that few must run at once.

@@ -11,10 +11,10 @@ import (
 	"github.com/HdrHistogram/hdrhistogram-go"
 
 	"holdfast/bench/load"
+	"holdfast/bench/sale"
 	"holdfast/bench/target"
 	"holdfast/bench/visitors"
 	"holdfast/client"
-	"holdfast/stock/sale"
 )
 
 const (

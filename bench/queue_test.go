@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/internal/longtest"
+	"holdfast/internal/testkit/longtest"
 )
 
 func TestQueueScenarioSellsEveryUnit(t *testing.T) {

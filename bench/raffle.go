@@ -11,10 +11,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"holdfast/bench/load"
+	"holdfast/bench/sale"
 	"holdfast/bench/target"
 	"holdfast/client"
 	"holdfast/stock"
-	"holdfast/stock/sale"
 )
 
 const (

@@ -10,11 +10,11 @@ import (
 	"sync"
 	"time"
 
+	"holdfast/api/monitor/watch"
 	"holdfast/api/operator"
 	"holdfast/bench/load"
 	"holdfast/bench/target"
 	"holdfast/client"
-	"holdfast/monitor/watch"
 	"holdfast/stock"
 )
 

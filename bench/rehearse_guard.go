@@ -7,9 +7,9 @@ import (
 	"sync"
 	"time"
 
+	"holdfast/api/monitor/watch"
 	"holdfast/bench/load"
 	"holdfast/bench/recording"
-	"holdfast/monitor/watch"
 )
 
 const (

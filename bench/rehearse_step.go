@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"holdfast/bench/load"
+	"holdfast/bench/sale"
 	"holdfast/bench/target"
 	"holdfast/client"
-	"holdfast/stock/sale"
 )
 
 const (

@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"holdfast/api/monitor/watch"
 	"holdfast/bench/recording"
-	"holdfast/monitor/watch"
 )
 
 func TestRehearsalScheduleIsExact(t *testing.T) {

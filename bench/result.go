@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"holdfast/bench/load"
+	"holdfast/bench/sale"
 	"holdfast/bench/target"
 	"holdfast/bench/visitors"
-	"holdfast/stock/sale"
 )
 
 // Result is one measured run. Counts are orders, and rates exclude the warm-up. The JSON names are

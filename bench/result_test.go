@@ -16,8 +16,8 @@ import (
 	hdrhistogram "github.com/HdrHistogram/hdrhistogram-go"
 
 	"holdfast/bench/load"
+	"holdfast/bench/sale"
 	"holdfast/bench/target"
-	"holdfast/stock/sale"
 )
 
 const goldenResult = "testdata/result.golden.json"

@@ -18,8 +18,8 @@ import (
 	"go.uber.org/goleak"
 
 	"holdfast/bench/load"
+	"holdfast/bench/sale"
 	"holdfast/bench/target"
-	"holdfast/stock/sale"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"holdfast/bench/load"
+	"holdfast/bench/sale"
 	"holdfast/bench/target"
-	"holdfast/stock/sale"
 )
 
 // The scenarios. All SKUs are in hold mode with a limit of one unit per user.

@@ -15,7 +15,7 @@ import (
 	"testing"
 
 	"holdfast/client"
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/waittest"
 )
 
 // The scenario draw-verification of sdk/conformance compares the ranking with the docs' program.

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast/internal/docstest"
+	"holdfast/internal/testkit/docstest"
 	"holdfast/stock"
 )
 

@@ -10,8 +10,8 @@ import (
 
 	"pgregory.net/rapid"
 
-	"holdfast/internal/logtest"
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/logtest"
+	"holdfast/internal/testkit/waittest"
 )
 
 func TestLeastFlushed(t *testing.T) {

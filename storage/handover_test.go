@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/waittest"
 )
 
 var handovers = flag.Int("handovers", 8, "how often leadership goes to the other node in tests of a shared database")

@@ -10,8 +10,8 @@ import (
 
 	"go.uber.org/goleak"
 
-	"holdfast/internal/longtest"
-	"holdfast/internal/racetest"
+	"holdfast/internal/testkit/longtest"
+	"holdfast/internal/testkit/racetest"
 	"holdfast/storage/mysqltest"
 	"holdfast/storage/pgtest"
 )

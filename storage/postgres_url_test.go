@@ -20,7 +20,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/waittest"
 	"holdfast/storage/pgtest"
 )
 

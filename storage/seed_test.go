@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/waittest"
 )
 
 // fetchFrom fetches pages of limited size from a peer, through the wire encoding.

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast/internal/longtest"
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/longtest"
+	"holdfast/internal/testkit/waittest"
 	"holdfast/storage/mysqltest"
 	"holdfast/storage/pgtest"
 )

@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/internal/longtest"
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/longtest"
+	"holdfast/internal/testkit/waittest"
 	"holdfast/storage/pgtest"
 )
 

@@ -11,8 +11,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"holdfast/internal/logtest"
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/logtest"
+	"holdfast/internal/testkit/waittest"
 )
 
 func TestAddAndRemoveShardWhileFlushing(t *testing.T) {

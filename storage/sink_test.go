@@ -13,8 +13,8 @@ import (
 
 	"pgregory.net/rapid"
 
-	"holdfast/internal/longtest"
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/longtest"
+	"holdfast/internal/testkit/waittest"
 	"holdfast/stock"
 )
 

@@ -13,7 +13,7 @@ import (
 	"sync"
 	"testing"
 
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/waittest"
 	"holdfast/stock"
 )
 

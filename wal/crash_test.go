@@ -17,7 +17,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"holdfast/internal/longtest"
+	"holdfast/internal/testkit/longtest"
 	"holdfast/internal/vfs"
 	"holdfast/internal/vfs/vfstest"
 	"holdfast/wal"

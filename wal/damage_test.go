@@ -12,10 +12,10 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"holdfast/internal/longtest"
+	"holdfast/internal/testkit/longtest"
+	"holdfast/internal/testkit/waittest"
 	"holdfast/internal/vfs"
 	"holdfast/internal/vfs/vfstest"
-	"holdfast/internal/waittest"
 	"holdfast/wal"
 )
 

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"testing"
 
-	"holdfast/internal/longtest"
+	"holdfast/internal/testkit/longtest"
 	"holdfast/internal/vfs"
 	"holdfast/internal/vfs/vfstest"
 	"holdfast/wal"

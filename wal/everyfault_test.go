@@ -17,7 +17,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"holdfast/internal/racetest"
+	"holdfast/internal/testkit/racetest"
 	"holdfast/internal/vfs/vfstest"
 	"holdfast/wal"
 )

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/waittest"
 	"holdfast/wal"
 	"holdfast/wal/fusetest"
 )

@@ -11,8 +11,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"holdfast/internal/testkit/waittest"
 	"holdfast/internal/vfs/vfstest"
-	"holdfast/internal/waittest"
 	"holdfast/wal"
 )
 

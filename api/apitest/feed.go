@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"holdfast/feed/reader"
+	"holdfast/cluster/feedreader"
 	"holdfast/stock"
 )
 
@@ -27,17 +27,17 @@ func (f *Feed) Append(events ...stock.Event) {
 }
 
 // Read implements api.Feed.
-func (f *Feed) Read(_ context.Context, q reader.Query, visit reader.Visitor) (reader.Page, error) {
+func (f *Feed) Read(_ context.Context, q feedreader.Query, visit feedreader.Visitor) (feedreader.Page, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	from, err := strconv.Atoi(q.Cursor)
 	switch {
 	case f.Err != nil:
-		return reader.Page{}, f.Err
-	case q.Cursor == reader.Now:
+		return feedreader.Page{}, f.Err
+	case q.Cursor == feedreader.Now:
 		from = len(f.events)
-	case err != nil && q.Cursor != reader.Start:
-		return reader.Page{}, reader.ErrCursor
+	case err != nil && q.Cursor != feedreader.Start:
+		return feedreader.Page{}, feedreader.ErrCursor
 	}
 	next := from
 	for ; next < len(f.events) && q.Limit > 0; next++ {
@@ -48,11 +48,11 @@ func (f *Feed) Read(_ context.Context, q reader.Query, visit reader.Visitor) (re
 			}
 		}
 	}
-	return reader.Page{Cursor: strconv.Itoa(from), Next: strconv.Itoa(next), More: next < len(f.events)}, nil
+	return feedreader.Page{Cursor: strconv.Itoa(from), Next: strconv.Itoa(next), More: next < len(f.events)}, nil
 }
 
 // Wait implements api.Feed.
-func (f *Feed) Wait(ctx context.Context, _ *reader.Page) {
+func (f *Feed) Wait(ctx context.Context, _ *feedreader.Page) {
 	select {
 	case <-time.After(10 * time.Millisecond):
 	case <-ctx.Done():

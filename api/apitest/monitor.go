@@ -7,10 +7,10 @@ import (
 	"sync"
 	"time"
 
+	"holdfast/api/monitor/audit"
+	"holdfast/api/monitor/explain"
+	"holdfast/api/monitor/watch"
 	"holdfast/cluster/meta"
-	"holdfast/monitor/audit"
-	"holdfast/monitor/explain"
-	"holdfast/monitor/watch"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 )

@@ -15,7 +15,7 @@ import (
 	"holdfast/api/apitest"
 	"holdfast/api/waitingroom"
 	"holdfast/client"
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/waittest"
 	"holdfast/stock"
 )
 

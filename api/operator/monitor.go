@@ -8,9 +8,9 @@ import (
 	"strconv"
 	"time"
 
+	"holdfast/api/monitor/explain"
+	"holdfast/api/monitor/watch"
 	"holdfast/client"
-	"holdfast/monitor/explain"
-	"holdfast/monitor/watch"
 )
 
 // AuditEntry is a record of a node's audit log; see docs/security.md.

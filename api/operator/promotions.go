@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"holdfast/client"
-	"holdfast/pricing"
+	"holdfast/stock/pricing"
 )
 
 // PromotionSet is one version of the cluster's promotions.

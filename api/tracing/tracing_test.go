@@ -17,8 +17,8 @@ import (
 
 	"holdfast/api"
 	"holdfast/api/apitest"
-	"holdfast/internal/logtest"
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/logtest"
+	"holdfast/internal/testkit/waittest"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 )

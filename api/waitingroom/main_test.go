@@ -3,7 +3,7 @@ package waitingroom
 import (
 	"testing"
 
-	"holdfast/internal/longtest"
+	"holdfast/internal/testkit/longtest"
 )
 
 func TestMain(m *testing.M) {

@@ -14,10 +14,10 @@ import (
 	"slices"
 	"time"
 
+	"holdfast/api/monitor/watch"
 	"holdfast/api/operator"
 	"holdfast/bench/load"
 	"holdfast/client"
-	"holdfast/monitor/watch"
 	"holdfast/stock"
 )
 

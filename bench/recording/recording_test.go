@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"holdfast/api/monitor/watch"
 	"holdfast/client"
-	"holdfast/monitor/watch"
 )
 
 func TestEventsAndRefusalsBecomeArrivals(t *testing.T) {

@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"context"
 
+	"holdfast/bench/sale"
 	"holdfast/client"
-	"holdfast/stock/sale"
 )
 
 // Carts sends the requests about orders with several lines.

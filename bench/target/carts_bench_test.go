@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"holdfast/bench/load"
+	"holdfast/bench/sale"
 	"holdfast/stock"
-	"holdfast/stock/sale"
 )
 
 // BenchmarkOneLineCart compares carts of one line with single orders for a hot SKU. The target for

@@ -15,10 +15,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"holdfast/api/operator"
+	"holdfast/bench/sale"
 	"holdfast/client"
 	"holdfast/cluster/meta"
 	"holdfast/stock"
-	"holdfast/stock/sale"
 )
 
 // HTTP is a running Holdfast cluster. A call goes to the leader of its first order if a response

@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"unicode/utf8"
 
-	"holdfast/stock/sale"
+	"holdfast/bench/sale"
 )
 
 var errMalformed = errors.New("malformed response")

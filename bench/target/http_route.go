@@ -6,8 +6,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"holdfast/bench/sale"
 	"holdfast/stock"
-	"holdfast/stock/sale"
 )
 
 // voterCooldown is how long a failed listener gets no spread calls, as in package client.

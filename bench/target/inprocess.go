@@ -16,9 +16,9 @@ import (
 	"holdfast/api"
 	"holdfast/bench/load"
 	"holdfast/client"
+	"holdfast/cmd/holdfast/node"
 	"holdfast/internal/platform"
 	"holdfast/internal/vfs"
-	"holdfast/node"
 	"holdfast/stock"
 	"holdfast/storage"
 )

@@ -9,10 +9,10 @@ import (
 	"sync"
 	"time"
 
-	"holdfast/node"
+	"holdfast/bench/sale"
+	"holdfast/cmd/holdfast/node"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
-	"holdfast/stock/sale"
 )
 
 // sharedDeadline is the context of all calls that start within one second. A context and a timer

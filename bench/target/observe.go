@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"holdfast/api/operator"
+	"holdfast/bench/sale"
 	"holdfast/cluster/meta"
-	"holdfast/stock/sale"
 )
 
 // Metric summarizes the samples of a metric over all its labels.

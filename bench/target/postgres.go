@@ -14,7 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"holdfast/stock/sale"
+	"holdfast/bench/sale"
 )
 
 // Statements about an order take $1 SKU, $2 key, $3 user and $4 quantity.

@@ -20,11 +20,11 @@ import (
 
 	"holdfast/api/access"
 	"holdfast/api/operator"
+	"holdfast/bench/fleet/child"
 	"holdfast/bench/load"
 	"holdfast/client"
 	"holdfast/cluster/meta"
 	"holdfast/cluster/peer"
-	"holdfast/node/child"
 	"holdfast/storage"
 )
 

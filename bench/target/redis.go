@@ -18,7 +18,7 @@ import (
 	"github.com/redis/go-redis/v9"
 	"github.com/redis/go-redis/v9/maintnotifications"
 
-	"holdfast/stock/sale"
+	"holdfast/bench/sale"
 )
 
 var (

@@ -11,7 +11,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"holdfast/bench/load"
-	"holdfast/stock/sale"
+	"holdfast/bench/sale"
 )
 
 //go:embed orders.lua

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/stock/sale"
+	"holdfast/bench/sale"
 )
 
 // testContract checks that a compared system sells correctly. A wrong sale could be fast for free.

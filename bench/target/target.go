@@ -20,7 +20,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"holdfast/bench/load"
-	"holdfast/stock/sale"
+	"holdfast/bench/sale"
 	"holdfast/storage"
 )
 

@@ -20,9 +20,9 @@ import (
 
 	"go.uber.org/goleak"
 
-	"holdfast/internal/programtest"
-	"holdfast/internal/waittest"
-	"holdfast/stock/sale"
+	"holdfast/bench/sale"
+	"holdfast/internal/testkit/programtest"
+	"holdfast/internal/testkit/waittest"
 )
 
 func TestMain(m *testing.M) {

@@ -14,7 +14,7 @@ import (
 
 	"holdfast/cluster/peer"
 	"holdfast/cluster/raftgroup"
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/waittest"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 )

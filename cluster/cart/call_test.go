@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"holdfast/internal/longtest"
+	"holdfast/internal/testkit/longtest"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 )

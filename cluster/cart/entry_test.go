@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"holdfast/internal/logtest"
+	"holdfast/internal/testkit/logtest"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 )

@@ -14,8 +14,8 @@ import (
 	"go.uber.org/goleak"
 
 	"holdfast/cluster/peer"
-	"holdfast/internal/longtest"
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/longtest"
+	"holdfast/internal/testkit/waittest"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 )

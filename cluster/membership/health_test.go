@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"holdfast/cluster/meta"
-	"holdfast/internal/logtest"
+	"holdfast/internal/testkit/logtest"
 )
 
 func TestOutagesAreLoggedOnceAMinute(t *testing.T) {

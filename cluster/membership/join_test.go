@@ -16,7 +16,7 @@ import (
 
 	"holdfast/cluster/meta"
 	"holdfast/cluster/peer"
-	"holdfast/internal/logtest"
+	"holdfast/internal/testkit/logtest"
 )
 
 // emptyNodes are nodes without a cluster that reach each other by address.

@@ -22,9 +22,9 @@ import (
 	"holdfast/cluster/peer"
 	"holdfast/cluster/peer/peertest"
 	"holdfast/cluster/raftgroup"
-	"holdfast/internal/longtest"
 	"holdfast/internal/platform"
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/longtest"
+	"holdfast/internal/testkit/waittest"
 )
 
 var idle = flag.Duration("idle", 0, "how long five nodes with 16 shards are left idle to see what that costs")

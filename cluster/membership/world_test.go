@@ -14,7 +14,7 @@ import (
 	"holdfast/cluster/meta"
 	"holdfast/cluster/peer"
 	"holdfast/cluster/raftgroup"
-	"holdfast/internal/clocktest"
+	"holdfast/internal/testkit/clocktest"
 	"holdfast/stock"
 )
 

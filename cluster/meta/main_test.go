@@ -3,7 +3,7 @@ package meta
 import (
 	"testing"
 
-	"holdfast/internal/longtest"
+	"holdfast/internal/testkit/longtest"
 )
 
 func TestMain(m *testing.M) {

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"holdfast/cluster/peer/peertest"
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/waittest"
 	"holdfast/stock"
 )
 

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"holdfast/cluster/peer/peertest"
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/waittest"
 )
 
 // identities issues certificates from one CA.

@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/internal/programtest"
+	"holdfast/internal/testkit/programtest"
 )
 
 func mustIssue(t testing.TB, r CertRequest) *IssuedCerts {

@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"holdfast/cluster/peer/peertest"
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/waittest"
 )
 
 func TestAcksCountByTermAndSequence(t *testing.T) {

@@ -17,7 +17,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"holdfast/cluster/peer/peertest"
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/waittest"
 )
 
 func snapshotRequestAt(index, term, leaderTerm uint64, size int) *raft.InstallSnapshotRequest {

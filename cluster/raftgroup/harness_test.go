@@ -18,7 +18,7 @@ import (
 
 	"holdfast/cluster/peer"
 	"holdfast/cluster/peer/peertest"
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/waittest"
 	"holdfast/stock"
 )
 

@@ -16,7 +16,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/waittest"
 	"holdfast/wal"
 )
 

@@ -12,7 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/waittest"
 )
 
 var abc = []string{"a", "b", "c"}

@@ -15,9 +15,9 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"holdfast/internal/testkit/waittest"
 	"holdfast/internal/vfs"
 	"holdfast/internal/vfs/vfstest"
-	"holdfast/internal/waittest"
 	"holdfast/wal"
 )
 

@@ -13,7 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"holdfast/cluster/meta"
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/waittest"
 	"holdfast/stock"
 )
 

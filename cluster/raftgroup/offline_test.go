@@ -15,8 +15,8 @@ import (
 	"github.com/hashicorp/raft"
 
 	"holdfast/cluster/meta"
+	"holdfast/internal/testkit/waittest"
 	"holdfast/internal/vfs"
-	"holdfast/internal/waittest"
 	"holdfast/wal"
 )
 

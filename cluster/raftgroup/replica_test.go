@@ -21,7 +21,7 @@ import (
 
 	"holdfast/cluster/peer"
 	"holdfast/cluster/peer/peertest"
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/waittest"
 )
 
 func TestRaftConfig(t *testing.T) {

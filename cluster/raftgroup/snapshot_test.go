@@ -13,7 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"holdfast/cluster/peer/peertest"
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/waittest"
 )
 
 func TestSnapshotOnDemandAndRestart(t *testing.T) {

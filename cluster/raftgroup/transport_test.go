@@ -16,8 +16,8 @@ import (
 
 	"holdfast/cluster/peer"
 	"holdfast/cluster/peer/peertest"
+	"holdfast/internal/testkit/waittest"
 	"holdfast/internal/vfs"
-	"holdfast/internal/waittest"
 )
 
 // peers returns the connected transports of two nodes.

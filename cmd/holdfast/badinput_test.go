@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast/internal/badinputtest"
+	"holdfast/internal/testkit/badinputtest"
 )
 
 // badStart is an invalid command line, environment or file.

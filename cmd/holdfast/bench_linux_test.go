@@ -14,10 +14,10 @@ import (
 	"testing"
 
 	"holdfast/bench"
+	"holdfast/bench/sale"
 	"holdfast/bench/target"
-	"holdfast/internal/longtest"
-	"holdfast/internal/waittest"
-	"holdfast/stock/sale"
+	"holdfast/internal/testkit/longtest"
+	"holdfast/internal/testkit/waittest"
 )
 
 func TestBenchNodeRestartsAndCatchesUp(t *testing.T) {

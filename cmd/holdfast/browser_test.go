@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast/internal/browsertest"
+	"holdfast/internal/testkit/browsertest"
 )
 
 // browser adds the steps that are specific to the console.

@@ -14,8 +14,8 @@ import (
 	"syscall"
 	"testing"
 
-	"holdfast/internal/programtest"
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/programtest"
+	"holdfast/internal/testkit/waittest"
 )
 
 // fakeKubelet runs rendered pods without rewriting a path or an address. Each pod has a network

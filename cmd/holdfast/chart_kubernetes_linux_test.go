@@ -12,10 +12,10 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast/internal/longtest"
-	"holdfast/internal/programtest"
-	"holdfast/internal/waittest"
-	"holdfast/node/child"
+	"holdfast/bench/fleet/child"
+	"holdfast/internal/testkit/longtest"
+	"holdfast/internal/testkit/programtest"
+	"holdfast/internal/testkit/waittest"
 )
 
 // controlPlane is Kubernetes without kubelets: pods are admitted and scheduled, but do not run.

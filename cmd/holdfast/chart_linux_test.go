@@ -14,8 +14,8 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"holdfast/internal/docstest"
-	"holdfast/internal/programtest"
+	"holdfast/internal/testkit/docstest"
+	"holdfast/internal/testkit/programtest"
 )
 
 const (

@@ -18,8 +18,8 @@ import (
 	"time"
 
 	"holdfast/client"
-	"holdfast/internal/longtest"
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/longtest"
+	"holdfast/internal/testkit/waittest"
 )
 
 func TestChartPods(t *testing.T) {

@@ -17,8 +17,8 @@ import (
 	"holdfast/client"
 	"holdfast/cluster/meta"
 	"holdfast/cluster/meta/metatest"
-	"holdfast/internal/waittest"
-	"holdfast/node"
+	"holdfast/cmd/holdfast/node"
+	"holdfast/internal/testkit/waittest"
 	"holdfast/stock"
 )
 

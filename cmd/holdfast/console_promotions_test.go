@@ -8,9 +8,9 @@ import (
 	"testing"
 
 	"holdfast/api/access"
-	"holdfast/internal/browsertest"
-	"holdfast/internal/longtest"
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/browsertest"
+	"holdfast/internal/testkit/longtest"
+	"holdfast/internal/testkit/waittest"
 )
 
 const consolePromotions = `{"promotions":[

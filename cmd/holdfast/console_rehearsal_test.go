@@ -7,8 +7,8 @@ import (
 
 	"holdfast/api/access"
 	"holdfast/client"
-	"holdfast/internal/longtest"
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/longtest"
+	"holdfast/internal/testkit/waittest"
 )
 
 func TestConsoleShowsARehearsal(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast/internal/longtest"
+	"holdfast/internal/testkit/longtest"
 )
 
 func TestConsoleAndMetricsShowTheStandby(t *testing.T) {

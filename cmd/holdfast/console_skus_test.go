@@ -10,12 +10,12 @@ import (
 	"github.com/chromedp/chromedp/kb"
 
 	"holdfast/api/access"
+	"holdfast/api/monitor/explain"
 	"holdfast/api/operator"
 	"holdfast/client"
-	"holdfast/internal/browsertest"
-	"holdfast/internal/longtest"
-	"holdfast/internal/waittest"
-	"holdfast/monitor/explain"
+	"holdfast/internal/testkit/browsertest"
+	"holdfast/internal/testkit/longtest"
+	"holdfast/internal/testkit/waittest"
 )
 
 // wrongClock puts the browser's clock a day ahead.

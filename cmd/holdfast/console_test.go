@@ -20,9 +20,9 @@ import (
 	"holdfast/api/operator"
 	"holdfast/client"
 	"holdfast/cmd/holdfast/fleettest"
-	"holdfast/internal/browsertest"
-	"holdfast/internal/longtest"
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/browsertest"
+	"holdfast/internal/testkit/longtest"
+	"holdfast/internal/testkit/waittest"
 )
 
 const needsBrowser = "starts Chromium"

@@ -9,9 +9,9 @@ import (
 
 	"holdfast/client"
 	"holdfast/cmd/holdfast/demo"
-	"holdfast/internal/browsertest"
-	"holdfast/internal/longtest"
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/browsertest"
+	"holdfast/internal/testkit/longtest"
+	"holdfast/internal/testkit/waittest"
 )
 
 // browserDemo is a demo that waits for a visitor to open the sale.

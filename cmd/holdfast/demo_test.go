@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"holdfast/cmd/holdfast/demo"
-	"holdfast/internal/longtest"
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/longtest"
+	"holdfast/internal/testkit/waittest"
 )
 
 // demoCommand is a small demo whose files go to dir.

@@ -13,10 +13,10 @@ import (
 	"testing"
 	"time"
 
+	"holdfast/bench/fleet/child"
 	"holdfast/client"
-	"holdfast/internal/longtest"
-	"holdfast/internal/waittest"
-	"holdfast/node/child"
+	"holdfast/internal/testkit/longtest"
+	"holdfast/internal/testkit/waittest"
 	"holdfast/wal/fusetest"
 )
 

@@ -24,9 +24,9 @@ import (
 
 	"holdfast/cmd/holdfast/demo"
 	"holdfast/cmd/holdfast/doctor"
-	"holdfast/internal/longtest"
-	"holdfast/internal/programtest"
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/longtest"
+	"holdfast/internal/testkit/programtest"
+	"holdfast/internal/testkit/waittest"
 	"holdfast/storage/mysqltest"
 	"holdfast/storage/pgtest"
 )

@@ -17,12 +17,12 @@ import (
 	"testing"
 	"time"
 
+	"holdfast/bench/fleet/child"
 	"holdfast/client"
 	"holdfast/cmd/holdfast/cli"
-	"holdfast/internal/docstest"
-	"holdfast/internal/programtest"
-	"holdfast/internal/waittest"
-	"holdfast/node/child"
+	"holdfast/internal/testkit/docstest"
+	"holdfast/internal/testkit/programtest"
+	"holdfast/internal/testkit/waittest"
 )
 
 const (

@@ -13,12 +13,12 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"holdfast/api/monitor/explain"
 	"holdfast/api/operator"
 	"holdfast/bench/load"
 	"holdfast/client"
 	"holdfast/cmd/holdfast/fleettest"
-	"holdfast/internal/waittest"
-	"holdfast/monitor/explain"
+	"holdfast/internal/testkit/waittest"
 )
 
 var explainBuyers = flag.Int("explain-buyers", 300, "buyers in TestExplainMatchesClients; the demo has 20000")

@@ -21,9 +21,9 @@ import (
 
 	webhooks "github.com/standard-webhooks/standard-webhooks/libraries/go"
 
+	"holdfast/bench/fleet/child"
 	"holdfast/client"
-	"holdfast/internal/waittest"
-	"holdfast/node/child"
+	"holdfast/internal/testkit/waittest"
 )
 
 var hookSecret = "whsec_" + strings.Repeat("x", 32)

@@ -21,12 +21,12 @@ import (
 
 	_ "modernc.org/sqlite" // the consumer's database
 
+	"holdfast/bench/sale"
 	"holdfast/client"
 	"holdfast/cmd/holdfast/demo"
 	"holdfast/cmd/holdfast/fleettest"
-	"holdfast/internal/longtest"
-	"holdfast/internal/waittest"
-	"holdfast/stock/sale"
+	"holdfast/internal/testkit/longtest"
+	"holdfast/internal/testkit/waittest"
 	"holdfast/storage"
 )
 

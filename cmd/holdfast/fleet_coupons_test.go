@@ -10,9 +10,9 @@ import (
 
 	"holdfast/client"
 	"holdfast/cmd/holdfast/fleettest"
-	"holdfast/internal/longtest"
-	"holdfast/internal/waittest"
-	"holdfast/pricing"
+	"holdfast/internal/testkit/longtest"
+	"holdfast/internal/testkit/waittest"
+	"holdfast/stock/pricing"
 )
 
 const couponBuyers, couponBudget, giftBudget = 2000, 100, 50

@@ -16,8 +16,8 @@ import (
 	"holdfast/api/operator"
 	"holdfast/cluster/meta"
 	"holdfast/cmd/holdfast/fleettest"
-	"holdfast/internal/longtest"
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/longtest"
+	"holdfast/internal/testkit/waittest"
 )
 
 var fleetJoins = flag.Int("fleetjoins", 3, "how often TestKilledWhileItJoins kills a node at a random time")

@@ -19,7 +19,7 @@ import (
 
 	"holdfast/client"
 	"holdfast/cmd/holdfast/fleettest"
-	"holdfast/internal/longtest"
+	"holdfast/internal/testkit/longtest"
 	"holdfast/storage"
 )
 

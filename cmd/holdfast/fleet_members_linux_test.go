@@ -13,8 +13,8 @@ import (
 	"holdfast/api/operator"
 	"holdfast/cluster/meta"
 	"holdfast/cmd/holdfast/fleettest"
-	"holdfast/internal/longtest"
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/longtest"
+	"holdfast/internal/testkit/waittest"
 )
 
 var (

@@ -11,8 +11,8 @@ import (
 	"holdfast/client"
 	"holdfast/cluster/meta"
 	"holdfast/cmd/holdfast/fleettest"
-	"holdfast/internal/longtest"
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/longtest"
+	"holdfast/internal/testkit/waittest"
 )
 
 var (

@@ -18,8 +18,8 @@ import (
 	"holdfast/cluster/meta"
 	"holdfast/cmd/holdfast/cli"
 	"holdfast/cmd/holdfast/fleettest"
-	"holdfast/internal/longtest"
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/longtest"
+	"holdfast/internal/testkit/waittest"
 )
 
 // twoSites is a cluster with the sites "main" and "west".

@@ -10,8 +10,8 @@ import (
 
 	"holdfast/api/operator"
 	"holdfast/cmd/holdfast/fleettest"
-	"holdfast/internal/longtest"
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/longtest"
+	"holdfast/internal/testkit/waittest"
 	"holdfast/wal/fusetest"
 )
 

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"holdfast/cmd/holdfast/fleettest"
-	"holdfast/internal/longtest"
+	"holdfast/internal/testkit/longtest"
 )
 
 var (

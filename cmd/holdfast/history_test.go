@@ -8,12 +8,12 @@ import (
 	"testing"
 	"time"
 
+	"holdfast/bench/sale"
 	"holdfast/client"
 	"holdfast/cmd/holdfast/fleettest"
-	"holdfast/internal/longtest"
-	"holdfast/internal/waittest"
-	"holdfast/node/historytest"
-	"holdfast/stock/sale"
+	"holdfast/cmd/holdfast/node/historytest"
+	"holdfast/internal/testkit/longtest"
+	"holdfast/internal/testkit/waittest"
 )
 
 var historyKills = flag.Int("historykills", 2, "how often TestHistoriesOfKilledLeaders kills or stops a leader")

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/waittest"
 )
 
 // curl is an HTTP/2 client that shares no code with the server.

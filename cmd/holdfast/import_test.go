@@ -18,7 +18,7 @@ import (
 
 	"holdfast/client"
 	"holdfast/cmd/holdfast/cli"
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/waittest"
 	"holdfast/stock"
 	"holdfast/stock/stocktest"
 )

@@ -12,12 +12,12 @@ import (
 	"testing"
 	"time"
 
+	"holdfast/bench/fleet/child"
+	"holdfast/bench/sale"
 	"holdfast/client"
 	"holdfast/cmd/holdfast/demo"
-	"holdfast/internal/longtest"
-	"holdfast/internal/waittest"
-	"holdfast/node/child"
-	"holdfast/stock/sale"
+	"holdfast/internal/testkit/longtest"
+	"holdfast/internal/testkit/waittest"
 	"holdfast/storage"
 	"holdfast/storage/pgtest"
 )

@@ -18,10 +18,10 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"holdfast/api/apitest"
+	"holdfast/bench/fleet/child"
 	"holdfast/client"
-	"holdfast/internal/racetest"
-	"holdfast/internal/waittest"
-	"holdfast/node/child"
+	"holdfast/internal/testkit/racetest"
+	"holdfast/internal/testkit/waittest"
 	"holdfast/wal"
 )
 

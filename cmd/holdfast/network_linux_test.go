@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"holdfast/cmd/holdfast/fleettest"
-	"holdfast/internal/programtest"
+	"holdfast/internal/testkit/programtest"
 )
 
 // network has one network namespace per node. Each node has a link to the client bridge, which

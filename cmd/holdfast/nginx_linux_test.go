@@ -26,10 +26,10 @@ import (
 
 	"holdfast/api"
 	"holdfast/api/access"
+	"holdfast/bench/fleet/child"
 	"holdfast/client"
-	"holdfast/internal/programtest"
-	"holdfast/internal/waittest"
-	"holdfast/node/child"
+	"holdfast/internal/testkit/programtest"
+	"holdfast/internal/testkit/waittest"
 )
 
 // nginx runs deploy/nginx.conf and deploy/nginx/availability.conf together.

@@ -12,11 +12,11 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/internal/docstest"
-	"holdfast/internal/longtest"
-	"holdfast/internal/programtest"
-	"holdfast/internal/waittest"
-	"holdfast/node/child"
+	"holdfast/bench/fleet/child"
+	"holdfast/internal/testkit/docstest"
+	"holdfast/internal/testkit/longtest"
+	"holdfast/internal/testkit/programtest"
+	"holdfast/internal/testkit/waittest"
 	"holdfast/storage/pgtest"
 )
 
@@ -33,8 +33,8 @@ var testedPages = []struct {
 	// example is a package that is built into bin.
 	example string
 }{
-	{page: "docs/feed.md", needs: [][2]string{{"sqlite3", "sqlite3"}}, guide: true, example: "holdfast/examples/tickets"},
-	{page: "docs/webhooks.md", needs: [][2]string{{"sqlite3", "sqlite3"}, {"openssl", "openssl"}}, guide: true, example: "holdfast/examples/tickets"},
+	{page: "docs/feed.md", needs: [][2]string{{"sqlite3", "sqlite3"}}, guide: true, example: "holdfast/sdk/examples/tickets"},
+	{page: "docs/webhooks.md", needs: [][2]string{{"sqlite3", "sqlite3"}, {"openssl", "openssl"}}, guide: true, example: "holdfast/sdk/examples/tickets"},
 	{page: "docs/ordering.md", needs: [][2]string{{"curl", "curl"}}, guide: true},
 	{page: "docs/catalogue.md", needs: [][2]string{{"curl", "curl"}, {"cut", "coreutils"}}, guide: true},
 	{page: "docs/carts.md", needs: [][2]string{{"curl", "curl"}, {"cut", "coreutils"}, {"awk", "mawk"}}, guide: true},

@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"holdfast/api"
+	"holdfast/bench/fleet/child"
 	"holdfast/client"
-	"holdfast/internal/waittest"
-	"holdfast/node/child"
+	"holdfast/internal/testkit/waittest"
 )
 
 var (

@@ -13,11 +13,11 @@ import (
 	"github.com/golang-jwt/jwt/v5"
 
 	"holdfast/api/access"
+	"holdfast/bench/fleet/child"
 	"holdfast/client"
-	"holdfast/internal/browsertest"
-	"holdfast/internal/longtest"
-	"holdfast/internal/waittest"
-	"holdfast/node/child"
+	"holdfast/internal/testkit/browsertest"
+	"holdfast/internal/testkit/longtest"
+	"holdfast/internal/testkit/waittest"
 )
 
 // queueShop is a node with a waiting room below a path prefix, and the shop's checkout.

@@ -18,13 +18,13 @@ import (
 	"time"
 
 	"holdfast/bench"
+	"holdfast/bench/fleet/child"
 	"holdfast/bench/load"
 	"holdfast/bench/recording"
 	"holdfast/bench/target"
 	"holdfast/client"
-	"holdfast/internal/longtest"
-	"holdfast/internal/waittest"
-	"holdfast/node/child"
+	"holdfast/internal/testkit/longtest"
+	"holdfast/internal/testkit/waittest"
 )
 
 // rehearsalSite is a node with the real SKU sneaker, and a directory with key files.

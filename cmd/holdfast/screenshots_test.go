@@ -17,8 +17,8 @@ import (
 	"holdfast/bench/load"
 	"holdfast/client"
 	"holdfast/cmd/holdfast/fleettest"
-	"holdfast/internal/browsertest"
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/browsertest"
+	"holdfast/internal/testkit/waittest"
 )
 
 var screenshots = flag.Bool("screenshots", false, "write the console's screenshots to docs/images")

@@ -26,9 +26,9 @@ import (
 	"testing"
 	"time"
 
+	"holdfast/bench/fleet/child"
 	"holdfast/client"
-	"holdfast/internal/waittest"
-	"holdfast/node/child"
+	"holdfast/internal/testkit/waittest"
 )
 
 // secureNode is a node with TLS and API keys that listens on all interfaces.

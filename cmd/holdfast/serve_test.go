@@ -15,9 +15,9 @@ import (
 	"syscall"
 	"testing"
 
+	"holdfast/bench/fleet/child"
 	"holdfast/client"
-	"holdfast/internal/waittest"
-	"holdfast/node/child"
+	"holdfast/internal/testkit/waittest"
 )
 
 // launch runs a node on dir and free ports until the test ends.

@@ -15,7 +15,7 @@ import (
 	"holdfast/bench/load"
 	"holdfast/client"
 	"holdfast/cmd/holdfast/fleettest"
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/waittest"
 	"holdfast/storage"
 )
 

@@ -6,8 +6,8 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
-	"holdfast/internal/waittest"
-	"holdfast/node"
+	"holdfast/cmd/holdfast/node"
+	"holdfast/internal/testkit/waittest"
 )
 
 // standbydir DIR writes the data directory of a standby node whose primary site has stopped.

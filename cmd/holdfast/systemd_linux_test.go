@@ -12,8 +12,8 @@ import (
 	"testing"
 
 	"holdfast/client"
-	"holdfast/internal/programtest"
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/programtest"
+	"holdfast/internal/testkit/waittest"
 )
 
 // fakeSystemd sets NOTIFY_SOCKET and returns the notifications, with watchdog pings separately.

@@ -245,7 +245,7 @@ check_module() {
 	grep -qxF "go install $address/cmd/holdfast@$tag" docs/install.md
 	grep -qF -- "-X $address/cmd/holdfast/cli.commit" deploy/Dockerfile
 	go list -deps -test ./... >/dev/null
-	go test -trimpath ./internal/lint
+	go test -trimpath ./internal/testkit/lint
 
 	echo "-- only the unmodified tag has the plain version"
 	expect "$RELEASE-snapshot" identified_version

@@ -15,7 +15,7 @@ folders=$(git ls-files '*/*.go' | cut -d/ -f1 | sort -u | paste -sd'|')
 pattern="(^|[\"'\` ])$old/(($folders)\\b|\\.\\.\\.|\")"
 git grep -lzIE "$pattern" -- ':!*/testdata/*' ':!bench/results' | xargs -0 sed -i -E "s#$pattern#\\1$address/\\2#g"
 go mod edit -module "$address"
-sed -i "s#^const module = .*#const module = \"$address\"#" internal/lint/arrows.go
+sed -i "s#^const module = .*#const module = \"$address\"#" internal/testkit/lint/arrows.go
 sed -i -e '/^<!-- until published -->$/,/^$/d' -e "s#ADDRESS/#$address/#" docs/install.md
 git diff --name-only -z '*.go' | xargs -0 --no-run-if-empty gofmt -w
 echo "The module is now $address. Review the changes, and commit them."

@@ -7,9 +7,9 @@ import (
 	"maps"
 	"path/filepath"
 
+	"holdfast/bench/sale"
 	"holdfast/bench/target"
 	"holdfast/cmd/holdfast/fleettest"
-	"holdfast/stock/sale"
 	"holdfast/storage"
 )
 

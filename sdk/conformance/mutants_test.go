@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"holdfast/cmd/holdfast/fleettest"
-	"holdfast/internal/longtest"
+	"holdfast/internal/testkit/longtest"
 )
 
 // mutation replaces a text that occurs exactly once in a file. The path is relative to the root.

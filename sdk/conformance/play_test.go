@@ -17,10 +17,10 @@ import (
 	webhooks "github.com/standard-webhooks/standard-webhooks/libraries/go"
 
 	"holdfast/api/operator"
-	"holdfast/internal/waittest"
-	"holdfast/node/child"
+	"holdfast/bench/fleet/child"
+	"holdfast/bench/sale"
+	"holdfast/internal/testkit/waittest"
 	"holdfast/sdk/sdktest"
-	"holdfast/stock/sale"
 )
 
 // The timeouts are long, so that only a fault ends an attempt or a call.

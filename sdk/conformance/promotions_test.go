@@ -6,7 +6,7 @@ import (
 	"slices"
 	"sync"
 
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/waittest"
 )
 
 // promotionsMu serializes the changes of a cluster's one set, which all scenarios share.

@@ -8,9 +8,9 @@ import (
 	"testing"
 
 	"holdfast/cmd/holdfast/fleettest"
-	"holdfast/internal/docstest"
-	"holdfast/internal/longtest"
-	"holdfast/internal/programtest"
+	"holdfast/internal/testkit/docstest"
+	"holdfast/internal/testkit/longtest"
+	"holdfast/internal/testkit/programtest"
 	"holdfast/sdk/sdktest"
 )
 

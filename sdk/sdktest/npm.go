@@ -15,7 +15,7 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast/internal/programtest"
+	"holdfast/internal/testkit/programtest"
 )
 
 const (

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"testing"
 
+	"holdfast/bench/fleet/child"
 	"holdfast/client"
-	"holdfast/internal/waittest"
-	"holdfast/node/child"
+	"holdfast/internal/testkit/waittest"
 	"holdfast/sdk/sdktest"
 )
 

@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"holdfast/cmd/holdfast/fleettest"
-	"holdfast/internal/longtest"
+	"holdfast/internal/testkit/longtest"
 	"holdfast/sdk/sdktest"
 	"holdfast/storage/pgtest"
 )

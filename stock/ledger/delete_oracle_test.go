@@ -6,7 +6,7 @@ import (
 	"math"
 	"testing"
 
-	"holdfast/internal/longtest"
+	"holdfast/internal/testkit/longtest"
 	"holdfast/stock/ledger"
 	"holdfast/stock/stocktest"
 )

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"holdfast/internal/longtest"
+	"holdfast/internal/testkit/longtest"
 	"holdfast/stock"
 )
 

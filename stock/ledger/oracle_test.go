@@ -14,7 +14,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"holdfast/internal/longtest"
+	"holdfast/internal/testkit/longtest"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 	"holdfast/stock/stocktest"

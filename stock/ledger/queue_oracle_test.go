@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"testing"
 
-	"holdfast/internal/longtest"
+	"holdfast/internal/testkit/longtest"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 	"holdfast/stock/stocktest"

@@ -46,7 +46,7 @@ func setRowField(r *row, i, n int) {
 	}
 }
 
-// TestNoFormForgetsAField in node/formstest follows the fields that clients see. This test also
+// TestNoFormForgetsAField in cmd/holdfast/node/formstest follows the fields that clients see. This test also
 // covers the fields that only the ledger uses.
 func TestEveryFormOfARowKeepsEveryField(t *testing.T) {
 	var full row

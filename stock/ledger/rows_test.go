@@ -13,7 +13,7 @@ import (
 	"github.com/vmihailenco/msgpack/v5/msgpcode"
 	"pgregory.net/rapid"
 
-	"holdfast/internal/longtest"
+	"holdfast/internal/testkit/longtest"
 	"holdfast/stock"
 	"holdfast/stock/internal/packedtext"
 	"holdfast/stock/internal/paged"

@@ -3,7 +3,7 @@ package stocktest_test
 import (
 	"testing"
 
-	"holdfast/internal/longtest"
+	"holdfast/internal/testkit/longtest"
 )
 
 func TestMain(m *testing.M) {

@@ -19,7 +19,7 @@ import (
 
 	"github.com/go-sql-driver/mysql"
 
-	"holdfast/internal/programtest"
+	"holdfast/internal/testkit/programtest"
 )
 
 // Password is the password of the user admin. Tests search output for it.

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast/internal/programtest"
+	"holdfast/internal/testkit/programtest"
 )
 
 // Pooler runs PgBouncer in front of the server until the test ends, and returns its address.

@@ -10,7 +10,7 @@ import (
 
 	"holdfast/bench"
 	"holdfast/bench/load"
-	"holdfast/stock/sale"
+	"holdfast/bench/sale"
 )
 
 func TestBenchRejectsInvalidFlags(t *testing.T) {

@@ -11,12 +11,12 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast/api/monitor/watch"
 	"holdfast/api/operator"
 	"holdfast/client"
 	"holdfast/cluster/meta"
 	"holdfast/cluster/peer"
-	"holdfast/monitor/watch"
-	"holdfast/node"
+	"holdfast/cmd/holdfast/node"
 )
 
 // clusterTimeout is the default --timeout of cluster commands. It is the server's maximum.

@@ -19,8 +19,8 @@ import (
 	"holdfast/client"
 	"holdfast/cluster/backup"
 	"holdfast/cluster/peer"
+	"holdfast/cmd/holdfast/node"
 	"holdfast/internal/vfs"
-	"holdfast/node"
 	"holdfast/stock/ledger"
 )
 

@@ -8,10 +8,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast/api/monitor/alert"
 	"holdfast/api/operator"
 	"holdfast/client"
 	"holdfast/cluster/meta"
-	"holdfast/monitor/alert"
 )
 
 var defaultTolerance = alert.Tolerance{FlushLag: alert.FlushLag, ClockSkew: 500 * time.Millisecond, StandbyLag: alert.StandbyLag}

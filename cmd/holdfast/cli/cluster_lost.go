@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast/cluster/backup"
-	"holdfast/node"
+	"holdfast/cmd/holdfast/node"
 	"holdfast/stock"
 )
 

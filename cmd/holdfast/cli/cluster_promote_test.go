@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/internal/waittest"
-	"holdfast/node"
+	"holdfast/cmd/holdfast/node"
+	"holdfast/internal/testkit/waittest"
 )
 
 // siteNode opens a node whose directory is in the working directory.

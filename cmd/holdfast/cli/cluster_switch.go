@@ -7,10 +7,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast/api/monitor/alert"
 	"holdfast/api/operator"
 	"holdfast/client"
 	"holdfast/cluster/meta"
-	"holdfast/monitor/alert"
 )
 
 // switchSettleTime is how long checks may fail after a switch, while the nodes report new roles.

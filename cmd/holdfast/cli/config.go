@@ -17,7 +17,7 @@ import (
 
 	"holdfast/cmd/holdfast/config"
 	"holdfast/cmd/holdfast/doctor"
-	"holdfast/node"
+	"holdfast/cmd/holdfast/node"
 	"holdfast/storage"
 )
 

@@ -8,9 +8,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast/api/monitor/explain"
 	"holdfast/api/operator"
 	"holdfast/client"
-	"holdfast/monitor/explain"
 )
 
 func (a *app) explainCommand() *cobra.Command {

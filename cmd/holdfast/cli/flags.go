@@ -12,9 +12,9 @@ import (
 	"github.com/spf13/pflag"
 
 	"holdfast/api"
+	"holdfast/api/monitor/audit"
 	"holdfast/api/tracing"
-	"holdfast/monitor/audit"
-	"holdfast/node"
+	"holdfast/cmd/holdfast/node"
 	"holdfast/storage"
 )
 

@@ -16,7 +16,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"holdfast/internal/programtest"
+	"holdfast/internal/testkit/programtest"
 )
 
 // commands returns the argument path of every command.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"holdfast/internal/docstest"
+	"holdfast/internal/testkit/docstest"
 )
 
 const (

@@ -15,7 +15,7 @@ import (
 
 	"holdfast/api/operator"
 	"holdfast/client"
-	"holdfast/pricing"
+	"holdfast/stock/pricing"
 )
 
 // maxPromotionsFileBytes leaves room for comments and indentation around the largest set.

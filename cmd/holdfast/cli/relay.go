@@ -21,15 +21,15 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast/client"
-	"holdfast/feed/webhook"
+	"holdfast/cmd/holdfast/relay"
 	"holdfast/internal/vfs"
 )
 
 // relayOptions holds the flags of "feed relay".
 type relayOptions struct {
 	remote
-	relay                               webhook.Config
-	receiver                            webhook.ReceiverConfig
+	relay                               relay.Config
+	receiver                            relay.ReceiverConfig
 	secretFile, receiverCA, metricsAddr string
 }
 
@@ -47,7 +47,7 @@ The relay exits with 1 if the receiver responds with 410, or if the cluster reje
 	o, f := &relayOptions{remote: remote{credentials: credentials{env: a.Env}}}, cmd.Flags()
 	f.StringVar(&o.receiver.URL, "url", "", "URL of the receiver: https, or http on loopback (required)")
 	f.BoolVar(&o.receiver.AllowHTTP, "allow-http", false, "allow http for any host; only for a private network, because events contain user names")
-	f.DurationVar(&o.receiver.Timeout, "receiver-timeout", webhook.DefaultTimeout, "time in which the receiver must respond")
+	f.DurationVar(&o.receiver.Timeout, "receiver-timeout", relay.DefaultTimeout, "time in which the receiver must respond")
 	f.StringVar(&o.receiverCA, "receiver-ca", "", "PEM CA certificates for verifying the receiver (default: system CAs and --ca)")
 	f.StringVar(&o.secretFile, "secret-file", "", "file with one whsec_ secret, or two during a rotation (required)")
 	f.StringVar(&o.relay.StateFile, "state-file", "", "file in which the relay keeps its position (required)")
@@ -55,9 +55,9 @@ The relay exits with 1 if the receiver responds with 410, or if the cluster reje
 	f.StringVar(&o.relay.Query.SKU, "sku", "", "SKU whose events to send (default: all SKUs)")
 	f.StringSliceVar(&o.relay.Query.Types, "types", nil, "prefixes of the event types to send (default: all types)")
 	f.BoolVar(&o.relay.Single, "single", false, "send one event per request instead of pages")
-	f.IntVar(&o.relay.MaxEvents, "max-page-events", webhook.DefaultPageEvents, "maximum number of events in a page")
-	f.IntVar(&o.relay.MaxBytes, "max-page-bytes", webhook.DefaultPageBytes, "maximum size of a page's body")
-	f.DurationVar(&o.relay.Heartbeat, "heartbeat", webhook.DefaultHeartbeat,
+	f.IntVar(&o.relay.MaxEvents, "max-page-events", relay.DefaultPageEvents, "maximum number of events in a page")
+	f.IntVar(&o.relay.MaxBytes, "max-page-bytes", relay.DefaultPageBytes, "maximum size of a page's body")
+	f.DurationVar(&o.relay.Heartbeat, "heartbeat", relay.DefaultHeartbeat,
 		"time without a page after which an empty page moves the receiver's cursor; 0 disables it")
 	f.StringVar(&o.metricsAddr, "metrics-addr", "", "host:port on which to serve /metrics, without authentication (default: none)")
 	o.admin(cmd)
@@ -94,8 +94,8 @@ func (o *relayOptions) checkValues() error {
 		return usagef("--cursor is empty; pass the receiver's cursor, start, now or stored")
 	case o.relay.MaxEvents < 1:
 		return usagef("--max-page-events must be positive")
-	case o.relay.MaxBytes < minPageBytes || o.relay.MaxBytes > webhook.MaxPageBytes:
-		return usagef("--max-page-bytes must be between %d and %d", minPageBytes, webhook.MaxPageBytes)
+	case o.relay.MaxBytes < minPageBytes || o.relay.MaxBytes > relay.MaxPageBytes:
+		return usagef("--max-page-bytes must be between %d and %d", minPageBytes, relay.MaxPageBytes)
 	case o.receiver.Timeout <= 0:
 		return usagef("--receiver-timeout must be positive")
 	case o.relay.Heartbeat != 0 && o.relay.Heartbeat < time.Second:
@@ -135,10 +135,10 @@ func (o *relayOptions) runRelay(ctx context.Context) (err error) {
 		}
 		defer stop()
 	}
-	return remoteError(o.withHint(webhook.Run(ctx, cfg)))
+	return remoteError(o.withHint(relay.Run(ctx, cfg)))
 }
 
-func (o *relayOptions) newReceiver() (*webhook.Receiver, error) {
+func (o *relayOptions) newReceiver() (*relay.Receiver, error) {
 	secrets, err := os.ReadFile(o.secretFile)
 	if err != nil {
 		return nil, usagef("--secret-file: %w", err)
@@ -149,8 +149,8 @@ func (o *relayOptions) newReceiver() (*webhook.Receiver, error) {
 	if err != nil {
 		return nil, err
 	}
-	receiver, err := webhook.NewReceiver(cfg)
-	if errors.Is(err, webhook.ErrSecret) {
+	receiver, err := relay.NewReceiver(cfg)
+	if errors.Is(err, relay.ErrSecret) {
 		return nil, usagef(`--secret-file %s: %w; create one with: echo "whsec_$(openssl rand -base64 32)" > FILE`, o.secretFile, err)
 	} else if err != nil {
 		return nil, exitWith(ExitUsage, err)
@@ -196,7 +196,7 @@ func serveMetrics(addr string, registry *prometheus.Registry) (stop func(), err 
 }
 
 func (a *app) feedSkipCommand() *cobra.Command {
-	return a.relayRequestCommand(webhook.Skip, &cobra.Command{
+	return a.relayRequestCommand(relay.Skip, &cobra.Command{
 		Use: "skip EVENT", Short: "Set aside an event that blocks a relay",
 		Example: "  holdfast feed skip k7m2q-2-907-1-0 --state-file hook.state",
 		Long: `Make a relay continue without an event that its receiver rejects. The relay's log names the event.
@@ -206,7 +206,7 @@ second or after its current request, and a stopped relay at its next start.`,
 }
 
 func (a *app) feedResendCommand() *cobra.Command {
-	return a.relayRequestCommand(webhook.Resend, &cobra.Command{
+	return a.relayRequestCommand(relay.Resend, &cobra.Command{
 		Use: "resend EVENT", Short: "Send a skipped event again",
 		Example: "  holdfast feed resend k7m2q-2-907-1-0 --state-file hook.state",
 		Long: `Make a relay send an event that "holdfast feed skip" has set aside. The event arrives after later
@@ -223,7 +223,7 @@ func (a *app) relayRequestCommand(request func(files vfs.FS, stateFile, id strin
 		if *stateFile == "" {
 			return usagef("--state-file is missing")
 		}
-		id, file := args[0], webhook.SkippedFile(*stateFile, args[0])
+		id, file := args[0], relay.SkippedFile(*stateFile, args[0])
 		if err := request(vfs.OS{}, *stateFile, id); err != nil {
 			return err
 		}

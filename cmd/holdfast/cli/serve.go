@@ -16,10 +16,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast/api"
+	"holdfast/bench/fleet/child"
 	"holdfast/cmd/holdfast/logwriter"
+	"holdfast/cmd/holdfast/node"
 	"holdfast/cmd/holdfast/sdnotify"
-	"holdfast/node"
-	"holdfast/node/child"
 )
 
 // flushTimeout is how long an exiting node waits for the reader of each standard stream. The last

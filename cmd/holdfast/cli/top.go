@@ -12,9 +12,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast/api/monitor/watch"
 	"holdfast/api/operator"
 	"holdfast/client"
-	"holdfast/monitor/watch"
 )
 
 const (

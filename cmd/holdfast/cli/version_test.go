@@ -5,7 +5,7 @@ import (
 	"runtime/debug"
 	"testing"
 
-	"holdfast/internal/docstest"
+	"holdfast/internal/testkit/docstest"
 )
 
 func TestRecordedVersion(t *testing.T) {

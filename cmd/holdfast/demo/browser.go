@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"holdfast/bench/load"
+	"holdfast/bench/sale"
 	"holdfast/client"
-	"holdfast/stock/sale"
 )
 
 // Browser turns the demo into a sale at human speed, with a shop page.

@@ -17,9 +17,9 @@ import (
 	"time"
 
 	"holdfast/api/operator"
+	"holdfast/bench/fleet/child"
 	"holdfast/client"
 	"holdfast/cluster/meta"
-	"holdfast/node/child"
 )
 
 // cluster manages the node processes.

@@ -12,10 +12,10 @@ import (
 
 	"go.uber.org/goleak"
 
+	"holdfast/bench/fleet/child"
 	"holdfast/client"
 	"holdfast/cluster/meta"
-	"holdfast/internal/waittest"
-	"holdfast/node/child"
+	"holdfast/internal/testkit/waittest"
 )
 
 func threeReplicas() []meta.ShardStatus {

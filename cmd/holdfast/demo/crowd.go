@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"holdfast/bench/load"
+	"holdfast/bench/sale"
 	"holdfast/bench/visitors"
 	"holdfast/client"
-	"holdfast/stock/sale"
 )
 
 // Counts summarizes what the buyers did.

@@ -2,7 +2,7 @@
 // verifies the result.
 //
 // Run starts the nodes as subprocesses and sends a crowd of buyers to them over HTTP. Afterwards it
-// compares four records with the checker in stock/sale: the replies that the buyers received,
+// compares four records with the checker in bench/sale: the replies that the buyers received,
 // and each node's log replayed from disk, SQLite database and change feed.
 //
 // Some buyers order a cart with a second SKU, which must be sold whole or not at all.

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
+	"holdfast/bench/sale"
 	"holdfast/client"
-	"holdfast/stock/sale"
 )
 
 // Feed rebuilds orders, refunds and counters from the change feed, as a shop would. It must get all

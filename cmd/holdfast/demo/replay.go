@@ -8,10 +8,10 @@ import (
 	"slices"
 	"time"
 
+	"holdfast/bench/sale"
 	"holdfast/cluster/raftgroup"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
-	"holdfast/stock/sale"
 	"holdfast/storage"
 	"holdfast/wal"
 )

@@ -15,8 +15,8 @@ import (
 	"time"
 
 	web "holdfast/api/console"
+	"holdfast/bench/sale"
 	"holdfast/client"
-	"holdfast/stock/sale"
 )
 
 //go:embed static

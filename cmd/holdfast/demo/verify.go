@@ -6,8 +6,8 @@ import (
 	"strconv"
 	"strings"
 
+	"holdfast/bench/sale"
 	"holdfast/cluster/meta"
-	"holdfast/stock/sale"
 )
 
 // Row is one check, with its value according to each record. If nodes disagree, the cell lists

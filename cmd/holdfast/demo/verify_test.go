@@ -8,10 +8,10 @@ import (
 	"testing"
 	"time"
 
+	"holdfast/bench/sale"
 	"holdfast/client"
 	"holdfast/cluster/meta"
 	"holdfast/stock"
-	"holdfast/stock/sale"
 )
 
 // fixture is a correct sale of two units. Tests falsify the last node's log and rows.

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"holdfast/bench/sale"
 	"holdfast/client"
-	"holdfast/stock/sale"
 )
 
 // drawProof is what a buyer needs to check the draw, and when its leader died.

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"testing"
 
+	"holdfast/bench/sale"
 	"holdfast/client"
 	"holdfast/stock"
-	"holdfast/stock/sale"
 )
 
 // drawFixture is a correct raffle of one unit among three entries, on one node.

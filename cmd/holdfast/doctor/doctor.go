@@ -22,7 +22,7 @@ import (
 
 	"holdfast/actors"
 	"holdfast/api"
-	"holdfast/node"
+	"holdfast/cmd/holdfast/node"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 	"holdfast/storage"

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"holdfast/api"
-	"holdfast/node"
+	"holdfast/cmd/holdfast/node"
 	"holdfast/stock"
 	"holdfast/storage"
 	"holdfast/wal"

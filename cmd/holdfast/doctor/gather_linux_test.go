@@ -15,9 +15,9 @@ import (
 
 	"go.uber.org/goleak"
 
+	"holdfast/bench/fleet/child"
 	"holdfast/cluster/peer"
-	"holdfast/node"
-	"holdfast/node/child"
+	"holdfast/cmd/holdfast/node"
 	"holdfast/storage"
 	"holdfast/wal"
 )

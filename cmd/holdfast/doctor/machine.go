@@ -15,9 +15,9 @@ import (
 	"syscall"
 	"time"
 
+	"holdfast/cmd/holdfast/node"
 	"holdfast/internal/platform"
 	"holdfast/internal/vfs"
-	"holdfast/node"
 )
 
 // system is what the kernel reports. A zero value means unknown.

@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"holdfast/api/access"
+	"holdfast/cmd/holdfast/node"
 	"holdfast/internal/platform"
-	"holdfast/node"
 	"holdfast/storage"
 )
 

@@ -9,11 +9,11 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"holdfast/bench/sale"
 	"holdfast/bench/target"
 	"holdfast/client"
 	"holdfast/cluster/meta"
-	"holdfast/internal/waittest"
-	"holdfast/stock/sale"
+	"holdfast/internal/testkit/waittest"
 )
 
 const (

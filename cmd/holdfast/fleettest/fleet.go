@@ -21,12 +21,12 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"holdfast/api/operator"
+	"holdfast/bench/fleet/child"
+	"holdfast/bench/sale"
 	"holdfast/client"
 	"holdfast/cluster/meta"
-	"holdfast/internal/waittest"
-	"holdfast/node/child"
+	"holdfast/internal/testkit/waittest"
 	"holdfast/stock"
-	"holdfast/stock/sale"
 	"holdfast/storage"
 )
 

@@ -14,10 +14,10 @@ import (
 	"time"
 
 	"holdfast/bench/load"
+	"holdfast/bench/sale"
 	"holdfast/bench/target"
 	"holdfast/client"
-	"holdfast/internal/waittest"
-	"holdfast/stock/sale"
+	"holdfast/internal/testkit/waittest"
 )
 
 // LoadConfig describes a group of clients. Only SKUs is required.

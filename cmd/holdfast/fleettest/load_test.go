@@ -11,8 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"holdfast/bench/sale"
 	"holdfast/client"
-	"holdfast/stock/sale"
 )
 
 var shoe = sale.Update{Order: sale.Order{Key: "k", SKU: "shoe", User: "u", Qty: 1}}

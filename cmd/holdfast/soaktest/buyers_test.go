@@ -14,8 +14,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"holdfast/bench/sale"
 	"holdfast/client"
-	"holdfast/stock/sale"
 )
 
 const (

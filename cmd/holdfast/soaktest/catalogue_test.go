@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"holdfast/api/operator"
+	"holdfast/bench/sale"
 	"holdfast/client"
-	"holdfast/pricing"
-	"holdfast/stock/sale"
+	"holdfast/stock/pricing"
 )
 
 const (

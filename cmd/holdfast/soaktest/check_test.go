@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"holdfast/api/operator"
+	"holdfast/bench/sale"
 	"holdfast/bench/target"
 	"holdfast/client"
-	"holdfast/stock/sale"
 )
 
 // maxLookups is about the number of a round's orders that are read back through the API.

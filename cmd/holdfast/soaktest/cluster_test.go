@@ -19,11 +19,11 @@ import (
 	"time"
 
 	"holdfast/api/operator"
+	"holdfast/bench/fleet/child"
 	"holdfast/client"
 	"holdfast/cluster/meta"
 	"holdfast/cmd/holdfast/fleettest"
-	"holdfast/internal/waittest"
-	"holdfast/node/child"
+	"holdfast/internal/testkit/waittest"
 	"holdfast/storage"
 	"holdfast/storage/mysqltest"
 	"holdfast/storage/pgtest"

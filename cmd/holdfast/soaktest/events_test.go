@@ -19,9 +19,9 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
+	"holdfast/bench/sale"
 	"holdfast/client"
 	"holdfast/cmd/holdfast/demo"
-	"holdfast/stock/sale"
 )
 
 // stream consumes the events of the feed or of the webhooks. It is safe for concurrent use.

@@ -14,7 +14,7 @@ import (
 	"holdfast/api/operator"
 	"holdfast/cluster/meta"
 	"holdfast/cmd/holdfast/fleettest"
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/waittest"
 )
 
 // maxOutage exceeds the timeout of an attempt and the hold time.

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"holdfast/bench/sale"
 	"holdfast/client"
-	"holdfast/stock/sale"
 )
 
 func TestLevelRule(t *testing.T) {

@@ -16,7 +16,7 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"holdfast/internal/waittest"
+	"holdfast/internal/testkit/waittest"
 )
 
 var (

@@ -8,7 +8,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"pgregory.net/rapid"
 
-	"holdfast/internal/longtest"
+	"holdfast/internal/testkit/longtest"
 )
 
 // A uniform hash, and hashes that collide in all bits or in the bits that the index uses.

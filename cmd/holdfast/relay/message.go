@@ -1,0 +1,122 @@
+package relay
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+const (
+	// timeLayout is the format of all times in the API: UTC with exactly three decimals.
+	timeLayout = "2006-01-02T15:04:05.000Z"
+	// pageHead precedes the events. Times and cursors are ASCII that %q quotes as JSON does.
+	pageHead = `{"type":"feed.page","timestamp":%q,"data":{"cursor":%q,"next_cursor":%q,"more":%t,"events":[`
+	pageTail = `]}}`
+	// envelopeBytes is at least the size of a page without its cursors and events.
+	envelopeBytes = len(pageHead) + len(timeLayout) + len("false") + len(pageTail)
+)
+
+// message is one webhook. It depends only on the state, so a retry has the same ID and body.
+type message struct {
+	id   string
+	body []byte
+	// entries is the number of pending entries that the message covers.
+	entries int
+	// events has the IDs of the events in the body.
+	events []string
+}
+
+// page returns the message with the first n pending entries.
+func (s *state) page(n int) message {
+	entries, last := s.Pending[:n], s.Pending[n-1]
+	next := cursorAfter(s.Chain, entries)
+	m := message{entries: n, body: make([]byte, 0, s.pageBytes(n))}
+	timestamp := time.UnixMilli(last.Time).UTC().Format(timeLayout)
+	m.body = fmt.Appendf(m.body, pageHead, timestamp, s.pageCursor(), next, last.More || last.Next == "")
+	for _, e := range entries {
+		if !e.hasEvent() {
+			continue
+		}
+		if len(m.events) > 0 {
+			m.body = append(m.body, ',')
+		}
+		m.body, m.events = append(m.body, e.event...), append(m.events, e.ID)
+	}
+	m.body = append(m.body, pageTail...)
+	if len(m.events) == 0 {
+		m.id = fmt.Sprintf("heartbeat_%.12x", sha256.Sum256([]byte(s.pageCursor()+" "+next)))
+	} else {
+		m.id = m.events[0] + "_" + m.events[len(m.events)-1]
+	}
+	return m
+}
+
+// single returns a message that contains only the first pending event.
+func (s *state) single() message {
+	e := s.Pending[0]
+	return message{id: e.ID, body: e.event, entries: 1, events: []string{e.ID}}
+}
+
+// fit returns how many pending entries fit into a page, but at least one.
+func (s *state) fit(maxEntries, maxBytes int) int {
+	n, size := 0, 0
+	for n < min(maxEntries, len(s.Pending)) && size < maxBytes {
+		size += len(s.Pending[n].event) + 1
+		n++
+	}
+	for n > 1 && s.pageBytes(n) > maxBytes {
+		n--
+	}
+	return max(n, 1)
+}
+
+// pageBytes returns an upper bound for the body with the first n pending entries.
+func (s *state) pageBytes(n int) int {
+	return envelopeBytes + len(s.pageCursor()) + len(cursorAfter(s.Chain, s.Pending[:n])) + eventBytes(s.Pending[:n])
+}
+
+// eventBytes includes one separator for each entry.
+func eventBytes(entries []entry) (size int) {
+	for _, e := range entries {
+		size += len(e.event) + 1
+	}
+	return size
+}
+
+// cursorAfter returns the position after entries, which follow the cursor start. Inside a page of
+// the feed, that is the cursor before the page with the ID of each shard's last event (ADR 70).
+func cursorAfter(start string, entries []entry) string {
+	for i, e := range slices.Backward(entries) {
+		if e.Next != "" {
+			start, entries = e.Next, entries[i+1:]
+			break
+		}
+	}
+	if len(entries) == 0 {
+		return start
+	}
+	parts := strings.Split(withoutLabel(start), ".")
+	for _, e := range entries {
+		if last := len(parts) - 1; last > 0 && shardOf(parts[last]) == shardOf(e.ID) {
+			parts[last] = e.ID
+		} else {
+			parts = append(parts, e.ID)
+		}
+	}
+	return strings.Join(parts, ".")
+}
+
+// withoutLabel removes the suffix that a cursor has after a resent event.
+func withoutLabel(cursor string) string {
+	position, _, _ := strings.Cut(cursor, "~")
+	return position
+}
+
+// shardOf takes an event's ID, which begins with ISSUER-SHARD-.
+func shardOf(id string) string {
+	_, rest, _ := strings.Cut(id, "-")
+	shard, _, _ := strings.Cut(rest, "-")
+	return shard
+}

@@ -1,0 +1,172 @@
+package relay
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptrace"
+	"net/netip"
+	"net/url"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	webhooks "github.com/standard-webhooks/standard-webhooks/libraries/go"
+)
+
+const (
+	// DefaultTimeout is the lowest timeout that Standard Webhooks recommends.
+	DefaultTimeout = 15 * time.Second
+	// maxRetryAfter keeps a mistaken header from stopping the relay until its cursor expires.
+	maxRetryAfter = time.Hour
+	// Standard Webhooks defines the size of a secret.
+	minSecretBytes, maxSecretBytes = 24, 64
+	// The status decides a delivery. The response's body is read only so that the connection can be
+	// reused, and beyond these limits a new connection is cheaper.
+	maxBodyBytes, maxBodyWait = 64 << 10, 100 * time.Millisecond
+	// maxLoggedBytes of an error's body or location are logged.
+	maxLoggedBytes = 200
+	// cursorHeader is optional in a response with 409, and has the receiver's stored cursor.
+	cursorHeader = "Holdfast-Cursor"
+)
+
+// ErrGone means that the receiver wants no more webhooks.
+var ErrGone = errors.New("the receiver responded with 410 Gone")
+
+// ErrSecret means that the content of the secret file is invalid.
+var ErrSecret = errors.New("invalid secret")
+
+// ReceiverConfig configures a Receiver.
+type ReceiverConfig struct {
+	URL string
+	// Secrets is the content of the secret file.
+	Secrets string
+	// Timeout ends a request to a hanging receiver, which blocks later webhooks. It is required.
+	Timeout time.Duration
+	// RootCAs verify the receiver. The default is the system pool.
+	RootCAs *x509.CertPool
+	// AllowHTTP permits plain HTTP to other hosts than loopback.
+	AllowHTTP bool
+}
+
+// Receiver is the destination of the webhooks.
+type Receiver struct {
+	url       string
+	timeout   time.Duration
+	signers   []*webhooks.Webhook
+	transport *http.Transport // Unlike an http.Client, it follows no redirects.
+}
+
+// NewReceiver validates the URL and the secrets. Errors contain neither.
+func NewReceiver(cfg ReceiverConfig) (*Receiver, error) {
+	u, err := url.Parse(cfg.URL)
+	if err != nil || u.Hostname() == "" || u.User != nil || u.Scheme != "https" && u.Scheme != "http" {
+		return nil, errors.New("--url must have the form https://HOST/PATH; on loopback, http://127.0.0.1:PORT/PATH is allowed too")
+	}
+	ip, _ := netip.ParseAddr(u.Hostname())
+	if loopback := u.Hostname() == "localhost" || ip.IsLoopback(); u.Scheme == "http" && !loopback && !cfg.AllowHTTP {
+		return nil, errors.New("--url must use https, because events contain user names; in a private network, add --allow-http")
+	}
+	// This transport uses HTTP/1.1. One request is in flight at a time, so HTTP/2 would gain
+	// nothing, and its flow control would cost a large page several round trips.
+	transport := &http.Transport{
+		Proxy: http.ProxyFromEnvironment, TLSClientConfig: &tls.Config{RootCAs: cfg.RootCAs, MinVersion: tls.VersionTLS12},
+		TLSHandshakeTimeout: cfg.Timeout, IdleConnTimeout: 90 * time.Second, MaxResponseHeaderBytes: maxBodyBytes,
+	}
+	r := &Receiver{url: cfg.URL, timeout: cfg.Timeout, transport: transport}
+	for secret := range strings.FieldsSeq(cfg.Secrets) {
+		encoded, ok := strings.CutPrefix(secret, "whsec_")
+		key, err := base64.StdEncoding.DecodeString(encoded)
+		if !ok || err != nil || len(key) < minSecretBytes || len(key) > maxSecretBytes {
+			return nil, fmt.Errorf("%w: it must be whsec_ and %d to %d bytes in base64", ErrSecret, minSecretBytes, maxSecretBytes)
+		}
+		signer, err := webhooks.NewWebhookRaw(key)
+		if err != nil {
+			return nil, err
+		}
+		r.signers = append(r.signers, signer)
+	}
+	if len(r.signers) != 1 && len(r.signers) != 2 {
+		return nil, fmt.Errorf("%w: the file must have one secret, or two during a rotation", ErrSecret)
+	}
+	return r, nil
+}
+
+// post sends m once.
+func (r *Receiver) post(ctx context.Context, m *message) response {
+	ctx, cancel := context.WithTimeout(ctx, r.timeout)
+	defer cancel()
+	var connected atomic.Bool
+	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }}
+	req, err := r.newRequest(httptrace.WithClientTrace(ctx, trace), m)
+	if err != nil {
+		return response{err: err}
+	}
+	resp, err := r.transport.RoundTrip(req)
+	if errors.Is(err, context.DeadlineExceeded) {
+		err = fmt.Errorf("no response within %v: %w", r.timeout, err)
+	}
+	if err != nil {
+		return response{connected: connected.Load(), err: err}
+	}
+	defer resp.Body.Close()
+	defer time.AfterFunc(maxBodyWait, cancel).Stop()
+	body, _ := io.ReadAll(io.LimitReader(resp.Body, maxBodyBytes))
+	return response{status: resp.StatusCode, header: resp.Header, connected: true, err: statusError(resp, body)}
+}
+
+// newRequest signs m with the current time.
+func (r *Receiver) newRequest(ctx context.Context, m *message) (*http.Request, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, r.url, bytes.NewReader(m.body))
+	if err != nil {
+		return nil, err
+	}
+	now, signatures := time.Now(), make([]string, len(r.signers))
+	for i, signer := range r.signers {
+		signatures[i], err = signer.Sign(m.id, now, m.body)
+		if err != nil {
+			return nil, err
+		}
+	}
+	req.Header.Set("Content-Type", "application/json")
+	req.Header.Set("User-Agent", "holdfast-relay")
+	req.Header.Set(webhooks.HeaderWebhookID, m.id)
+	req.Header.Set(webhooks.HeaderWebhookTimestamp, strconv.FormatInt(now.Unix(), 10))
+	req.Header.Set(webhooks.HeaderWebhookSignature, strings.Join(signatures, " "))
+	return req, nil
+}
+
+// statusError returns nil for 2xx.
+func statusError(resp *http.Response, body []byte) error {
+	text := strings.Join(strings.Fields(string(body)), " ")
+	switch location, err := resp.Location(); {
+	case resp.StatusCode/100 == 2:
+		return nil
+	case resp.StatusCode/100 == 3 && err == nil:
+		location.User, location.RawQuery = nil, "" // Either can repeat a token from --url.
+		text = "location " + location.String()
+	case text == "":
+		text = http.StatusText(resp.StatusCode)
+	}
+	return fmt.Errorf("status %d: %.*s", resp.StatusCode, maxLoggedBytes, text)
+}
+
+// cursor returns the receiver's cursor, or "" if the response does not have it.
+func (r *response) cursor() string { return r.header.Get(cursorHeader) }
+
+// retryAfter accepts seconds or a date. The result is 0 or negative for any other value.
+func (r *response) retryAfter() time.Duration {
+	value := r.header.Get("Retry-After")
+	if at, err := http.ParseTime(value); err == nil {
+		return min(time.Until(at), maxRetryAfter)
+	}
+	seconds, _ := strconv.ParseUint(value, 10, 32)
+	return min(time.Duration(seconds)*time.Second, maxRetryAfter)
+}

@@ -1,0 +1,195 @@
+package relay
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+)
+
+const (
+	// The pause after a failure doubles from the first to the maximum, because a receiver can be
+	// down for hours.
+	firstSendPause, maxSendPause = time.Second, 5 * time.Minute
+	// dividePause precedes a smaller page. It is short, because finding one event among 10,000
+	// takes 14 divisions.
+	dividePause = 100 * time.Millisecond
+)
+
+// failures describes the attempts since the last accepted message.
+type failures struct {
+	count   int
+	pause   time.Duration // the last backoff
+	entries []int         // the lengths of the failed messages, each once
+	// timedOut is the length of the shortest message that timed out, or 0.
+	timedOut int
+}
+
+func (f *failures) add(m *message, cause *cause) {
+	f.count++
+	if !slices.Contains(f.entries, m.entries) {
+		f.entries = append(f.entries, m.entries)
+	}
+	if cause == causeTimeout && (f.timedOut == 0 || m.entries < f.timedOut) {
+		f.timedOut = m.entries
+	}
+}
+
+// backOff returns a pause that is twice as long as the last one.
+func (f *failures) backOff() time.Duration {
+	f.pause = min(max(2*f.pause, firstSendPause), maxSendPause)
+	return jitter(f.pause)
+}
+
+// blameSize reports whether the pages probably failed because of their size, now that m has been
+// accepted. Otherwise the receiver was down, and the next pages need not be small.
+func (f *failures) blameSize(m *message) bool {
+	// After a timeout, a repetition may be quick only because the first attempt did the work.
+	if f.timedOut > 0 {
+		return f.timedOut > 1
+	}
+	return f.count > 0 && !slices.Contains(f.entries, m.entries) && !slices.Contains(f.entries, 1)
+}
+
+// send makes one attempt to deliver pending entries, and waits if it fails.
+func (r *relay) send(ctx context.Context) error {
+	if r.Single && !r.state.Pending[0].hasEvent() { // The receiver has no cursor to move.
+		r.state.remove(1, true)
+		return nil
+	}
+	m := r.nextMessage()
+	r.state.addCut(m.entries)
+	if err := r.save(); err != nil {
+		return err
+	}
+	start := time.Now()
+	resp := r.Receiver.post(ctx, &m)
+	switch {
+	case resp.err == nil:
+		r.adaptSize(&m, time.Since(start))
+		return r.accepted(&m)
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case resp.status == http.StatusGone:
+		return fmt.Errorf("%w; the next start sends %s again", ErrGone, m.id)
+	}
+	return r.failed(ctx, &m, &resp)
+}
+
+// failed plans the next attempt and waits for it, unless the response shows that none is needed.
+func (r *relay) failed(ctx context.Context, m *message, resp *response) error {
+	cause := resp.cause()
+	if cause == causeCursor && r.Single { // The receiver has no cursor.
+		cause = causeRejected
+	}
+	if n := r.state.cutAt(resp.cursor()); cause == causeCursor && n > 0 {
+		// The receiver has committed that page, and its response was lost.
+		committed := r.state.page(n)
+		return r.accepted(&committed)
+	}
+	pause := max(r.planRetry(m, cause), resp.retryAfter())
+	r.logFailure(m, cause, resp, pause)
+	r.metrics.failures.WithLabelValues(cause.name).Inc()
+	return r.wait(ctx, pause)
+}
+
+func (r *relay) nextMessage() message {
+	s := &r.state
+	switch {
+	case r.Single:
+		return s.single()
+	case r.repeat > 0:
+		return s.page(r.repeat)
+	case len(s.Cuts) > 0:
+		return s.page(s.fit(min(r.MaxEvents, s.Cuts[0]), r.size.bytes))
+	}
+	return s.page(s.fit(r.MaxEvents, r.size.bytes))
+}
+
+// adaptSize sets the size of the next pages after the receiver has responded to m with 2xx.
+func (r *relay) adaptSize(m *message, took time.Duration) {
+	switch {
+	case r.failures.blameSize(m):
+		r.size.keep()
+	case r.failures.count > 0:
+		r.size.release()
+	case took < r.Receiver.timeout/4: // Twice the size then still leaves a margin.
+		r.size.grow(len(m.body))
+	}
+}
+
+// accepted removes the entries of a message that the receiver has committed.
+func (r *relay) accepted(m *message) error {
+	if r.failures.count > 0 {
+		r.Logger.Info("webhook delivered", "id", m.id, "events", len(m.events), "attempt", r.failures.count+1)
+	}
+	if err := r.removeFiles(r.state.Pending[:m.entries]); err != nil {
+		return err
+	}
+	r.state.remove(m.entries, r.Single)
+	r.failures, r.repeat, r.lastAccepted = failures{}, 0, time.Now()
+	r.metrics.events.Add(float64(len(m.events)))
+	return nil
+}
+
+// planRetry chooses the next message after m has failed, and returns the pause before it.
+//
+// The relay first divides the page until one event is left. If that fails too, the receiver may
+// have committed a larger page whose response was lost, and then rejects every other page because
+// of its cursor. So the relay goes through all cuts, the largest first, until one is accepted.
+func (r *relay) planRetry(m *message, cause *cause) time.Duration {
+	cuts, f := r.state.Cuts, &r.failures
+	f.add(m, cause)
+	if cause == causeTimeout {
+		r.size.shrink(len(m.body))
+	}
+	if r.Single {
+		return f.backOff()
+	}
+	if i := slices.Index(cuts, m.entries); i > 0 { // Go on to the next smaller cut.
+		r.repeat = cuts[i-1]
+		if cause.content {
+			return dividePause
+		}
+		return f.backOff()
+	}
+	// Most failures pass, so an undivided page is first repeated with the same ID.
+	repeatFirst := f.count == 1 && len(cuts) == 1 && cause != causeTooLarge
+	if cause.content && m.entries > 1 && !repeatFirst { // Divide the smallest cut.
+		r.size.shrink(len(m.body))
+		r.repeat = 0
+		return dividePause
+	}
+	r.repeat = cuts[len(cuts)-1] // Begin again with the largest cut.
+	return f.backOff()
+}
+
+// passEmptyPage plans a page that ends with the first event, if only pages without events have
+// failed so far. A receiver that rejects those pages still gets its events.
+func (r *relay) passEmptyPage() {
+	s := &r.state
+	if first := s.firstEvent(); r.failures.count > 0 && first > 0 && !slices.Contains(s.Cuts, first+1) {
+		r.repeat = first + 1
+	}
+}
+
+func (r *relay) logFailure(m *message, cause *cause, resp *response, pause time.Duration) {
+	log := r.Logger.With("id", m.id, "events", len(m.events), "bytes", len(m.body), "attempt", r.failures.count,
+		"reason", cause.name, "error", resp.err, "retry_in", pause.Round(time.Millisecond), "advice", cause.advice)
+	switch {
+	case cause == causeCursor && len(m.events) <= 1:
+		log.Error("webhook failed; retrying; the receiver is at another cursor, so skipping does not help",
+			"receiver_cursor", cmp.Or(resp.cursor(), "unknown; send it in the header "+cursorHeader))
+	case cause.content && len(m.events) == 1:
+		log.Error("webhook failed; retrying; later events wait, so if only this event fails, skip it",
+			"event", m.events[0], "command", r.SkipCommand(m.events[0]))
+	case cause.content && len(m.events) == 0:
+		log.Warn("webhook failed; retrying; if the receiver rejects pages without events, correct it or pass --heartbeat 0")
+	case r.repeat == 0 && !r.Single:
+		log.Warn("webhook failed; sending a smaller page")
+	default:
+		log.Warn("webhook failed; retrying")
+	}
+}

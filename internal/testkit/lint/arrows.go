@@ -1,0 +1,310 @@
+package lint
+
+import (
+	"fmt"
+	"go/ast"
+	"slices"
+	"strings"
+)
+
+// module is the path of our own module: every import below it is ours.
+const module = "holdfast"
+
+// folders orders the top-level folders, lowest first. No file may import a package of a later
+// folder, and that includes tests and test support. So the folders cannot form a cycle, whatever
+// the other tables allow. A test that needs two folders belongs to the higher one.
+var folders = []string{
+	"internal", // tools that do not depend on orders or clusters
+	"client",   // below the server, because the command line and the server's tests use it
+	"stock",
+	"wal",
+	"storage",
+	"cluster",
+	"actors",
+	"api",
+	"bench",
+	"cmd",
+	"sdk", // above cmd, because its tests run the server
+}
+
+// libraries are the packages of internal that production code may import. The others serve tests.
+var libraries = []string{"internal/lograte", "internal/platform", "internal/share", "internal/vfs"}
+
+// standalone packages import nothing of this module, not even a library. Shops compile the client,
+// and a price depends only on its arguments.
+var standalone = map[string]bool{"client": true, "stock/pricing": true}
+
+// inStateMachine reports whether dir is a part of the state machine of a shard. These packages
+// import only each other, because the libraries have clocks and files (R1).
+func inStateMachine(dir string) bool {
+	return within(dir, "stock") && !within(dir, "stock/pricing") && !servesTests(dir)
+}
+
+// valuesOnly packages use the values of stock, but no requests or rules.
+var valuesOnly = []string{"storage", "storage/feed", "api/monitor", "cluster/meta", "cluster/membership", "cluster/peer", "cluster/raftgroup"}
+
+// restriction narrows what a directory may import from its own and lower folders. The longest
+// matching directory applies. Imports of internal are not affected.
+type restriction struct {
+	dir  string
+	only []string
+}
+
+// restrictions keep packages apart that the order of the folders would allow to meet. A directory
+// without a row may import all of its own and lower folders.
+var restrictions = []restriction{
+	{"stock", []string{"stock"}},
+	{"bench/sale", []string{"client", "stock"}}, // The audit ranks a draw as a buyer would.
+	{"wal", []string{"wal"}},                    // The log stores opaque entries.
+	{"storage", []string{"stock", "storage"}},
+	{"storage/pgtest", nil},
+	{"storage/mysqltest", nil},
+	{"wal/fusetest", nil},
+
+	{"cluster", []string{"stock", "wal", "cluster"}},
+	{"cluster/cart", []string{"stock", "cluster/cart"}},
+	{"cluster/meta", []string{"stock", "cluster/meta"}},
+	{"cluster/membership", []string{"stock", "cluster"}},
+	{"cluster/forward", []string{"stock", "cluster"}},
+
+	{"storage/feed", []string{"stock", "storage/feed"}},
+	{"cluster/feedreader", []string{"stock", "cluster/peer", "storage/feed"}},
+	{"cmd/holdfast/relay", []string{"client"}}, // The relay is an ordinary consumer of the HTTP API.
+
+	{"actors", []string{"stock", "storage/feed", "actors"}}, // Raft is behind the interface actors.Log.
+	{"api/monitor", []string{"stock", "cluster", "storage/feed", "actors", "api/monitor"}},
+	// The API takes only types from below. The node passes in the implementations.
+	{"api", []string{"client", "stock", "storage/feed", "cluster/cart", "cluster/feedreader", "cluster/meta", "api"}},
+
+	{"cmd/holdfast/node/simtest", []string{"stock", "wal", "storage", "cluster", "actors", "api/waitingroom", "bench/sale", "cmd/holdfast/node"}},
+	{"bench/load", nil},
+	{"bench/chart", nil},
+	{"sdk/conformance/godriver", []string{"client"}}, // A driver sees only what a shop sees.
+	{"sdk/examples", []string{"client"}},
+	{"sdk/examples/shop", []string{"client", "sdk/sdktest"}},
+}
+
+// containment restricts an external import to some directories and their subdirectories.
+type containment struct {
+	// imported is a path prefix; the longest match applies.
+	imported string
+	// code lists the directories that may import it; tests adds directories for test files.
+	code, tests []string
+}
+
+const (
+	everywhere = "."
+	example    = "sdk/examples/tickets" // a shop's program, not a part of Holdfast
+)
+
+var (
+	aboveCore = []string{"wal", "cluster", "actors", "client", "api", "storage", "bench", "cmd"}
+	serving   = []string{"client", "api", "bench", "cmd"}
+	anyTest   = []string{everywhere}
+)
+
+// contained lists all permitted third-party imports and the restricted standard packages.
+var contained = []containment{
+	{"net/http", append([]string{"sdk"}, serving...), aboveCore},
+	{"database/sql", []string{"storage", example}, []string{"bench", "cmd"}},
+	{"modernc.org/sqlite", []string{"storage", example}, []string{"bench", "cmd"}},
+	{"modernc.org/libc", []string{"storage"}, nil},
+	{"github.com/jackc/pgx/v5", []string{"storage", "bench/target"}, nil},
+	{"github.com/go-sql-driver/mysql", []string{"storage"}, nil},
+	{"github.com/asynkron/protoactor-go", []string{"actors"}, nil},
+	{"github.com/asynkron/protoactor-go/remote", nil, nil},
+	{"github.com/asynkron/protoactor-go/cluster", nil, nil},
+	{"github.com/asynkron/protoactor-go/persistence", nil, nil},
+	{"github.com/hashicorp/raft", []string{"cluster", "wal"}, nil},
+	{"github.com/hashicorp/go-hclog", []string{"cluster", "wal"}, nil},
+	{"github.com/go-analyze/charts", []string{"bench/chart"}, nil},
+	{"github.com/redis/go-redis/v9", []string{"bench/target"}, nil},
+	{"github.com/vmihailenco/msgpack/v5", []string{"stock", "cluster"}, []string{"stock", "cluster"}},
+	{"github.com/google/btree", []string{"stock"}, nil},
+	{"github.com/cespare/xxhash/v2", []string{everywhere}, nil},
+	{"github.com/HdrHistogram/hdrhistogram-go", []string{"bench", "cmd"}, aboveCore},
+	{"github.com/golang-jwt/jwt/v5", []string{"client", "api", "bench", "cmd"}, aboveCore},
+	{"github.com/google/uuid", []string{"api", "cluster", "cmd"}, aboveCore},
+	{"github.com/KimMachineGun/automemlimit", []string{"cmd"}, nil},
+	{"github.com/prometheus/client_golang", aboveCore, nil},
+	{"github.com/prometheus/client_golang/prometheus/promhttp", serving, nil},
+	{"github.com/prometheus/client_model", nil, aboveCore},
+	{"github.com/spf13/cobra", []string{"cmd"}, nil},
+	{"github.com/spf13/pflag", []string{"cmd"}, nil},
+	{"go.yaml.in/yaml/v3", []string{"api", "cmd"}, []string{"internal", "sdk"}},
+	{"go.opentelemetry.io/otel", []string{"api", "cmd"}, nil},
+	{"go.opentelemetry.io/proto/otlp", nil, []string{"api"}},
+	{"google.golang.org/protobuf", nil, []string{"api"}},
+	{"github.com/go-logr/logr", []string{"api"}, nil},
+	{"github.com/hanwen/go-fuse/v2", nil, []string{"wal"}},
+	{"github.com/getkin/kin-openapi", nil, []string{"api"}},
+	{"golang.org/x/sys", []string{"internal/platform", "internal/vfs", "wal", "storage", "cmd"}, aboveCore},
+	{"golang.org/x/net/http2", nil, []string{"api"}},
+	{"golang.org/x/sync", aboveCore, nil},
+	{"golang.org/x/time", []string{"api"}, nil},
+	{"golang.org/x/text", []string{"cmd"}, nil},
+	{"golang.org/x/term", []string{"cmd"}, nil},
+	{"github.com/standard-webhooks/standard-webhooks/libraries", []string{"client", "cmd"}, []string{example, "sdk"}},
+	{"github.com/chromedp", nil, []string{"internal/testkit/browsertest", "cmd"}},
+	{"go.uber.org/goleak", nil, anyTest},
+	{"pgregory.net/rapid", nil, anyTest},
+	{"github.com/rogpeppe/go-internal", nil, anyTest},
+	{"github.com/anishathalye/porcupine", nil, anyTest},
+}
+
+func checkArrows(t *Tree) []Finding {
+	var found []Finding
+	for _, f := range t.files {
+		if rankOf(f.dir) < 0 {
+			found = append(found, Finding{Path: f.path, Text: "package " + f.dir + " has no place in the order of folders"})
+			continue
+		}
+		for _, spec := range f.ast.Imports {
+			imported, ours := strings.CutPrefix(importPath(spec), module+"/")
+			if !ours {
+				continue
+			}
+			if reason := forbids(f, imported); reason != "" {
+				text := fmt.Sprintf("%s may not import %s: %s", f.dir, imported, reason)
+				found = append(found, Finding{Path: f.path, Line: f.line(spec), Text: text})
+			}
+		}
+	}
+	return found
+}
+
+// forbids returns why f may not import a package of this module, or "".
+func forbids(f *goFile, imported string) string {
+	production := !f.test && !servesTests(f.dir)
+	switch {
+	case imported == f.dir: // an external test
+		return ""
+	case rankOf(imported) > rankOf(f.dir):
+		return "the import runs upwards"
+	case production && standalone[f.dir]:
+		return "the package stands alone"
+	case production && inStateMachine(f.dir) && !inStateMachine(imported):
+		return "the state machine stands alone"
+	case production && imported == "stock/ledger" && slices.Contains(valuesOnly, f.dir):
+		return "the package needs only the values of stock"
+	case production && servesTests(imported):
+		return "it serves tests"
+	case within(imported, "internal"):
+		if production && !slices.Contains(libraries, imported) {
+			return "it serves tests"
+		}
+		return ""
+	}
+	row, restricted := restrictionOf(f.dir)
+	if restricted && !slices.ContainsFunc(row.only, func(dir string) bool { return within(imported, dir) }) {
+		return "see the restriction of " + row.dir
+	}
+	return ""
+}
+
+// rankOf returns the index of a directory's top-level folder in folders, or -1.
+func rankOf(dir string) int {
+	folder, _, _ := strings.Cut(dir, "/")
+	return slices.Index(folders, folder)
+}
+
+func checkContained(t *Tree) []Finding {
+	var found []Finding
+	for _, f := range t.files {
+		for _, spec := range f.ast.Imports {
+			if text := escapes(f, spec); text != "" {
+				found = append(found, Finding{Path: f.path, Line: f.line(spec), Text: text})
+			}
+		}
+	}
+	return found
+}
+
+func escapes(f *goFile, spec *ast.ImportSpec) string {
+	imported := importPath(spec)
+	if imported == module || within(imported, module) {
+		return ""
+	}
+	row, listed := containmentOf(imported)
+	if !listed {
+		if first, _, _ := strings.Cut(imported, "/"); strings.Contains(first, ".") {
+			return imported + " is not in the table of third parties"
+		}
+		return "" // the standard library
+	}
+	allowed := row.code
+	if f.test || servesTests(f.dir) {
+		allowed = slices.Concat(row.code, row.tests)
+	}
+	if slices.ContainsFunc(allowed, func(dir string) bool { return dir == everywhere || within(f.dir, dir) }) {
+		return ""
+	}
+	return fmt.Sprintf("%s may not import %s", f.dir, imported)
+}
+
+func restrictionOf(dir string) (restriction, bool) {
+	best, known := restriction{}, false
+	for _, r := range restrictions {
+		if within(dir, r.dir) && len(r.dir) > len(best.dir) {
+			best, known = r, true
+		}
+	}
+	return best, known
+}
+
+func containmentOf(imported string) (containment, bool) {
+	best, known := containment{}, false
+	for _, c := range contained {
+		if within(imported, c.imported) && len(c.imported) > len(best.imported) {
+			best, known = c, true
+		}
+	}
+	return best, known
+}
+
+// servesTests reports whether dir is a test support package.
+func servesTests(dir string) bool { return strings.HasSuffix(dir, "test") }
+
+// within reports whether a path is dir or lies below it.
+func within(p, dir string) bool { return p == dir || strings.HasPrefix(p, dir+"/") }
+
+// Import groups, in order.
+const (
+	importStd = iota
+	importThird
+	importOurs
+)
+
+func importGroup(name string) int {
+	first, _, _ := strings.Cut(name, "/")
+	switch {
+	case within(name, module):
+		return importOurs
+	case strings.Contains(first, "."):
+		return importThird
+	}
+	return importStd
+}
+
+// checkImports requires imports in three groups with a blank line between: the standard library,
+// third parties, ours.
+func checkImports(t *Tree) []Finding {
+	var found []Finding
+	for _, f := range t.files {
+		var before *ast.ImportSpec
+		for _, spec := range f.ast.Imports {
+			if before != nil {
+				was, is := importGroup(importPath(before)), importGroup(importPath(spec))
+				adjacent := f.endLine(before)+1 == f.line(spec)
+				switch {
+				case is < was:
+					found = append(found, Finding{Path: f.path, Line: f.line(spec), Text: "import order is standard library, third parties, ours"})
+				case is > was && adjacent:
+					found = append(found, Finding{Path: f.path, Line: f.line(spec), Text: "no blank line before another group of imports"})
+				}
+			}
+			before = spec
+		}
+	}
+	return found
+}

@@ -1,0 +1,55 @@
+package shop
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"holdfast/internal/testkit/docstest"
+)
+
+// quotes lists the code that the guides show. The section of a quote is "shop's " and its name.
+var quotes = []struct {
+	page, name, file string
+	// declarations has a part of each quoted top-level statement.
+	declarations []string
+}{
+	{"docs/sdks.md", "client", "config.js", []string{"new Holdfast("}},
+	{"docs/sdks.md", "offer", "checkout.js", []string{"function makeOffer("}},
+	{"docs/sdks.md", "buy", "checkout.js", []string{"function buy("}},
+	{"docs/sdks.md", "place", "checkout.js", []string{"function place(", "function record("}},
+	{"docs/sdks.md", "recovery", "checkout.js", []string{"function resolve(", "function abandon("}},
+	{"docs/payments.md", "webhook", "payments.js", []string{"webhook.post("}},
+	{"docs/feed.md", "consumer", "feed.js", []string{"function followFeed(", "function apply("}},
+	{"docs/waiting-room.md", "identity token", "queue.js", []string{"function sendToQueue("}},
+	{"docs/waiting-room.md", "turn", "queue.js", []string{"function takeTurn("}},
+}
+
+// The guides show the code that TestShop runs.
+func TestDocsQuoteTheShop(t *testing.T) {
+	for _, q := range quotes {
+		all := statements(docstest.Read(t, "sdk/examples/shop/"+q.file))
+		var code []string
+		for _, declaration := range q.declarations {
+			i := slices.IndexFunc(all, func(statement string) bool { return strings.Contains(statement, declaration) })
+			if i < 0 {
+				t.Fatalf("%s lacks %q", q.file, declaration)
+			}
+			code = append(code, all[i])
+		}
+		docstest.Section(t, q.page, "shop's "+q.name, "\n```js\n"+strings.Join(code, "\n\n")+"\n```\n\n")
+	}
+}
+
+// statements splits source code at the blank lines between its top-level statements.
+func statements(source string) []string {
+	var all []string
+	for paragraph := range strings.SplitSeq(strings.TrimSpace(source), "\n\n") {
+		if strings.HasPrefix(paragraph, " ") {
+			all[len(all)-1] += "\n\n" + paragraph
+		} else {
+			all = append(all, paragraph)
+		}
+	}
+	return all
+}
