@@ -10,7 +10,7 @@
 // Admission only filters out commands that would be refused. Apply makes the decision, with the
 // same code on leaders and followers.
 //
-// Invariants (the rule numbers refer to docs/protocol.md):
+// Invariants (the rule numbers refer to docs/design/protocol.md):
 //   - Every request gets exactly one reply. "Not executed" means that the log will never execute
 //     it.
 //   - No reply is based on commands that are only in flight (R9 to R11).

@@ -12,7 +12,7 @@ info:
   description: |
     The public listener serves orders. The admin listener serves SKUs and cluster operations.
     The waiting-room listener serves queues and availability to browsers, without API keys.
-    See docs/api.md in the repository for a guide.
+    See docs/reference/api.md in the repository for a guide.
 
     2xx means executed and durable. 307, 4xx and 503 mean not executed. After 500, 504 or a lost
     response the outcome is unknown: retry with the same idempotency key.
@@ -943,7 +943,7 @@ paths:
       operationId: getDraw
       summary: Get the draw of a ranked SKU, with a page of its entries
       description: >-
-        The draw has no user names, so it can be published. docs/allocation.md has the program that
+        The draw has no user names, so it can be published. docs/guides/allocation.md has the program that
         verifies it. A page may be short, so continue until next_cursor is absent. A SKU that is not
         ranked gets invalid_state.
       tags: [skus]
@@ -1630,7 +1630,7 @@ webhooks:
       description: |
         `holdfast feed relay` posts the pages in order and at least once, as Standard Webhooks.
         Verify the signature over the raw body. Then store `next_cursor` in the same transaction as
-        the effect of the events. A page without events only moves the cursor. See docs/webhooks.md.
+        the effect of the events. A page without events only moves the cursor. See docs/guides/webhooks.md.
       tags: [webhooks]
       security: []
       parameters: &signed
@@ -1682,7 +1682,7 @@ components:
       scheme: bearer
       description: |
         The role order grants the public listener. The roles view and read grant some queries of the
-        admin listener; see docs/security.md. The role admin grants everything.
+        admin listener; see docs/operating/security.md. The role admin grants everything.
 
         A shadow key sees and changes only shadow SKUs, and no other key sees them. On the admin
         listener, it may use only the paths under /v1/skus.
@@ -3172,7 +3172,7 @@ components:
       type: string
       enum: [created, updated, unchanged]
     ProblemCode:
-      description: The cause of a problem. docs/api.md has the next step for each code.
+      description: The cause of a problem. docs/reference/api.md has the next step for each code.
       type: string
       enum:
         [malformed_json, duplicate_field, unknown_field, missing_field, invalid_value, bad_path,

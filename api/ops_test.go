@@ -291,7 +291,7 @@ func fullProblem(code stock.Code) (p *problem, fields []string) {
 
 var memberName = regexp.MustCompile(`,"(\w+)":`)
 
-// Every error code has a complete problem type, and the reference in docs/api.md is up to date.
+// Every error code has a complete problem type, and the reference in docs/reference/api.md is up to date.
 func TestDocsOfCodes(t *testing.T) {
 	var rows [][]string
 	for code := range numCodes {
@@ -320,7 +320,7 @@ func TestDocsOfCodes(t *testing.T) {
 	}
 	slices.SortFunc(rows, slices.Compare)
 	header := []string{"status", "code", "meaning", "retryable", "next step", "extra fields"}
-	docstest.Section(t, "docs/api.md", "codes", docstest.Table(header, rows))
+	docstest.Section(t, "docs/reference/api.md", "codes", docstest.Table(header, rows))
 }
 
 func TestProblemSizeIsBounded(t *testing.T) {

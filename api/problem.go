@@ -60,7 +60,7 @@ type problemType struct {
 	next        string // the client's next step, in Markdown; it appears only in the reference
 }
 
-// problemTypes also generates the reference in docs/api.md; run make docs after a change.
+// problemTypes also generates the reference in docs/reference/api.md; run make docs after a change.
 var problemTypes = [numCodes]problemType{
 	diverted: {307, "diverted", "Diverted", "Nothing was executed. Send this order and all its retries to Location.",
 		"Repeat the request at `Location`."},

@@ -1,4 +1,4 @@
-// This file separates rehearsals from real sales (docs/security.md). Authentication selects one of
+// This file separates rehearsals from real sales (docs/operating/security.md). Authentication selects one of
 // two scopes, and handlers reach the Core, the queues and the counters only through it.
 //
 // Invariants:

@@ -1,6 +1,6 @@
 // Package api serves Holdfast's HTTP API: orders on the public listener, SKUs and operations on the
 // admin listener, queue tickets for browsers on the waiting-room listener. The contract is
-// openapi.yaml; docs/api.md explains it.
+// openapi.yaml; docs/reference/api.md explains it.
 //
 // Start reading at router.ServeHTTP. It finds the route, authorizes the caller and calls a handler
 // such as request.placeOrder. A handler decodes the input, calls the Core and encodes the outcome.

@@ -20,7 +20,7 @@ import (
 	"holdfast/stock/ledger"
 )
 
-// The tests of this file belong to the table of shared resources in docs/security.md.
+// The tests of this file belong to the table of shared resources in docs/operating/security.md.
 
 const liveRequest = "GET /livez HTTP/1.1\r\nHost: h\r\n\r\n"
 

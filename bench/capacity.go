@@ -22,7 +22,7 @@ const (
 	atOther    = "other" // a node without a replica
 )
 
-// Capacity measures what an order and a refusal cost, which is the basis of docs/capacity.md. It
+// Capacity measures what an order and a refusal cost, which is the basis of docs/operating/capacity.md. It
 // may return the finished trials together with an error.
 func Capacity(ctx context.Context, cfg StudyConfig) (*Study, error) {
 	roles := Part{Name: "roles", DurationS: 1}

@@ -12,7 +12,7 @@ import (
 	"holdfast/internal/testkit/docstest"
 )
 
-// Assumptions that the text of docs/capacity.md states.
+// Assumptions that the text of docs/operating/capacity.md states.
 const (
 	utilization    = 0.6
 	plannedLatency = 0.05 // seconds
@@ -120,7 +120,7 @@ func TestDocsCapacityFollowsTheResult(t *testing.T) {
 		"conditions": c.conditions(), "roles": c.rolesTable(), "flush": c.flushTable(), "delays": c.delaysTable(),
 		"example": c.example(), "projection": c.projection(), "crowds": c.crowds(), "limit": c.limit(),
 	} {
-		docstest.Section(t, "docs/capacity.md", name, text)
+		docstest.Section(t, "docs/operating/capacity.md", name, text)
 	}
 }
 

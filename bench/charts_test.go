@@ -18,7 +18,7 @@ func readPublished[T any](t *testing.T, name string) *T {
 	return result
 }
 
-// The tests of the charts share docs/benchmarks.md, so they do not run in parallel.
+// The tests of the charts share docs/reference/benchmarks.md, so they do not run in parallel.
 func TestDocsChartOfTheComparison(t *testing.T) {
 	svg, alt, err := readPublished[Comparison](t, "compare.json").chart()
 	if err != nil || svg == "" {
@@ -26,7 +26,7 @@ func TestDocsChartOfTheComparison(t *testing.T) {
 	}
 	docstest.File(t, "docs/images/compare.svg", svg)
 	docstest.Section(t, "README.md", "chart of the comparison", "\n!["+alt+"](docs/images/compare.svg)\n\n")
-	docstest.Section(t, "docs/benchmarks.md", "chart of the comparison", "\n!["+alt+"](images/compare.svg)\n\n")
+	docstest.Section(t, "docs/reference/benchmarks.md", "chart of the comparison", "\n!["+alt+"](images/compare.svg)\n\n")
 }
 
 func TestDocsChartOfASustainedRun(t *testing.T) {
@@ -40,7 +40,7 @@ func TestDocsChartOfASustainedRun(t *testing.T) {
 		t.Fatal(err)
 	}
 	docstest.File(t, "docs/images/sustained.svg", svg)
-	docstest.Section(t, "docs/benchmarks.md", "chart of a sustained run", "\n!["+alt+"](images/sustained.svg)\n\n")
+	docstest.Section(t, "docs/reference/benchmarks.md", "chart of a sustained run", "\n!["+alt+"](images/sustained.svg)\n\n")
 }
 
 func TestComparisonReportDrawsTheMainRatios(t *testing.T) {

@@ -21,7 +21,7 @@ var (
 	ErrNotUTF8 = errors.New("client: text is not valid UTF-8")
 )
 
-// Problem is an error response. docs/api.md lists the optional fields of each code.
+// Problem is an error response. docs/reference/api.md lists the optional fields of each code.
 type Problem struct {
 	Type      string `json:"type"`
 	Title     string `json:"title"`

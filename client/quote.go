@@ -1,5 +1,5 @@
 // This file prices a cart and orders it. Two calls with one key can get different quotes, so these
-// rules keep them from placing two orders (docs/conformance.md, rule 12):
+// rules keep them from placing two orders (docs/design/conformance.md, rule 12):
 //
 //   - The coordinator is one of the caller's SKUs, so it does not depend on the quote.
 //   - A purchase has a fixed sequence of keys, and uses a key only if all earlier keys are fenced.

@@ -4,7 +4,7 @@
 #   deploy/secrets.sh && COMMIT=$(git rev-parse HEAD) docker compose -f deploy/compose-cluster.yaml up -d --build --wait
 #
 # Ports are bound to loopback: n1 8080 and 8081, n2 8180 and 8181, n3 8280 and 8281. See
-# docs/operating-cluster.md.
+# docs/tutorials/cluster.md.
 name: holdfast-cluster
 
 x-node: &node

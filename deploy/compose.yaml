@@ -2,7 +2,7 @@
 #
 #   deploy/secrets.sh && COMMIT=$(git rev-parse HEAD) docker compose -f deploy/compose.yaml up -d --build --wait
 #
-# Ports are bound to loopback. See docs/monitoring.md.
+# Ports are bound to loopback. See docs/operating/monitoring.md.
 name: holdfast
 
 services:

@@ -28,7 +28,7 @@ func TestDocsOfSKUSettings(t *testing.T) {
 		})
 	}
 	header := []string{"setting", "flag", "default", "range", "can change", "in SQL", "meaning"}
-	docstest.Section(t, "docs/api.md", "sku settings", docstest.Table(header, rows))
+	docstest.Section(t, "docs/reference/api.md", "sku settings", docstest.Table(header, rows))
 }
 
 func yesOrNo(b bool) string {
@@ -52,5 +52,5 @@ func TestDocsOfEventTypes(t *testing.T) {
 		}
 		rows = append(rows, []string{"`" + info.Name + "`", info.Help, strings.Join(data, ", ")})
 	}
-	docstest.Section(t, "docs/feed.md", "event types", docstest.Table([]string{"type", "meaning", "data"}, rows))
+	docstest.Section(t, "docs/guides/feed.md", "event types", docstest.Table([]string{"type", "meaning", "data"}, rows))
 }

@@ -128,7 +128,7 @@ func TestAuditNeedsTheFile(t *testing.T) {
 // Shards flush independently, so the guide's query must wait for the last row of a cart.
 func TestDocumentedQueryShipsOnlyWholeCarts(t *testing.T) {
 	t.Parallel()
-	guide, err := os.ReadFile("../docs/storage.md")
+	guide, err := os.ReadFile("../docs/guides/storage.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -121,7 +121,7 @@ func TestAnEncodingThatCannotHoldNamesIsRefused(t *testing.T) {
 	}
 }
 
-// leastPrivileges returns the grants listed in docs/storage.md.
+// leastPrivileges returns the grants listed in docs/guides/storage.md.
 func leastPrivileges(schema, role string) []string {
 	return []string{
 		"grant usage on schema " + schema + " to " + role,

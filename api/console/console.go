@@ -1,7 +1,7 @@
 // Package console holds the web console: static files that show a sale and call the admin API.
 //
 // The files are plain ES modules without a build step. Start reading at static/app.js, which polls
-// /v1/watch and passes the result to the views. docs/console.md describes the panels.
+// /v1/watch and passes the result to the views. docs/operating/console.md describes the panels.
 //
 // Invariants:
 //

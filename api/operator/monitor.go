@@ -13,7 +13,7 @@ import (
 	"holdfast/client"
 )
 
-// AuditEntry is a record of a node's audit log; see docs/security.md.
+// AuditEntry is a record of a node's audit log; see docs/operating/security.md.
 type AuditEntry struct {
 	Node      string    `json:"node"`
 	Time      time.Time `json:"time"`

@@ -18,7 +18,7 @@ type hints struct {
 	leader, voters []byte
 }
 
-// router follows the hints like package client; see docs/ordering.md. A hint selects only among
+// router follows the hints like package client; see docs/guides/ordering.md. A hint selects only among
 // the listeners of the target, so a target with one listener sends everything there.
 type router struct {
 	pools    []*connPool

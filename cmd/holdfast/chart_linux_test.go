@@ -122,7 +122,7 @@ func renderChart(t *testing.T, release, values string, flags ...string) map[stri
 
 // chartGuide returns the code blocks of the guide that contain a text.
 func chartGuide(t *testing.T, text string) (code string) {
-	page := docstest.Read(t, "docs/operating-kubernetes.md")
+	page := docstest.Read(t, "docs/operating/kubernetes.md")
 	for _, match := range regexp.MustCompile("(?s)```\\w+\n(.*?)```").FindAllStringSubmatch(page, -1) {
 		if strings.Contains(match[1], text) {
 			code += match[1]

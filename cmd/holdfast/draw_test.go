@@ -94,7 +94,7 @@ func guideProgram(t *testing.T) programRunner {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, source, _ := strings.Cut(docstest.Read(t, "docs/allocation.md"), "```python\n")
+	_, source, _ := strings.Cut(docstest.Read(t, "docs/guides/allocation.md"), "```python\n")
 	source, _, _ = strings.Cut(source, "```")
 	return func(t *testing.T, export string) (string, bool) {
 		file := filepath.Join(t.TempDir(), "draw.json")

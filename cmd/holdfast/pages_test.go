@@ -33,19 +33,19 @@ var testedPages = []struct {
 	// example is a package that is built into bin.
 	example string
 }{
-	{page: "docs/feed.md", needs: [][2]string{{"sqlite3", "sqlite3"}}, guide: true, example: "holdfast/sdk/examples/tickets"},
-	{page: "docs/webhooks.md", needs: [][2]string{{"sqlite3", "sqlite3"}, {"openssl", "openssl"}}, guide: true, example: "holdfast/sdk/examples/tickets"},
-	{page: "docs/ordering.md", needs: [][2]string{{"curl", "curl"}}, guide: true},
-	{page: "docs/catalogue.md", needs: [][2]string{{"curl", "curl"}, {"cut", "coreutils"}}, guide: true},
-	{page: "docs/carts.md", needs: [][2]string{{"curl", "curl"}, {"cut", "coreutils"}, {"awk", "mawk"}}, guide: true},
-	{page: "docs/promotions.md", needs: [][2]string{{"curl", "curl"}, {"jq", "jq"}}, guide: true},
-	{page: "docs/rehearsal.md", needs: [][2]string{{"jq", "jq"}}, guide: true},
-	{page: "docs/payments.md", needs: [][2]string{{"awk", "mawk"}}, guide: true},
-	{page: "docs/waiting-room.md", needs: [][2]string{{"curl", "curl"}, {"sed", "sed"}}, guide: true},
-	{page: "docs/allocation.md", needs: [][2]string{{"curl", "curl"}, {"awk", "mawk"}, {"sed", "sed"}}, guide: true},
-	{page: "docs/operating-cluster.md", needs: [][2]string{{"sed", "sed"}}, loose: true},
-	{page: "docs/operating-sites.md", needs: [][2]string{{"sed", "sed"}}, loose: true},
-	{page: "docs/start.md", needs: [][2]string{{"curl", "curl"}, {"sqlite3", "sqlite3"}, {"openssl", "openssl"}, {"psql", "postgresql-client"},
+	{page: "docs/guides/feed.md", needs: [][2]string{{"sqlite3", "sqlite3"}}, guide: true, example: "holdfast/sdk/examples/tickets"},
+	{page: "docs/guides/webhooks.md", needs: [][2]string{{"sqlite3", "sqlite3"}, {"openssl", "openssl"}}, guide: true, example: "holdfast/sdk/examples/tickets"},
+	{page: "docs/guides/ordering.md", needs: [][2]string{{"curl", "curl"}}, guide: true},
+	{page: "docs/guides/catalogue.md", needs: [][2]string{{"curl", "curl"}, {"cut", "coreutils"}}, guide: true},
+	{page: "docs/tutorials/carts.md", needs: [][2]string{{"curl", "curl"}, {"cut", "coreutils"}, {"awk", "mawk"}}, guide: true},
+	{page: "docs/guides/promotions.md", needs: [][2]string{{"curl", "curl"}, {"jq", "jq"}}, guide: true},
+	{page: "docs/operating/rehearsal.md", needs: [][2]string{{"jq", "jq"}}, guide: true},
+	{page: "docs/guides/payments.md", needs: [][2]string{{"awk", "mawk"}}, guide: true},
+	{page: "docs/guides/waiting-room.md", needs: [][2]string{{"curl", "curl"}, {"sed", "sed"}}, guide: true},
+	{page: "docs/guides/allocation.md", needs: [][2]string{{"curl", "curl"}, {"awk", "mawk"}, {"sed", "sed"}}, guide: true},
+	{page: "docs/tutorials/cluster.md", needs: [][2]string{{"sed", "sed"}}, loose: true},
+	{page: "docs/operating/sites.md", needs: [][2]string{{"sed", "sed"}}, loose: true},
+	{page: "docs/tutorials/start.md", needs: [][2]string{{"curl", "curl"}, {"sqlite3", "sqlite3"}, {"openssl", "openssl"}, {"psql", "postgresql-client"},
 		{"prometheus", "prometheus"}, {"promtool", "prometheus"}}, databases: true},
 }
 

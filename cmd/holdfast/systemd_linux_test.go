@@ -236,7 +236,7 @@ func TestUnitSettings(t *testing.T) {
 		t.Errorf("exit code %d: %s", code, text)
 	}
 	if !strings.Contains(unit, "\nTimeoutStopSec=60\n") || !strings.Contains(unit, "\nRestartPreventExitStatus=2 4\n") {
-		t.Error("the stop timeout or the exit codes differ from docs/operating.md")
+		t.Error("the stop timeout or the exit codes differ from docs/operating/node.md")
 	}
 }
 

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Creates the role and schema of docs/storage.md. The PostgreSQL image runs it once.
+# Creates the role and schema of docs/guides/storage.md. The PostgreSQL image runs it once.
 set -eu
 password=$(cat /run/secrets/holdfast.password)
 psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --set "password=$password" --username "$POSTGRES_USER" --dbname "$POSTGRES_DB" <<'SQL'

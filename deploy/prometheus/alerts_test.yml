@@ -21,7 +21,7 @@ tests:
             exp_annotations:
               summary: "Holdfast n1: is not ready"
               description: "The node has been unready or unreachable for a minute."
-              runbook: docs/monitoring.md#holdfastnotready
+              runbook: docs/operating/monitoring.md#holdfastnotready
   - name: HoldfastNotReady does not fire
     interval: 30s
     input_series:
@@ -49,7 +49,7 @@ tests:
             exp_annotations:
               summary: "Holdfast: shard 1 has no leader"
               description: "No node has led the shard for half a minute: its SKUs are not sold. Shard 0 is the meta group: only membership changes are blocked."
-              runbook: docs/monitoring.md#holdfastnoleader
+              runbook: docs/operating/monitoring.md#holdfastnoleader
   - name: HoldfastNoLeader does not fire
     interval: 30s
     input_series:
@@ -78,7 +78,7 @@ tests:
             exp_annotations:
               summary: "Holdfast n1: shard 2 replica is down"
               description: "The replica failed and has been down for a minute."
-              runbook: docs/monitoring.md#holdfastreplicadown
+              runbook: docs/operating/monitoring.md#holdfastreplicadown
   - name: HoldfastReplicaDown does not fire
     interval: 30s
     input_series:
@@ -108,7 +108,7 @@ tests:
             exp_annotations:
               summary: "Holdfast n1: its disk is slow"
               description: "The p99 of fsync exceeds 50 ms, which delays orders."
-              runbook: docs/monitoring.md#holdfastfsyncslow
+              runbook: docs/operating/monitoring.md#holdfastfsyncslow
   - name: HoldfastFsyncSlow does not fire
     interval: 30s
     input_series:
@@ -142,7 +142,7 @@ tests:
             exp_annotations:
               summary: "Holdfast n1: disk stalled"
               description: "An fsync took over a second in the last ten minutes. The node exits at disk-stall-exit."
-              runbook: docs/monitoring.md#holdfastdiskstalled
+              runbook: docs/operating/monitoring.md#holdfastdiskstalled
   - name: HoldfastDiskStalled does not fire
     interval: 30s
     input_series:
@@ -174,7 +174,7 @@ tests:
             exp_annotations:
               summary: "Holdfast n1: its log is nearly full"
               description: "The log takes more than 80 % of wal-soft-bytes, above which nothing is admitted; at wal-hard-bytes the process ends."
-              runbook: docs/monitoring.md#holdfastlognearlyfull
+              runbook: docs/operating/monitoring.md#holdfastlognearlyfull
   - name: HoldfastLogNearlyFull does not fire
     interval: 30s
     input_series:
@@ -204,7 +204,7 @@ tests:
             exp_annotations:
               summary: "Holdfast n1: its memory is nearly full"
               description: "More than 80 % of memory-limit is in use. At 90 % the shards with a vote on this node admit no new orders."
-              runbook: docs/monitoring.md#holdfastmemorynearlyfull
+              runbook: docs/operating/monitoring.md#holdfastmemorynearlyfull
   - name: HoldfastMemoryNearlyFull does not fire
     interval: 30s
     input_series:
@@ -243,7 +243,7 @@ tests:
             exp_annotations:
               summary: "Holdfast n1: sold orders left memory early"
               description: "Memory is short. Returns and repeated payments for the evicted orders get 404."
-              runbook: docs/monitoring.md#holdfastsoldordersevicted
+              runbook: docs/operating/monitoring.md#holdfastsoldordersevicted
   - name: HoldfastSoldOrdersEvicted does not fire
     interval: 30s
     input_series:
@@ -269,7 +269,7 @@ tests:
             exp_annotations:
               summary: "Holdfast n1: snapshots fail"
               description: "More than one snapshot failed within an hour. The log cannot be truncated."
-              runbook: docs/monitoring.md#holdfastsnapshotfailing
+              runbook: docs/operating/monitoring.md#holdfastsnapshotfailing
   - name: HoldfastSnapshotFailing does not fire
     interval: 30s
     input_series:
@@ -298,7 +298,7 @@ tests:
             exp_annotations:
               summary: "Holdfast n1: postgres is behind"
               description: "A change has waited for storage for more than a minute. Sales continue; memory grows."
-              runbook: docs/monitoring.md#holdfastflushlag
+              runbook: docs/operating/monitoring.md#holdfastflushlag
   - name: HoldfastFlushLag does not fire
     interval: 30s
     input_series:
@@ -325,7 +325,7 @@ tests:
             exp_annotations:
               summary: "Holdfast n1: postgres cannot be written, or is far behind"
               description: "For two minutes, every flush has failed or the backlog has been full. Sales continue; memory grows."
-              runbook: docs/monitoring.md#holdfastsinkfailing
+              runbook: docs/operating/monitoring.md#holdfastsinkfailing
   - name: HoldfastSinkFailing does not fire
     interval: 30s
     input_series:
@@ -352,7 +352,7 @@ tests:
             exp_annotations:
               summary: "Holdfast n1: requests run into max-pending"
               description: "More than one request a second has been refused as overloaded for two minutes."
-              runbook: docs/monitoring.md#holdfastoverloaded
+              runbook: docs/operating/monitoring.md#holdfastoverloaded
   - name: HoldfastOverloaded does not fire
     interval: 30s
     input_series:
@@ -378,7 +378,7 @@ tests:
             exp_annotations:
               summary: "Holdfast n1: lines of a cart do not follow their order"
               description: "A SKU has not acknowledged the decision of a cart for over a minute."
-              runbook: docs/monitoring.md#holdfastcartunresolved
+              runbook: docs/operating/monitoring.md#holdfastcartunresolved
   - name: HoldfastCartUnresolved does not fire
     interval: 30s
     input_series:
@@ -404,7 +404,7 @@ tests:
             exp_annotations:
               summary: "Holdfast n1: users wait while stock is idle"
               description: "A SKU with a queue has had available units but no lasting order for over a minute."
-              runbook: docs/monitoring.md#holdfastqueueidlestock
+              runbook: docs/operating/monitoring.md#holdfastqueueidlestock
   - name: HoldfastQueueIdleStock does not fire
     interval: 30s
     input_series:
@@ -434,7 +434,7 @@ tests:
             exp_annotations:
               summary: "Holdfast n1: holds are released late"
               description: "The p99 of release lag exceeds 100 ms. The promise is 50 ms."
-              runbook: docs/monitoring.md#holdfastreleaselag
+              runbook: docs/operating/monitoring.md#holdfastreleaselag
   - name: HoldfastReleaseLag does not fire
     interval: 30s
     input_series:
@@ -464,7 +464,7 @@ tests:
             exp_annotations:
               summary: "Holdfast n1: outcomes are unknown"
               description: "Clients got outcome_unknown in the last five minutes; they must retry with the same key."
-              runbook: docs/monitoring.md#holdfastunknownoutcomes
+              runbook: docs/operating/monitoring.md#holdfastunknownoutcomes
   - name: HoldfastUnknownOutcomes does not fire
     interval: 30s
     input_series:
@@ -495,7 +495,7 @@ tests:
             exp_annotations:
               summary: "Holdfast n1: its clock does not agree with the log"
               description: "Log time and the machine's clock differ by more than half of max-clock-skew. A restart may be refused."
-              runbook: docs/monitoring.md#holdfastclockskew
+              runbook: docs/operating/monitoring.md#holdfastclockskew
   - name: HoldfastClockSkew does not fire
     interval: 30s
     input_series:
@@ -523,7 +523,7 @@ tests:
             exp_annotations:
               summary: "Holdfast n1: the audit log cannot be written"
               description: "Administrative changes are refused until a line can be written again. Orders are not."
-              runbook: docs/monitoring.md#holdfastauditlogfailing
+              runbook: docs/operating/monitoring.md#holdfastauditlogfailing
   - name: HoldfastAuditLogFailing does not fire
     interval: 30s
     input_series:
@@ -549,7 +549,7 @@ tests:
             exp_annotations:
               summary: "Holdfast n1: its certificate expires within two weeks"
               description: "Clients reject an expired certificate. Replace it and send SIGHUP."
-              runbook: docs/monitoring.md#holdfastcertificateexpiring
+              runbook: docs/operating/monitoring.md#holdfastcertificateexpiring
   - name: HoldfastCertificateExpiring does not fire
     interval: 30s
     input_series:
@@ -579,7 +579,7 @@ tests:
             exp_annotations:
               summary: "Holdfast: search is far behind the change feed"
               description: "The reader's lag exceeds half of the feed's retention. Its cursor will expire."
-              runbook: docs/monitoring.md#holdfastfeedreaderbehind
+              runbook: docs/operating/monitoring.md#holdfastfeedreaderbehind
   - name: HoldfastFeedReaderBehind does not fire
     interval: 30s
     input_series: # The reader has moved from n1 to n2.
@@ -609,7 +609,7 @@ tests:
             exp_annotations:
               summary: "Holdfast n1: restart loop"
               description: "The process started more than twice within 15 minutes."
-              runbook: docs/monitoring.md#holdfastrestarting
+              runbook: docs/operating/monitoring.md#holdfastrestarting
   - name: HoldfastRestarting does not fire
     interval: 30s
     input_series:
@@ -637,7 +637,7 @@ tests:
             exp_annotations:
               summary: "Holdfast n1: panic"
               description: "A request or a replica failed with an internal error within 15 minutes."
-              runbook: docs/monitoring.md#holdfastpanic
+              runbook: docs/operating/monitoring.md#holdfastpanic
   - name: HoldfastPanic does not fire
     interval: 30s
     input_series:
@@ -665,7 +665,7 @@ tests:
             exp_annotations:
               summary: "Holdfast n1: a SKU is frozen: its counters do not add up"
               description: "An invariant of a SKU did not hold, and all changes of it are refused. Nothing more of it is sold."
-              runbook: docs/monitoring.md#holdfastskubroken
+              runbook: docs/operating/monitoring.md#holdfastskubroken
   - name: HoldfastSKUBroken does not fire
     interval: 30s
     input_series:
@@ -690,7 +690,7 @@ tests:
             exp_annotations:
               summary: "Holdfast: a draw waits for its public value"
               description: "The entry period ended over ten minutes ago. Without the value, all entries lose at closes_at."
-              runbook: docs/monitoring.md#holdfastdrawwaiting
+              runbook: docs/operating/monitoring.md#holdfastdrawwaiting
   - name: HoldfastDrawWaiting does not fire
     interval: 30s
     input_series:
@@ -715,7 +715,7 @@ tests:
             exp_annotations:
               summary: "Holdfast: a SKU has frozen itself"
               description: "A SKU exceeded a limit of its setting auto_freeze, and refuses new orders. Holds can still be paid."
-              runbook: docs/monitoring.md#holdfastskuautofrozen
+              runbook: docs/operating/monitoring.md#holdfastskuautofrozen
   - name: HoldfastSKUAutoFrozen does not fire
     interval: 30s
     input_series:
@@ -740,7 +740,7 @@ tests:
             exp_annotations:
               summary: "Holdfast: a SKU has a shortfall"
               description: "A stock count found fewer units than are held or sold. Holds can still be paid."
-              runbook: docs/monitoring.md#holdfastshortfall
+              runbook: docs/operating/monitoring.md#holdfastshortfall
   - name: HoldfastShortfall does not fire
     interval: 30s
     input_series:
@@ -767,7 +767,7 @@ tests:
             exp_annotations:
               summary: "Holdfast: 1 nodes are unreachable"
               description: "A node of the cluster has not answered for two minutes. Fault tolerance is reduced."
-              runbook: docs/monitoring.md#holdfastnodeunreachable
+              runbook: docs/operating/monitoring.md#holdfastnodeunreachable
   - name: HoldfastNodeUnreachable does not fire
     interval: 30s
     input_series:
@@ -793,7 +793,7 @@ tests:
             exp_annotations:
               summary: "Holdfast n1: a replica differs from the others"
               description: "Its state hash differs from the majority. It has stopped serving and stays down until it is rebuilt."
-              runbook: docs/monitoring.md#holdfastreplicadiverged
+              runbook: docs/operating/monitoring.md#holdfastreplicadiverged
   - name: HoldfastReplicaDiverged does not fire
     interval: 30s
     input_series:
@@ -827,7 +827,7 @@ tests:
             exp_annotations:
               summary: "Holdfast n1: its clock and those of other nodes differ"
               description: "Clocks of the cluster differ by more than half of max-clock-skew, or a leader transferred leadership because of skew within five minutes."
-              runbook: docs/monitoring.md#holdfastclocksdisagree
+              runbook: docs/operating/monitoring.md#holdfastclocksdisagree
           - exp_labels:
               severity: "page"
               job: "holdfast"
@@ -835,7 +835,7 @@ tests:
             exp_annotations:
               summary: "Holdfast n2: its clock and those of other nodes differ"
               description: "Clocks of the cluster differ by more than half of max-clock-skew, or a leader transferred leadership because of skew within five minutes."
-              runbook: docs/monitoring.md#holdfastclocksdisagree
+              runbook: docs/operating/monitoring.md#holdfastclocksdisagree
   - name: HoldfastClocksDisagree does not fire
     interval: 30s
     input_series:
@@ -867,7 +867,7 @@ tests:
             exp_annotations:
               summary: "Holdfast: a replica of shard 2 is stalled"
               description: "The replica responds to heartbeats but has replicated nothing for a minute."
-              runbook: docs/monitoring.md#holdfastreplicastalled
+              runbook: docs/operating/monitoring.md#holdfastreplicastalled
   - name: HoldfastReplicaStalled does not fire
     interval: 30s
     input_series:
@@ -892,7 +892,7 @@ tests:
             exp_annotations:
               summary: "Holdfast: the standby site does not keep up"
               description: "A standby replica is missing, down or too far behind, or a switch is unfinished."
-              runbook: docs/monitoring.md#holdfaststandbybehind
+              runbook: docs/operating/monitoring.md#holdfaststandbybehind
   - name: HoldfastStandbyBehind does not fire
     interval: 30s
     input_series:
@@ -917,7 +917,7 @@ tests:
             exp_annotations:
               summary: "Holdfast: the cluster depends on one zone"
               description: "One zone has half or more of the voters of a shard or of the meta group."
-              runbook: docs/monitoring.md#holdfastzoneatrisk
+              runbook: docs/operating/monitoring.md#holdfastzoneatrisk
   - name: HoldfastZoneAtRisk does not fire
     interval: 30s
     input_series:
@@ -944,7 +944,7 @@ tests:
             exp_annotations:
               summary: "Holdfast: membership change is stuck"
               description: "No step has completed for 15 minutes."
-              runbook: docs/monitoring.md#holdfastchangestuck
+              runbook: docs/operating/monitoring.md#holdfastchangestuck
   - name: HoldfastChangeStuck does not fire
     interval: 30s
     input_series:
@@ -970,7 +970,7 @@ tests:
             exp_annotations:
               summary: "Holdfast n1: its peer certificate expires within two weeks"
               description: "Peers reject an expired certificate. Replace it and send SIGHUP."
-              runbook: docs/monitoring.md#holdfastpeercertificateexpiring
+              runbook: docs/operating/monitoring.md#holdfastpeercertificateexpiring
   - name: HoldfastPeerCertificateExpiring does not fire
     interval: 30s
     input_series:
@@ -1002,7 +1002,7 @@ tests:
             exp_annotations:
               summary: "Holdfast relay down: webhooks do not arrive"
               description: "For five minutes, the relay has been down, more than a minute behind, or unable to read the feed."
-              runbook: docs/monitoring.md#holdfastrelaystalled
+              runbook: docs/operating/monitoring.md#holdfastrelaystalled
           - exp_labels:
               severity: "page"
               job: "holdfast-relay"
@@ -1010,7 +1010,7 @@ tests:
             exp_annotations:
               summary: "Holdfast relay blocked: webhooks do not arrive"
               description: "For five minutes, the relay has been down, more than a minute behind, or unable to read the feed."
-              runbook: docs/monitoring.md#holdfastrelaystalled
+              runbook: docs/operating/monitoring.md#holdfastrelaystalled
           - exp_labels:
               severity: "page"
               job: "holdfast-relay"
@@ -1018,7 +1018,7 @@ tests:
             exp_annotations:
               summary: "Holdfast relay alone: webhooks do not arrive"
               description: "For five minutes, the relay has been down, more than a minute behind, or unable to read the feed."
-              runbook: docs/monitoring.md#holdfastrelaystalled
+              runbook: docs/operating/monitoring.md#holdfastrelaystalled
   - name: HoldfastRelayStalled does not fire
     interval: 30s
     input_series:
@@ -1052,7 +1052,7 @@ tests:
             exp_annotations:
               summary: "Holdfast relay r1: skipped events have not been delivered"
               description: "An event was set aside more than an hour ago. Resend it, or delete its file."
-              runbook: docs/monitoring.md#holdfastrelayskippedevents
+              runbook: docs/operating/monitoring.md#holdfastrelayskippedevents
   - name: HoldfastRelaySkippedEvents does not fire
     interval: 30s
     input_series:

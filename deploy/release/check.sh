@@ -242,7 +242,7 @@ check_module() {
 	git commit --quiet --message import
 	make address ADDRESS=$address
 	git commit --quiet --all --message publish
-	grep -qxF "go install $address/cmd/holdfast@$tag" docs/install.md
+	grep -qxF "go install $address/cmd/holdfast@$tag" docs/operating/install.md
 	grep -qF -- "-X $address/cmd/holdfast/cli.commit" deploy/Dockerfile
 	go list -deps -test ./... >/dev/null
 	go test -trimpath ./internal/testkit/lint

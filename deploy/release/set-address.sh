@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Moves the Go module to the address at which the repository is published. See docs/releasing.md.
+# Moves the Go module to the address at which the repository is published. See docs/design/releasing.md.
 source "$(dirname "$0")/common.sh"
 require go gofmt git
 
@@ -16,6 +16,6 @@ pattern="(^|[\"'\` ])$old/(($folders)\\b|\\.\\.\\.|\")"
 git grep -lzIE "$pattern" -- ':!*/testdata/*' ':!bench/results' | xargs -0 sed -i -E "s#$pattern#\\1$address/\\2#g"
 go mod edit -module "$address"
 sed -i "s#^const module = .*#const module = \"$address\"#" internal/testkit/lint/arrows.go
-sed -i -e '/^<!-- until published -->$/,/^$/d' -e "s#ADDRESS/#$address/#" docs/install.md
+sed -i -e '/^<!-- until published -->$/,/^$/d' -e "s#ADDRESS/#$address/#" docs/operating/install.md
 git diff --name-only -z '*.go' | xargs -0 --no-run-if-empty gofmt -w
 echo "The module is now $address. Review the changes, and commit them."

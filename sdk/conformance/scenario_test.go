@@ -19,7 +19,7 @@ import (
 // object is a JSON object or a YAML mapping.
 type object = map[string]any
 
-// scenario is one file of the directory scenarios. docs/conformance.md explains the fields.
+// scenario is one file of the directory scenarios. docs/design/conformance.md explains the fields.
 type scenario struct {
 	About      string
 	Needs      string
@@ -232,7 +232,7 @@ func TestPatterns(t *testing.T) {
 
 // An author of a driver has only the guide, so the guide must have every call and every fault.
 func TestGuideMatchesScenarios(t *testing.T) {
-	guide, err := os.ReadFile(filepath.Join(root, "docs/conformance.md"))
+	guide, err := os.ReadFile(filepath.Join(root, "docs/design/conformance.md"))
 	must(t, err)
 	names := slices.Collect(maps.Keys(faults))
 	for _, s := range loadScenarios(t) {

@@ -7,7 +7,7 @@
 //	key        = SHA-256(seed + digest + public value)
 //	lot        = the first 8 bytes of SHA-256(key + id)
 //
-// Buyers recompute this with the program in docs/allocation.md, so it can never change.
+// Buyers recompute this with the program in docs/guides/allocation.md, so it can never change.
 
 package ledger
 

@@ -80,7 +80,7 @@ func TestRulesMatchPrometheusAndRunbooks(t *testing.T) {
 		"HoldfastZoneAtRisk":       "holdfast_cluster_zone_at_risk > 0",
 		"HoldfastFeedReaderBehind": `min by job, reader holdfast_feed_reader_lag_seconds > 0.5 * min by job holdfast_feed_retention_seconds`,
 	}
-	runbooks, consoleOnly := readFile(t, "docs/monitoring.md"), slices.Clone(rules)
+	runbooks, consoleOnly := readFile(t, "docs/operating/monitoring.md"), slices.Clone(rules)
 	for _, p := range file.Groups[0].Rules {
 		i := slices.IndexFunc(consoleOnly, func(r rule) bool { return r.name == p.Alert })
 		if i < 0 {

@@ -177,7 +177,7 @@ type Event struct {
 
 // Alert is a current problem.
 type Alert struct {
-	// Name has a runbook in docs/monitoring.md.
+	// Name has a runbook in docs/operating/monitoring.md.
 	Name     string `json:"name"`
 	Severity string `json:"severity"`
 	Text     string `json:"text"`

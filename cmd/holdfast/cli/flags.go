@@ -39,7 +39,7 @@ type flagGroup struct {
 // affect an outcome, because replicas with different flags would diverge (R1).
 //
 // The bounds are the flags that are defined through c. Tests require a holdfast_limit_* metric and
-// a row in docs/monitoring.md for each.
+// a row in docs/operating/monitoring.md for each.
 var flagGroups = []flagGroup{
 	{title: "Node", define: (*nodeOptions).nodeFlags},
 	{title: "Addresses", define: (*nodeOptions).addressFlags},

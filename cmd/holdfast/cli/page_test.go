@@ -13,11 +13,11 @@ import (
 )
 
 const (
-	settingsPage = "docs/configuration.md"
+	settingsPage = "docs/reference/configuration.md"
 	exampleFile  = "deploy/holdfast.yaml"
 )
 
-// The generated parts of docs/configuration.md are up to date.
+// The generated parts of docs/reference/configuration.md are up to date.
 func TestDocsOfConfiguration(t *testing.T) {
 	var reference strings.Builder
 	for _, group := range flagGroups {

@@ -176,7 +176,7 @@ func TestCartRowsAndEvents(t *testing.T) {
 	s.await("the database has the sale", func() error { return s.compareDatabase(path) })
 	want := []string{readded + " cap 1", readded + " hat 2", moved + " hat 1", moved + " mug 1", partly + " F2 1"}
 	if got := unitsToShip(s, path); !slices.Equal(got, slices.Sorted(slices.Values(want))) {
-		t.Errorf("the query in docs/storage.md ships %v, want %v", got, want)
+		t.Errorf("the query in docs/guides/storage.md ships %v, want %v", got, want)
 	}
 }
 
@@ -299,7 +299,7 @@ func (s *cartShop) compare(rows []sale.Record, balances map[string]sale.Counters
 
 // unitsToShip runs the query that the guide recommends.
 func unitsToShip(s *cartShop, path string) (lines []string) {
-	guide, err := os.ReadFile("../../../docs/storage.md")
+	guide, err := os.ReadFile("../../../docs/guides/storage.md")
 	s.must(guide, err)
 	query := regexp.MustCompile(`select [^;]* as units from orders[^;]*;`).Find(guide)
 	db, err := sql.Open("sqlite", "file:"+path+"?mode=ro&_pragma=busy_timeout(60000)")

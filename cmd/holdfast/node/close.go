@@ -53,7 +53,7 @@ func dirError(dir, format string, args ...any) error {
 	return fmt.Errorf("%w %s: %w", ErrDataDir, dir, fmt.Errorf(format, args...))
 }
 
-// The exit codes of holdfast serve; see docs/operating.md.
+// The exit codes of holdfast serve; see docs/operating/node.md.
 const (
 	exitUnusable = 1 + iota
 	exitConfig

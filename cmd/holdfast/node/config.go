@@ -30,7 +30,7 @@ import (
 	"holdfast/wal"
 )
 
-// Config configures a node. Most fields match a flag of holdfast serve; see docs/configuration.md.
+// Config configures a node. Most fields match a flag of holdfast serve; see docs/reference/configuration.md.
 // Zero values take the defaults of DefaultConfig, except BootstrapWait, DrainGrace, FeedBytes,
 // HotRPS and ShadowMemoryPercent.
 type Config struct {

@@ -45,7 +45,7 @@ func metricLabels(t *testing.T, reg *prometheus.Registry) map[string][]string {
 	return metrics
 }
 
-// A node's metrics match docs/monitoring.md and follow the Prometheus conventions.
+// A node's metrics match docs/operating/monitoring.md and follow the Prometheus conventions.
 func TestMetricsAreDocumented(t *testing.T) {
 	table := documentedMetrics(t)
 	n := open(t, config(t.TempDir()))
@@ -56,11 +56,11 @@ func TestMetricsAreDocumented(t *testing.T) {
 		row, ok := table[name]
 		ours := strings.HasPrefix(name, "holdfast_")
 		if !ok && ours {
-			t.Errorf("%s (%s) is not in docs/monitoring.md", name, strings.Join(labels, ", "))
+			t.Errorf("%s (%s) is not in docs/operating/monitoring.md", name, strings.Join(labels, ", "))
 		}
 		slices.Sort(labels)
 		if ok && !slices.Equal(labels, slices.Sorted(slices.Values(row.Labels))) {
-			t.Errorf("%s has labels %q, docs/monitoring.md line %d has %q", name, labels, row.Line, row.Labels)
+			t.Errorf("%s has labels %q, docs/operating/monitoring.md line %d has %q", name, labels, row.Line, row.Labels)
 		}
 		for _, label := range labels {
 			if ours && !slices.Contains(monitoring.AllowedLabels, label) {
@@ -71,7 +71,7 @@ func TestMetricsAreDocumented(t *testing.T) {
 	for name, row := range table {
 		// Prometheus generates "up" itself.
 		if _, ok := has[name]; !ok && name != "up" {
-			t.Errorf("docs/monitoring.md line %d: no node shows %s", row.Line, name)
+			t.Errorf("docs/operating/monitoring.md line %d: no node shows %s", row.Line, name)
 		}
 	}
 	typesAreDocumented(t, n.registry.Registry, table)
@@ -102,7 +102,7 @@ func typesAreDocumented(t *testing.T, reg *prometheus.Registry, table monitoring
 	for _, f := range families {
 		typed := strings.ToLower(f.GetType().String())
 		if row, ok := table[f.GetName()]; ok && row.Type != typed {
-			t.Errorf("%s is a %s, docs/monitoring.md line %d has %s", f.GetName(), typed, row.Line, row.Type)
+			t.Errorf("%s is a %s, docs/operating/monitoring.md line %d has %s", f.GetName(), typed, row.Line, row.Type)
 		}
 		if ours := strings.HasPrefix(f.GetName(), "holdfast_"); ours && strings.HasSuffix(f.GetName(), "_total") != (typed == "counter") {
 			t.Errorf("%s is a %s", f.GetName(), typed)
@@ -207,7 +207,7 @@ func TestMetricsMatchGoldenFile(t *testing.T) {
 
 func documentedMetrics(t *testing.T) monitoring.Catalogue {
 	t.Helper()
-	page, err := os.ReadFile("../../../docs/monitoring.md")
+	page, err := os.ReadFile("../../../docs/operating/monitoring.md")
 	if err != nil {
 		t.Fatal(err)
 	}

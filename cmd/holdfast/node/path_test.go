@@ -225,9 +225,9 @@ func checkPath(steps callStack, trace [][]callStack) error {
 	return nil
 }
 
-// documentedSteps reads the table of steps in docs/architecture.md.
+// documentedSteps reads the table of steps in docs/design/architecture.md.
 func documentedSteps(t *testing.T) (steps callStack) {
-	page, err := os.ReadFile("../docs/architecture.md")
+	page, err := os.ReadFile("../docs/design/architecture.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -258,7 +258,7 @@ func TestOrderTakesTheDocumentedPath(t *testing.T) {
 	for _, hot := range []bool{false, true} {
 		trace := traceOrder(t, hot)
 		if err := checkPath(steps, trace); err != nil {
-			t.Fatalf("docs/architecture.md, hot=%v: %v", hot, err)
+			t.Fatalf("docs/design/architecture.md, hot=%v: %v", hot, err)
 		}
 		for name, wrong := range map[string]callStack{
 			"a function that is not called": slices.Concat(steps, callStack{{"actors/gateway.go", "Gateway.List"}}),

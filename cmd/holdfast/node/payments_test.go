@@ -172,10 +172,10 @@ func (p *fakeProvider) Refund(_ context.Context, charge string) error {
 func TestDocumentedWebhookHandler(t *testing.T) {
 	t.Parallel()
 	source, err1 := os.ReadFile("webhook_test.go")
-	page, err2 := os.ReadFile("../../../docs/payments.md")
+	page, err2 := os.ReadFile("../../../docs/guides/payments.md")
 	_, code, _ := strings.Cut(string(source), ")\n\n")
 	if err := errors.Join(err1, err2); err != nil || !strings.Contains(string(page), "```go\n"+code+"```") {
-		t.Errorf("docs/payments.md must show webhook_test.go: %v", err)
+		t.Errorf("docs/guides/payments.md must show webhook_test.go: %v", err)
 	}
 	s := openTimedNode(t, false)
 	ann, bob, eve := s.place("ann", 0), s.place("bob", 0), s.place("eve", 0)

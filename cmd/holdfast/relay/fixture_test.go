@@ -239,7 +239,7 @@ func (f *fixture) receive(w http.ResponseWriter, r *http.Request) {
 	f.behave(w, d)
 }
 
-// commit follows the function apply in docs/feed.md, and returns the status of docs/webhooks.md.
+// commit follows the function apply in docs/guides/feed.md, and returns the status of docs/guides/webhooks.md.
 func (d *delivery) commit() int {
 	f := d.f
 	f.mu.Lock()
@@ -260,7 +260,7 @@ type behavior func(http.ResponseWriter, *delivery)
 
 func accept(w http.ResponseWriter, d *delivery) { w.WriteHeader(d.commit()) }
 
-// acceptOrReport also reports the stored cursor, as the receiver of docs/webhooks.md does.
+// acceptOrReport also reports the stored cursor, as the receiver of docs/guides/webhooks.md does.
 func acceptOrReport(w http.ResponseWriter, d *delivery) {
 	status := d.commit()
 	if status == http.StatusConflict {

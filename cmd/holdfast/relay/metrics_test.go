@@ -15,7 +15,7 @@ import (
 // The alerts are checked against the table in the guide, so the table must match the relay.
 func TestDocsListTheMetrics(t *testing.T) {
 	t.Parallel()
-	registry, page := prometheus.NewRegistry(), docstest.Read(t, "docs/webhooks.md")
+	registry, page := prometheus.NewRegistry(), docstest.Read(t, "docs/guides/webhooks.md")
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t, "x")
 		f.cfg.Registerer, f.problems = registry, []int{500}

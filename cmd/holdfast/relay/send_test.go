@@ -112,7 +112,7 @@ func misbehaviors() map[string]misbehavior {
 	}
 }
 
-// The relay either makes progress, or logs why not. In the end, the receiver of docs/webhooks.md
+// The relay either makes progress, or logs why not. In the end, the receiver of docs/guides/webhooks.md
 // has applied each event exactly once, and in order except for a skipped event.
 func TestMisbehavingReceivers(t *testing.T) {
 	t.Parallel()

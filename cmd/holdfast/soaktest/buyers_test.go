@@ -140,7 +140,7 @@ func (b *buyer) placeSingle(sku string, qty int64) error {
 }
 
 // send fences the key if a retry is refused, because a pause or a partition can delay the first
-// attempt for longer than the refusal is remembered (docs/ordering.md).
+// attempt for longer than the refusal is remembered (docs/guides/ordering.md).
 func (b *buyer) send(o client.NewOrder) (client.Order, error) {
 	retried := false
 	return call(b.soak, func(ctx context.Context, via *client.Client) (client.Order, error) {

@@ -1,4 +1,4 @@
-# One release is one site of a cluster. The guide is docs/operating-kubernetes.md.
+# One release is one site of a cluster. The guide is docs/operating/kubernetes.md.
 
 image:
   # Required: where you have pushed the image, without a tag.
@@ -18,7 +18,7 @@ shards: 4
 nodeIds: {}
 # The IDs for which you have run "holdfast cluster remove". Only their pods can be scaled away.
 removedNodes: []
-# Further settings of docs/configuration.md, for example {log-level: debug}. A list is one string:
+# Further settings of docs/reference/configuration.md, for example {log-level: debug}. A list is one string:
 # {trusted-proxies: "10.0.0.0/8,192.168.0.0/16"}. A node with an unknown setting logs it and exits.
 settings: {}
 # Further environment variables of the nodes, as in a container.

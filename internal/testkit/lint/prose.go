@@ -202,7 +202,7 @@ func eachLine(t *Tree, visit func(f textFile, n int, line string)) {
 }
 
 const (
-	promisePage  = "docs/guarantees.md"
+	promisePage  = "docs/reference/guarantees.md"
 	promiseCount = 11
 )
 
@@ -270,7 +270,7 @@ func checkAnchors(t *Tree) []Finding {
 	return found
 }
 
-const resourcePage = "docs/security.md"
+const resourcePage = "docs/operating/security.md"
 
 // checkSharedResources requires each row of the table of shared resources to name a test.
 // checkCitedTests requires that test to exist.

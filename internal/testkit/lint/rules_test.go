@@ -239,11 +239,11 @@ func pageSamples() []sample {
 			page = strings.Replace(page, "TestP3", "no test", 1)
 			page = strings.Replace(page, "## 5. P", "## 4. P", 1)
 			return page + "\n## Not a promise\n\n`TestNone`\n"
-		}), []string{"docs/guarantees.md:0: promise 3 names no test", "docs/guarantees.md:0: promise 4 has 2", "docs/guarantees.md:0: promise 5 has 0"}},
+		}), []string{"docs/reference/guarantees.md:0: promise 3 names no test", "docs/reference/guarantees.md:0: promise 4 has 2", "docs/reference/guarantees.md:0: promise 5 has 0"}},
 		{"promises", "all", promises(func(page string) string { return page }), nil},
 
-		{"shared-resources", "a row without a test", one(resourcePage, resources+"| disk | none |\n"), []string{"docs/security.md:6: names no test"}},
-		{"shared-resources", "no table", one(resourcePage, "# Security\n"), []string{"docs/security.md:0: is missing"}},
+		{"shared-resources", "a row without a test", one(resourcePage, resources+"| disk | none |\n"), []string{"docs/operating/security.md:6: names no test"}},
+		{"shared-resources", "no table", one(resourcePage, "# Security\n"), []string{"docs/operating/security.md:0: is missing"}},
 		{"shared-resources", "another table", one(resourcePage, resources+"\n## Other\n\n| disk | none |\n"), nil},
 
 		{"links", "nowhere", page("[a](missing.md) and [b](../absent)\n\n[c](/docs/other.md)\n"),

@@ -13,7 +13,7 @@ import (
 // table returns the metrics of a node and of the webhook relay.
 func table(t testing.TB) Catalogue {
 	t.Helper()
-	c, err := Read(docstest.Read(t, "docs/monitoring.md") + docstest.Read(t, "docs/webhooks.md"))
+	c, err := Read(docstest.Read(t, "docs/operating/monitoring.md") + docstest.Read(t, "docs/guides/webhooks.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -77,7 +77,7 @@ var (
 // The page has a row for each flag that sets a bound, with metrics that exist.
 func TestBoundsAreDocumented(t *testing.T) {
 	c, documented := table(t), map[string]bool{}
-	for _, row := range boundRow.FindAllStringSubmatch(docstest.Read(t, "docs/monitoring.md"), -1) {
+	for _, row := range boundRow.FindAllStringSubmatch(docstest.Read(t, "docs/operating/monitoring.md"), -1) {
 		for _, name := range quoted.FindAllStringSubmatch(row[1], -1) {
 			documented[name[1]] = true
 		}
@@ -93,7 +93,7 @@ func TestBoundsAreDocumented(t *testing.T) {
 	}
 	for _, flag := range flags {
 		if !documented[flag[1]] {
-			t.Errorf("docs/monitoring.md does not list the bound %s", flag[1])
+			t.Errorf("docs/operating/monitoring.md does not list the bound %s", flag[1])
 		}
 	}
 }

@@ -56,7 +56,7 @@ func checkRules(rules []rule, c Catalogue, page string) (wrong []string) {
 		for _, w := range c.Check(r.Expr) {
 			say("%s", w)
 		}
-		if want := "docs/monitoring.md#" + strings.ToLower(r.Alert); r.Annotations["runbook"] != want || !sections[r.Alert] {
+		if want := "docs/operating/monitoring.md#" + strings.ToLower(r.Alert); r.Annotations["runbook"] != want || !sections[r.Alert] {
 			say("the runbook is %q, want a section %s", r.Annotations["runbook"], want)
 		}
 		if s := r.Labels["severity"]; s != "page" && s != "ticket" {
@@ -78,7 +78,7 @@ func TestRules(t *testing.T) {
 	if err != nil || len(rules) < 10 {
 		t.Fatalf("%d rules, %v", len(rules), err)
 	}
-	c, page := table(t), docstest.Read(t, "docs/monitoring.md")
+	c, page := table(t), docstest.Read(t, "docs/operating/monitoring.md")
 	for _, w := range checkRules(rules, c, page) {
 		t.Error(w)
 	}

@@ -43,7 +43,7 @@ func TestDocsOfStableMetrics(t *testing.T) {
 	for _, name := range slices.Sorted(maps.Keys(usedBy)) {
 		rows = append(rows, []string{"`" + name + "`", strings.Join(usedBy[name], ", ")})
 	}
-	docstest.Section(t, "docs/monitoring.md", "stable metrics", docstest.Table([]string{"stable metric", "used by"}, rows))
+	docstest.Section(t, "docs/operating/monitoring.md", "stable metrics", docstest.Table([]string{"stable metric", "used by"}, rows))
 }
 
 func alertSeries(t *testing.T) (series []string) {

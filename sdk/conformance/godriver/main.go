@@ -1,4 +1,4 @@
-// Command godriver connects the Go client to the conformance suite. docs/conformance.md describes
+// Command godriver connects the Go client to the conformance suite. docs/design/conformance.md describes
 // the protocol. This file reads calls and prints results, and calls.go maps calls to the client.
 package main
 

@@ -1,4 +1,4 @@
-about: The verification ranks like the program in docs/allocation.md, and rejects a changed export.
+about: The verification ranks like the program in docs/guides/allocation.md, and rejects a changed export.
 steps:
   # The winner h6 has passed nobody over: h2 is larger, h5 is in another wave, and h1 has cancelled.
   - call: verify_draw

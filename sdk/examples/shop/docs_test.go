@@ -14,15 +14,15 @@ var quotes = []struct {
 	// declarations has a part of each quoted top-level statement.
 	declarations []string
 }{
-	{"docs/sdks.md", "client", "config.js", []string{"new Holdfast("}},
-	{"docs/sdks.md", "offer", "checkout.js", []string{"function makeOffer("}},
-	{"docs/sdks.md", "buy", "checkout.js", []string{"function buy("}},
-	{"docs/sdks.md", "place", "checkout.js", []string{"function place(", "function record("}},
-	{"docs/sdks.md", "recovery", "checkout.js", []string{"function resolve(", "function abandon("}},
-	{"docs/payments.md", "webhook", "payments.js", []string{"webhook.post("}},
-	{"docs/feed.md", "consumer", "feed.js", []string{"function followFeed(", "function apply("}},
-	{"docs/waiting-room.md", "identity token", "queue.js", []string{"function sendToQueue("}},
-	{"docs/waiting-room.md", "turn", "queue.js", []string{"function takeTurn("}},
+	{"docs/guides/sdks.md", "client", "config.js", []string{"new Holdfast("}},
+	{"docs/guides/sdks.md", "offer", "checkout.js", []string{"function makeOffer("}},
+	{"docs/guides/sdks.md", "buy", "checkout.js", []string{"function buy("}},
+	{"docs/guides/sdks.md", "place", "checkout.js", []string{"function place(", "function record("}},
+	{"docs/guides/sdks.md", "recovery", "checkout.js", []string{"function resolve(", "function abandon("}},
+	{"docs/guides/payments.md", "webhook", "payments.js", []string{"webhook.post("}},
+	{"docs/guides/feed.md", "consumer", "feed.js", []string{"function followFeed(", "function apply("}},
+	{"docs/guides/waiting-room.md", "identity token", "queue.js", []string{"function sendToQueue("}},
+	{"docs/guides/waiting-room.md", "turn", "queue.js", []string{"function takeTurn("}},
 }
 
 // The guides show the code that TestShop runs.

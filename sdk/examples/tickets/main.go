@@ -1,4 +1,4 @@
-// Command tickets is the consumer of docs/feed.md. It keeps a table of tickets in shop.db.
+// Command tickets is the consumer of docs/guides/feed.md. It keeps a table of tickets in shop.db.
 //
 //	tickets follow ADMIN_ADDRESS
 //	tickets receive LISTEN_ADDRESS SECRET_FILE

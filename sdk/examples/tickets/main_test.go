@@ -18,8 +18,8 @@ import (
 
 // The pages show this program's code. TestPages runs the program against a node.
 func TestPageShowsTheCode(t *testing.T) {
-	feed, err1 := os.ReadFile("../../../docs/feed.md")
-	hooks, err2 := os.ReadFile("../../../docs/webhooks.md")
+	feed, err1 := os.ReadFile("../../../docs/guides/feed.md")
+	hooks, err2 := os.ReadFile("../../../docs/guides/webhooks.md")
 	source, err3 := os.ReadFile("main.go")
 	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(string(feed)+string(hooks), -1)
 	if err := errors.Join(err1, err2, err3); err != nil || len(blocks) < 2 {

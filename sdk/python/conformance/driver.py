@@ -1,4 +1,4 @@
-"""Connects a client to the conformance suite. docs/conformance.md defines the protocol.
+"""Connects a client to the conformance suite. docs/design/conformance.md defines the protocol.
 
 The argument `asyncio` selects AsyncHoldfast. With `sync`, each call of Holdfast runs in a thread.
 """

@@ -1,4 +1,4 @@
-// Connects the client to the conformance suite. docs/conformance.md defines the protocol.
+// Connects the client to the conformance suite. docs/design/conformance.md defines the protocol.
 
 import { createInterface } from 'node:readline';
 import { inspect } from 'node:util';

@@ -1,4 +1,4 @@
-// Reads the draw of a ranked SKU, and verifies it. docs/allocation.md defines the ranking.
+// Reads the draw of a ranked SKU, and verifies it. docs/guides/allocation.md defines the ranking.
 
 import { createHash } from 'node:crypto';
 import { DrawVerificationError, invalidArgument, NotExecutedError } from './errors.js';

@@ -632,7 +632,7 @@ export interface paths {
         };
         /**
          * Get the draw of a ranked SKU, with a page of its entries
-         * @description The draw has no user names, so it can be published. docs/allocation.md has the program that verifies it. A page may be short, so continue until next_cursor is absent. A SKU that is not ranked gets invalid_state.
+         * @description The draw has no user names, so it can be published. docs/guides/allocation.md has the program that verifies it. A page may be short, so continue until next_cursor is absent. A SKU that is not ranked gets invalid_state.
          */
         get: operations["getDraw"];
         put?: never;
@@ -1310,7 +1310,7 @@ export interface webhooks {
          * Receive a page of the change feed
          * @description `holdfast feed relay` posts the pages in order and at least once, as Standard Webhooks.
          *     Verify the signature over the raw body. Then store `next_cursor` in the same transaction as
-         *     the effect of the events. A page without events only moves the cursor. See docs/webhooks.md.
+         *     the effect of the events. A page without events only moves the cursor. See docs/guides/webhooks.md.
          */
         post: operations["receiveFeedPage"];
         delete?: never;
@@ -2179,7 +2179,7 @@ export interface components {
          */
         UpsertResult: "created" | "updated" | "unchanged";
         /**
-         * @description The cause of a problem. docs/api.md has the next step for each code.
+         * @description The cause of a problem. docs/reference/api.md has the next step for each code.
          * @enum {string}
          */
         ProblemCode: "malformed_json" | "duplicate_field" | "unknown_field" | "missing_field" | "invalid_value" | "bad_path" | "idempotency_key_missing" | "idempotency_key_invalid" | "unauthenticated" | "forbidden" | "not_started" | "ended" | "route_not_found" | "sku_not_found" | "order_not_found" | "node_not_found" | "shard_not_found" | "change_not_found" | "outcome_not_seen" | "method_not_allowed" | "body_timeout" | "body_too_large" | "batch_too_large" | "unsupported_media_type" | "sold_out" | "sold_out_pending" | "insufficient_stock" | "limit_exceeded" | "fenced" | "order_expired" | "invalid_state" | "duplicate_payment" | "sku_exists" | "idempotency_key_reused" | "qty_above_max" | "frozen" | "internal" | "cursor_expired" | "cluster_restored" | "stale_count" | "sku_in_use" | "revision_mismatch" | "overloaded" | "no_leader" | "draining" | "deadline_exceeded" | "outcome_unknown" | "hold_above_max" | "identity_invalid" | "challenge_required" | "ticket_required" | "ticket_not_active" | "ticket_used" | "too_many_unpaid" | "rate_limited" | "payment_refused" | "payment_bought_order" | "too_many_refunds" | "diverted" | "degraded" | "entries_waiting" | "wave_sold_out" | "draw_expired" | "precondition_failed";

@@ -10,5 +10,5 @@
 //   - A node's clock continues from its record, so today's date has no effect.
 //   - A fixture has its own requests, so the scenario may change without breaking older fixtures.
 //
-// See docs/compatibility.md.
+// See docs/reference/compatibility.md.
 package compattest

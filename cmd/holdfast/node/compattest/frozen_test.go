@@ -49,7 +49,7 @@ func TestFilesOfThisLevelHaveEveryCommandAndEvent(t *testing.T) {
 }
 
 func checkCoverage(t *testing.T, folder string) {
-	const advice = "a new one needs a new feature level, and a step in the scenario; see docs/compatibility.md"
+	const advice = "a new one needs a new feature level, and a step in the scenario; see docs/reference/compatibility.md"
 	seen, metaSeen := make(map[string]bool), make(map[string]bool)
 	for _, name := range nodeFixtures {
 		dir, rec := unpack(t, folder, name)
@@ -101,7 +101,7 @@ func TestPublicNamesOfEveryReleaseStillExist(t *testing.T) {
 	eachRelease(t, func(t *testing.T, folder string) {
 		for line := range strings.Lines(string(readFile(t, folder, "surface.txt"))) {
 			if name := strings.TrimSpace(line); !slices.Contains(current, name) {
-				t.Errorf("%q is gone: keep it beside the new name; see docs/compatibility.md", name)
+				t.Errorf("%q is gone: keep it beside the new name; see docs/reference/compatibility.md", name)
 			}
 		}
 	})
@@ -128,14 +128,14 @@ func surface(t *testing.T) (names []string) {
 	_, paths, _ := strings.Cut(docstest.Read(t, "api/openapi.yaml"), "\npaths:")
 	paths = regexp.MustCompile(`\n\w`).Split(paths, 2)[0]
 	add("route", paths, `^  ['"]?(/\S*?)['"]?:$|^    (get|put|post|patch|delete):`)
-	add("code", section(t, "docs/api.md", "codes"), "^\\| (\\d+ \\| `\\w+)")
-	add("setting", section(t, "docs/api.md", "sku settings"), firstCell)
-	add("event", section(t, "docs/feed.md", "event types"), firstCell)
+	add("code", section(t, "docs/reference/api.md", "codes"), "^\\| (\\d+ \\| `\\w+)")
+	add("setting", section(t, "docs/reference/api.md", "sku settings"), firstCell)
+	add("event", section(t, "docs/guides/feed.md", "event types"), firstCell)
 	const command = `holdfast(?: [a-z][a-z-]*)*` // without its arguments
 	flags := docstest.Read(t, "cmd/holdfast/cli/testdata/flags.golden")
 	add("command", flags, `^`+command)
 	add("flag", flags, `^(`+command+`)|^\t(--[\w-]+)`)
-	stable := regexp.MustCompile(`holdfast_\w+`).FindAllString(section(t, "docs/monitoring.md", "stable metrics"), -1)
+	stable := regexp.MustCompile(`holdfast_\w+`).FindAllString(section(t, "docs/operating/monitoring.md", "stable metrics"), -1)
 	add("metric", docstest.Read(t, "cmd/holdfast/node/testdata/metrics.golden"), `^(?:`+strings.Join(stable, "|")+`) .*`)
 	add("stable metric", strings.Join(stable, "\n"), `.+`)
 	// These commands are for trying and measuring, and may change.

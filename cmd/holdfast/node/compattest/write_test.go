@@ -31,7 +31,7 @@ var scenarioStart = time.Date(2020, 1, 1, 12, 0, 0, 0, time.UTC)
 // TestWriteRelease is the generator. It runs once per release, by hand, and waits in real time.
 func TestWriteRelease(t *testing.T) {
 	if *newRelease == "" {
-		t.Skip("runs only with -release VERSION; see docs/compatibility.md")
+		t.Skip("runs only with -release VERSION; see docs/reference/compatibility.md")
 	}
 	if !regexp.MustCompile(`^\d+\.\d+\.\d+$`).MatchString(*newRelease) {
 		t.Fatalf("-release %q is not a version such as 0.1.0", *newRelease)

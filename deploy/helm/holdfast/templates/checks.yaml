@@ -16,7 +16,7 @@
   {{- fail "fewer than three nodes survive no failure: set replicas to 3 or more, or set site.join for a standby" }}
 {{- end }}
 {{- if and $v.zones.enabled (not $v.zones.podLabel) (semverCompare "<1.35.0-0" .Capabilities.KubeVersion.Version) }}
-  {{- fail (printf "Kubernetes %s does not label pods with their zone, as 1.35 does: set zones.podLabel, or zones.enabled=false; see docs/operating-kubernetes.md#zones" .Capabilities.KubeVersion.Version) }}
+  {{- fail (printf "Kubernetes %s does not label pods with their zone, as 1.35 does: set zones.podLabel, or zones.enabled=false; see docs/operating/kubernetes.md#zones" .Capabilities.KubeVersion.Version) }}
 {{- end }}
 {{- $password := "^[a-z]+://[^/]*:.*@|[?&](ssl)?password=" }}
 {{- if regexMatch $password $v.database.sink }}

@@ -45,7 +45,7 @@ spec:
   {{- $_ := set $group "rules" $kept }}
 {{- end }}
 {{- with $unknown }}
-  {{- fail (printf "there is no alert %s: use the names of docs/monitoring.md in monitoring.rules.disabled" (first .)) }}
+  {{- fail (printf "there is no alert %s: use the names of docs/operating/monitoring.md in monitoring.rules.disabled" (first .)) }}
 {{- end }}
 ---
 apiVersion: monitoring.coreos.com/v1

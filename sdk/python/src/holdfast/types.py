@@ -96,7 +96,7 @@ ProblemCode: TypeAlias = (
     "rate_limited", "payment_refused", "payment_bought_order", "too_many_refunds", "diverted",
     "degraded", "entries_waiting", "wave_sold_out", "draw_expired", "precondition_failed"]
 )
-"""The cause of a problem. docs/api.md has the next step for each code."""
+"""The cause of a problem. docs/reference/api.md has the next step for each code."""
 
 
 class DroppedLine(TypedDict):
