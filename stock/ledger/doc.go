@@ -8,16 +8,16 @@
 //
 //  1. On the leader, [Admission.Admit] refuses it, parks it or reserves stock for it.
 //  2. [ProposalWriter] encodes it into a Raft entry.
-//  3. After the commit, [Ledger.Apply] decides it on every replica. Start reading at place.go,
+//  3. After the commit, [Ledger.Apply] decides it on every replica. Start reading at order_place.go,
 //     where stock is checked and deducted.
 //
 // Every other command takes the same path. A command is one type, in one file with its encoding and
-// its rule (cancel.go is a short one), and one row in the table in kinds.go.
+// its rule (order_cancel.go is a short one), and one row in the table in command_kinds.go.
 //
 // Later, [Book.Changes] feeds changed rows to storage and [Book.Cut] takes snapshots.
 // [Book.TakeEvents] returns every single change, for the change feed.
 //
-// A SKU may have a waiting room (queue.go), or a raffle, a waitlist and waves (entry.go).
+// A SKU may have a waiting room (queue.go), or a raffle, a waitlist and waves (draw_entry.go).
 //
 // After every command, for every SKU:
 //

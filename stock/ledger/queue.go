@@ -1,6 +1,6 @@
 // This file holds the replicated state of a SKU's waiting room, because the log decides who may
-// order (R29). serving.go decides how far the serving position moves, queueleader.go supplies its
-// inputs, and queuesync.go tells the nodes. Apply uses integers only, because floating-point
+// order (R29). queue_serving.go decides how far the serving position moves, queue_leader.go supplies its
+// inputs, and queue_sync.go tells the nodes. Apply uses integers only, because floating-point
 // results differ between architectures.
 
 package ledger

@@ -26,7 +26,7 @@ func checkCommandTable(t *Tree) []Finding {
 			}
 			tested, switches := testedCommands(f, fn, commands)
 			if switches || len(tested) > 1 {
-				text := fn.Name.Name + " selects " + strings.Join(tested, ", ") + "; use a method or a trait in stock/ledger/kinds.go"
+				text := fn.Name.Name + " selects " + strings.Join(tested, ", ") + "; use a method or a trait in stock/ledger/command_kinds.go"
 				found = append(found, Finding{Path: f.path, Line: f.line(fn), Text: text})
 			}
 		}

@@ -15,7 +15,7 @@ var carts = []mutant{
 	{"decide-names-no-transaction", "a delayed Decide commits a later change without votes (R32)",
 		"stock/ledger", "case k == nil || k.open == nil || k.seq != c.Seq:", "case k == nil || k.open == nil:", "stock/ledger", "TestCarts$"},
 	{"transaction-never-times-out", "an abandoned cart keeps its units for ever (R32)",
-		"stock/ledger", "l.store(counter, r) l.due.Push(deadline.Entry{At: k.until, Counter: counter})", "l.store(counter, r); _ = deadline.Entry{}", "stock/ledger", "TestCarts$"},
+		"stock/ledger", "l.store(counter, r) l.due.Push(deadline.Item{At: k.until, Counter: counter})", "l.store(counter, r); _ = deadline.Item{}", "stock/ledger", "TestCarts$"},
 	{"join-uses-request-lines", "a duplicate commits a line that has not voted (R32)",
 		"stock/ledger", "return l.joinTransaction(counter, &r, k), true", "k.open.Contents = c.Plan.Contents; return l.joinTransaction(counter, &r, k), true", "stock/ledger", "TestCarts$"},
 	{"fence-leaves-placement-open", "a cart commits after its key was fenced (R32)",

@@ -1,7 +1,7 @@
 // Package deadline is the deadline queue, which finds the next hold to expire or row to evict.
 //
-// A [Queue] cannot remove an arbitrary entry. When an order is paid or extended, its old entry
-// stays and is stale. The owner passes a function that recognizes current entries to
+// A [Queue] cannot remove an arbitrary item. When an order is paid or extended, its old item
+// stays and is stale. The owner passes a function that recognizes current items to
 // [Queue.FirstCurrent] and [Queue.Compact], which drop the others.
 package deadline
 
@@ -12,70 +12,70 @@ import (
 	"holdfast/stock"
 )
 
-// Entry is the time at which a row or a SKU is due. Counter must fit 32 bits.
-type Entry struct {
+// Item is the time at which a row or a SKU is due. Counter must fit 32 bits.
+type Item struct {
 	At      stock.Time
 	Counter uint64
 }
 
-// Before orders entries by time, and then by counter.
-func (a Entry) Before(b Entry) bool {
+// Before orders items by time, and then by counter.
+func (a Item) Before(b Item) bool {
 	return a.At < b.At || a.At == b.At && a.Counter < b.Counter
 }
 
-// Queue is a sorted set of (time, counter) in pointer-free chunks, 8 bytes per entry. Most
-// entries arrive in order and are appended. No operation moves more than one chunk of entries.
+// Queue is a sorted set of (time, counter) in pointer-free chunks, 8 bytes per item. Most
+// items arrive in order and are appended. No operation moves more than one chunk of items.
 type Queue struct {
 	chunks []*chunk
 	n      int
 	cursor compactCursor
 }
 
-// chunk holds ascending entries of the form (time-base)<<32 | counter.
+// chunk holds ascending items of the form (time-base)<<32 | counter.
 type chunk struct {
-	base    stock.Time
-	entries []uint64
+	base  stock.Time
+	items []uint64
 }
 
-// chunkSize bounds the entries that an insertion moves, so that every apply stays short.
+// chunkSize bounds the items that an insertion moves, so that every apply stays short.
 const chunkSize = 512
 
 // newChunk returns a chunk for times within 24 days of at.
 func newChunk(at stock.Time, size int) *chunk {
-	return &chunk{base: at - 1<<31, entries: make([]uint64, 0, size)}
+	return &chunk{base: at - 1<<31, items: make([]uint64, 0, size)}
 }
 
 // pack encodes e. It fails if the time is outside the chunk's range.
-func (c *chunk) pack(e Entry) (packed uint64, ok bool) {
+func (c *chunk) pack(e Item) (packed uint64, ok bool) {
 	d := uint64(e.At - c.base)
 	return d<<32 | uint64(uint32(e.Counter)), d < 1<<32
 }
 
-func (c *chunk) at(i int) Entry {
-	return Entry{c.base + stock.Time(c.entries[i]>>32), c.entries[i] & (1<<32 - 1)}
+func (c *chunk) at(i int) Item {
+	return Item{c.base + stock.Time(c.items[i]>>32), c.items[i] & (1<<32 - 1)}
 }
 
-// Len includes stale entries.
+// Len includes stale items.
 func (q *Queue) Len() int { return q.n }
 
-// Cap returns the number of entries for which the queue holds memory.
+// Cap returns the number of items for which the queue holds memory.
 func (q *Queue) Cap() (n int) {
 	for _, c := range q.chunks {
-		n += cap(c.entries)
+		n += cap(c.items)
 	}
 	return n
 }
 
-// First returns the earliest entry, or false if the queue is empty.
-func (q *Queue) First() (Entry, bool) {
+// First returns the earliest item, or false if the queue is empty.
+func (q *Queue) First() (Item, bool) {
 	if q.n == 0 {
-		return Entry{}, false
+		return Item{}, false
 	}
 	return q.chunks[0].at(0), true
 }
 
-// FirstCurrent is like first, but drops stale entries before it.
-func (q *Queue) FirstCurrent(current func(Entry) bool) (Entry, bool) {
+// FirstCurrent is like first, but drops stale items before it.
+func (q *Queue) FirstCurrent(current func(Item) bool) (Item, bool) {
 	for {
 		if e, ok := q.First(); !ok || current(e) {
 			return e, ok
@@ -84,16 +84,16 @@ func (q *Queue) FirstCurrent(current func(Entry) bool) (Entry, bool) {
 	}
 }
 
-// Pop removes the earliest entry. The queue must not be empty.
+// Pop removes the earliest item. The queue must not be empty.
 func (q *Queue) Pop() {
 	c := q.chunks[0]
-	c.entries = c.entries[1:]
+	c.items = c.items[1:]
 	q.n--
-	if len(c.entries) == 0 {
+	if len(c.items) == 0 {
 		q.removeChunk(0)
 	}
 	if q.cursor.chunk == 0 {
-		q.cursor.entry = max(0, q.cursor.entry-1)
+		q.cursor.item = max(0, q.cursor.item-1)
 	}
 }
 
@@ -111,12 +111,12 @@ func (q *Queue) removeChunk(k int) {
 	if q.cursor.chunk > k {
 		q.cursor.chunk--
 	} else if q.cursor.chunk == k {
-		q.cursor.entry = 0
+		q.cursor.item = 0
 	}
 }
 
 // Push inserts e unless it is present.
-func (q *Queue) Push(e Entry) {
+func (q *Queue) Push(e Item) {
 	if q.appendInOrder(e) {
 		return
 	}
@@ -139,13 +139,13 @@ func (q *Queue) Push(e Entry) {
 		c = q.chunks[k]
 		packed, _ = c.pack(e)
 	}
-	i, found := slices.BinarySearch(c.entries, packed)
+	i, found := slices.BinarySearch(c.items, packed)
 	if found {
 		return
 	}
 	q.n++
-	if len(c.entries) < chunkSize {
-		c.entries = slices.Insert(c.entries, i, packed)
+	if len(c.items) < chunkSize {
+		c.items = slices.Insert(c.items, i, packed)
 		return
 	}
 	q.overflow(k, i, e)
@@ -153,38 +153,38 @@ func (q *Queue) Push(e Entry) {
 
 // appendInOrder appends e to the last chunk if it belongs there and fits. It saves the cache misses
 // of a search.
-func (q *Queue) appendInOrder(e Entry) bool {
+func (q *Queue) appendInOrder(e Item) bool {
 	c := q.lastChunk()
-	if c == nil || len(c.entries) == chunkSize {
+	if c == nil || len(c.items) == chunkSize {
 		return false
 	}
 	packed, near := c.pack(e)
-	if !near || packed <= c.entries[len(c.entries)-1] {
+	if !near || packed <= c.items[len(c.items)-1] {
 		return false
 	}
-	c.entries = append(c.entries, packed)
+	c.items = append(c.items, packed)
 	q.n++
 	return true
 }
 
 // overflow inserts e at position i of the full chunk k.
-func (q *Queue) overflow(k, i int, e Entry) {
+func (q *Queue) overflow(k, i int, e Item) {
 	c := q.chunks[k]
 	packed, _ := c.pack(e)
 	if i == chunkSize && k == len(q.chunks)-1 {
 		next := newChunk(max(e.At, c.base+1<<31), chunkSize)
 		packed, _ = next.pack(e)
-		next.entries = append(next.entries, packed)
+		next.items = append(next.items, packed)
 		q.insertChunk(k+1, next)
 		return
 	}
 	half := chunkSize / 2
-	q.insertChunk(k+1, &chunk{base: c.base, entries: slices.Clone(c.entries[half:])})
-	c.entries = slices.Clone(c.entries[:half])
+	q.insertChunk(k+1, &chunk{base: c.base, items: slices.Clone(c.items[half:])})
+	c.items = slices.Clone(c.items[:half])
 	if i >= half {
 		k, i = k+1, i-half
 	}
-	q.chunks[k].entries = slices.Insert(q.chunks[k].entries, i, packed)
+	q.chunks[k].items = slices.Insert(q.chunks[k].items, i, packed)
 }
 
 func (q *Queue) insertChunk(k int, c *chunk) {
@@ -194,35 +194,35 @@ func (q *Queue) insertChunk(k int, c *chunk) {
 	}
 }
 
-type compactCursor struct{ chunk, entry int }
+type compactCursor struct{ chunk, item int }
 
 const (
-	// CompactSlack is the number of stale entries tolerated, plus one per valid entry. It spares
+	// CompactSlack is the number of stale items tolerated, plus one per valid item. It spares
 	// small SKUs all compaction.
 	CompactSlack = 1024
-	// CompactSteps is the entries examined per command. A command adds at most one.
+	// CompactSteps is the items examined per command. A command adds at most one.
 	CompactSteps = 4
 )
 
-// Compact incrementally removes stale entries, which could otherwise stay queued for a year.
-func (q *Queue) Compact(valid int64, current func(Entry) bool) {
+// Compact incrementally removes stale items, which could otherwise stay queued for a year.
+func (q *Queue) Compact(valid int64, current func(Item) bool) {
 	for n := 0; n < CompactSteps && int64(q.n) > 2*valid+CompactSlack; n++ {
 		t := &q.cursor
 		if t.chunk >= len(q.chunks) {
 			*t = compactCursor{}
 		}
 		c := q.chunks[t.chunk]
-		if t.entry >= len(c.entries) {
+		if t.item >= len(c.items) {
 			q.nextChunk()
 			continue
 		}
-		if current(c.at(t.entry)) {
-			t.entry++
+		if current(c.at(t.item)) {
+			t.item++
 			continue
 		}
-		c.entries = slices.Delete(c.entries, t.entry, t.entry+1)
+		c.items = slices.Delete(c.items, t.item, t.item+1)
 		q.n--
-		if len(c.entries) == 0 {
+		if len(c.items) == 0 {
 			q.removeChunk(t.chunk)
 		}
 	}
@@ -232,28 +232,28 @@ func (q *Queue) Compact(valid int64, current func(Entry) bool) {
 func (q *Queue) nextChunk() {
 	t := &q.cursor
 	c := q.chunks[t.chunk]
-	t.chunk, t.entry = t.chunk+1, 0
-	if len(c.entries) > chunkSize/2 {
+	t.chunk, t.item = t.chunk+1, 0
+	if len(c.items) > chunkSize/2 {
 		return
 	}
 	if t.chunk < 2 || !q.mergeChunks(q.chunks[t.chunk-2], c) {
-		c.entries = slices.Clip(slices.Clone(c.entries))
+		c.items = slices.Clip(slices.Clone(c.items))
 		return
 	}
 	q.chunks = slices.Delete(q.chunks, t.chunk-1, t.chunk)
 	t.chunk--
 }
 
-// mergeChunks appends the entries of from to its predecessor if they fit.
+// mergeChunks appends the items of from to its predecessor if they fit.
 func (q *Queue) mergeChunks(to, from *chunk) bool {
 	shift := uint64(from.base - to.base)
-	last := len(from.entries) - 1
-	if len(to.entries)+len(from.entries) > chunkSize/2 ||
-		from.base < to.base || shift+from.entries[last]>>32 >= 1<<32 {
+	last := len(from.items) - 1
+	if len(to.items)+len(from.items) > chunkSize/2 ||
+		from.base < to.base || shift+from.items[last]>>32 >= 1<<32 {
 		return false
 	}
-	for _, e := range from.entries {
-		to.entries = append(to.entries, e+shift<<32)
+	for _, e := range from.items {
+		to.items = append(to.items, e+shift<<32)
 	}
 	return true
 }
@@ -269,11 +269,11 @@ func (q *Queue) lastChunk() *chunk {
 // result only keeps the read from being elided.
 func (q *Queue) PrefetchChunks() bool { return q.lastChunk() != nil }
 
-// PrefetchEnds is like PrefetchChunks for the entries that Push and First read.
+// PrefetchEnds is like PrefetchChunks for the items that Push and First read.
 func (q *Queue) PrefetchEnds() uint64 {
 	c := q.lastChunk()
 	if c == nil {
 		return 0
 	}
-	return c.entries[len(c.entries)-1] ^ q.chunks[0].entries[0]
+	return c.items[len(c.items)-1] ^ q.chunks[0].items[0]
 }

@@ -14,14 +14,14 @@ import (
 type queueModel struct {
 	t    *rapid.T
 	got  Queue
-	want []Entry
+	want []Item
 	now  stock.Time
 	next uint64
 }
 
-func (m *queueModel) push(e Entry) {
+func (m *queueModel) push(e Item) {
 	m.got.Push(e)
-	i, found := slices.BinarySearchFunc(m.want, e, func(a, b Entry) int {
+	i, found := slices.BinarySearchFunc(m.want, e, func(a, b Item) int {
 		switch {
 		case a.Before(b):
 			return -1
@@ -41,14 +41,14 @@ func (m *queueModel) some(n int) {
 	for i := range n {
 		m.now += step
 		m.next++
-		m.push(Entry{max(0, m.now-back*stock.Time(i%7)), m.next})
+		m.push(Item{max(0, m.now-back*stock.Time(i%7)), m.next})
 	}
 }
 
-// compact compacts with a random share of stale entries.
+// compact compacts with a random share of stale items.
 func (m *queueModel) compact(rounds int) {
 	keep := rapid.Uint64Range(1, 20).Draw(m.t, "keep")
-	is := func(e Entry) bool { return e.Counter%keep == 0 }
+	is := func(e Item) bool { return e.Counter%keep == 0 }
 	before := m.got.Len()
 	for range rounds {
 		m.got.Compact(0, is)
@@ -57,16 +57,16 @@ func (m *queueModel) compact(rounds int) {
 		m.t.Logf("nothing was out of date")
 	}
 	left := m.all()
-	gone := slices.DeleteFunc(slices.Clone(m.want), func(e Entry) bool { return slices.Contains(left, e) })
+	gone := slices.DeleteFunc(slices.Clone(m.want), func(e Item) bool { return slices.Contains(left, e) })
 	if slices.ContainsFunc(gone, is) {
-		m.t.Fatal("an entry that is not out of date was taken out")
+		m.t.Fatal("an item that is not out of date was taken out")
 	}
-	m.want = slices.DeleteFunc(m.want, func(e Entry) bool { return slices.Contains(gone, e) })
+	m.want = slices.DeleteFunc(m.want, func(e Item) bool { return slices.Contains(gone, e) })
 }
 
-func (m *queueModel) all() (all []Entry) {
+func (m *queueModel) all() (all []Item) {
 	for _, c := range m.got.chunks {
-		for i := range c.entries {
+		for i := range c.items {
 			all = append(all, c.at(i))
 		}
 	}
@@ -75,11 +75,11 @@ func (m *queueModel) all() (all []Entry) {
 
 func (m *queueModel) check() {
 	if all := m.all(); !slices.Equal(all, m.want) || m.got.Len() != len(all) {
-		m.t.Fatalf("%d entries, reported as %d, want %d", len(all), m.got.Len(), len(m.want))
+		m.t.Fatalf("%d items, reported as %d, want %d", len(all), m.got.Len(), len(m.want))
 	}
 	for _, c := range m.got.chunks {
-		if len(c.entries) == 0 || len(c.entries) > chunkSize {
-			m.t.Fatalf("a chunk of %d", len(c.entries))
+		if len(c.items) == 0 || len(c.items) > chunkSize {
+			m.t.Fatalf("a chunk of %d", len(c.items))
 		}
 	}
 }
@@ -90,7 +90,7 @@ func TestDeadlineQueueMatchesSlice(t *testing.T) {
 		for range rapid.IntRange(1, 12).Draw(t, "steps") {
 			switch rapid.IntRange(0, 5).Draw(t, "what") {
 			case 0, 1, 2:
-				m.some(rapid.SampledFrom([]int{1, 10, chunkSize, 2*chunkSize + 1}).Draw(t, "entries"))
+				m.some(rapid.SampledFrom([]int{1, 10, chunkSize, 2*chunkSize + 1}).Draw(t, "items"))
 			case 3, 4:
 				for range min(len(m.want), rapid.SampledFrom([]int{1, 100, chunkSize + 3}).Draw(t, "pops")) {
 					if e, ok := m.got.First(); !ok || e != m.want[0] {
@@ -111,9 +111,9 @@ func TestDeadlineQueueMatchesSlice(t *testing.T) {
 func TestDeadlineQueueAtMaxTime(t *testing.T) {
 	var a Queue
 	for i, at := range []stock.Time{math.MaxInt64, 5, math.MaxInt64 - 1, 0, math.MaxInt64} {
-		a.Push(Entry{at, uint64(i + 1)})
+		a.Push(Item{at, uint64(i + 1)})
 	}
-	for _, want := range []Entry{{0, 4}, {5, 2}, {math.MaxInt64 - 1, 3}, {math.MaxInt64, 1}, {math.MaxInt64, 5}} {
+	for _, want := range []Item{{0, 4}, {5, 2}, {math.MaxInt64 - 1, 3}, {math.MaxInt64, 1}, {math.MaxInt64, 5}} {
 		if e, ok := a.First(); !ok || e != want {
 			t.Errorf("%v, want %v", e, want)
 		}
@@ -124,21 +124,21 @@ func TestDeadlineQueueAtMaxTime(t *testing.T) {
 	}
 }
 
-// Sorted input costs 8 bytes per entry, and compaction releases unused capacity.
+// Sorted input costs 8 bytes per item, and compaction releases unused capacity.
 func TestDeadlineQueueIsCompact(t *testing.T) {
 	var a Queue
 	const n = 100_000
 	for i := range uint64(n) {
-		a.Push(Entry{stock.Time(i / 3), i + 1})
+		a.Push(Item{stock.Time(i / 3), i + 1})
 	}
 	if a.Cap() > n+chunkSize {
-		t.Errorf("%d entries have the room of %d", n, a.Cap())
+		t.Errorf("%d items have the room of %d", n, a.Cap())
 	}
-	is := func(e Entry) bool { return e.Counter%50 == 0 }
+	is := func(e Item) bool { return e.Counter%50 == 0 }
 	for range n {
 		a.Compact(n/50, is)
 	}
 	if a.Len() > 2*n/50+CompactSlack || a.Cap() > 3*a.Len()+2*chunkSize {
-		t.Errorf("%d entries are left, with the room of %d in %d chunks", a.Len(), a.Cap(), len(a.chunks))
+		t.Errorf("%d items are left, with the room of %d in %d chunks", a.Len(), a.Cap(), len(a.chunks))
 	}
 }

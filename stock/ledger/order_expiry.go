@@ -9,7 +9,7 @@ import (
 )
 
 // Expire releases up to Settings.ExpiryBatch due holds of a SKU. If fewer were due, it then takes
-// up to as many steps of the SKU's allocation (see entry.go). The leader proposes it.
+// up to as many steps of the SKU's allocation (see draw_entry.go). The leader proposes it.
 type Expire struct {
 	SKU string
 }
@@ -131,7 +131,7 @@ func (l *Ledger) compactDeadlines() {
 
 // stillDue unpacks only an amended order or a cart, which may have entries for earlier deadlines
 // and for transactions.
-func (l *Ledger) stillDue(e deadline.Entry) bool {
+func (l *Ledger) stillDue(e deadline.Item) bool {
 	b, _ := l.rows.packed(e.Counter - 1)
 	switch {
 	case b == nil || b.state().Settled():
@@ -158,7 +158,7 @@ func (b *Book) reschedule(s *slot) {
 		return
 	}
 	s.dueAt = at
-	b.due.Push(deadline.Entry{At: at, Counter: uint64(s.number)})
+	b.due.Push(deadline.Item{At: at, Counter: uint64(s.number)})
 }
 
 // scheduled reports whether the slot's entry in Book.due is no later than any of its deadlines. It

@@ -91,9 +91,9 @@ func TestSalesAreEvictedOldestFirst(t *testing.T) {
 
 // oldestSaleBefore scans the rows. It returns a counter, or 0.
 func oldestSaleBefore(l *Ledger, now stock.Time) uint64 {
-	oldest := deadline.Entry{At: now}
+	oldest := deadline.Item{At: now}
 	for i, r := range l.rows.all() {
-		if e := (deadline.Entry{At: r.updated, Counter: i + 1}); r.sold() && e.Before(oldest) {
+		if e := (deadline.Item{At: r.updated, Counter: i + 1}); r.sold() && e.Before(oldest) {
 			oldest = e
 		}
 	}

@@ -176,10 +176,10 @@ func (l *Ledger) restore(h *ledgerHead) error {
 // while it has a row decoded, because a restart would otherwise unpack every row again.
 type restorer struct {
 	*Ledger
-	sums                    rowSums
-	keyEntries, nameEntries hashindex.Entries
+	sums                rowSums
+	keyBatch, nameBatch hashindex.Batch
 	// lastSale is the newest entry that was added to Ledger.sales.
-	lastSale deadline.Entry
+	lastSale deadline.Item
 }
 
 // readTables reads users, rows, returns and refunds. Only a table's last chunk may be partial.
@@ -246,7 +246,7 @@ func (l *restorer) restoreUser(c *stock.Codec, i uint64) {
 	l.users.setUsed(user, u.used)
 	l.hash += u.hashWith(i, name)
 	if len(u.name) > 0 { // not erased
-		l.nameEntries.Add(nameHash(name), user+1)
+		l.nameBatch.Add(nameHash(name), user+1)
 	}
 	if u.validFrom != 0 {
 		l.users.validFrom.Set(i, u.validFrom)
@@ -325,10 +325,10 @@ func (l *restorer) finishRestore(h *ledgerHead) error {
 	if l.hash != h.Tables {
 		return fmt.Errorf("%w: table hash mismatch", stock.ErrMalformed)
 	}
-	if !l.names.Build(&l.nameEntries, l.sameName) {
+	if !l.names.Build(&l.nameBatch, l.sameName) {
 		return fmt.Errorf("%w: duplicate user", stock.ErrMalformed)
 	}
-	if !l.keys.Build(&l.keyEntries, l.sameKey) {
+	if !l.keys.Build(&l.keyBatch, l.sameKey) {
 		return fmt.Errorf("%w: duplicate idempotency key", stock.ErrMalformed)
 	}
 	if !l.restoreRecords(h.Records) {
@@ -363,21 +363,21 @@ func (l *Ledger) sameKey(a, b uint32) bool {
 func (l *restorer) indexRow(counter uint64, r *row) {
 	l.hash += r.hash(counter)
 	if r.hasKey() {
-		l.keyEntries.Add(keyHash(r.caller, xxhash.Sum64(r.key)), uint32(counter))
+		l.keyBatch.Add(keyHash(r.caller, xxhash.Sum64(r.key)), uint32(counter))
 	}
 	if len(r.cart) > 0 {
 		k := r.loadCart()
 		l.indexCart(counter, k)
 		if k.open != nil {
-			l.due.Push(deadline.Entry{At: k.until, Counter: counter})
+			l.due.Push(deadline.Item{At: k.until, Counter: counter})
 		}
 	}
 	if r.state != stock.StateFence {
 		l.linkOrder(r.user, uint32(counter))
 	}
-	switch e := (deadline.Entry{At: r.updated, Counter: counter}); {
+	switch e := (deadline.Item{At: r.updated, Counter: counter}); {
 	case r.pending() && !r.participant():
-		l.due.Push(deadline.Entry{At: r.expires, Counter: counter})
+		l.due.Push(deadline.Item{At: r.expires, Counter: counter})
 	case r.settled() && !r.sold():
 		l.settled.Push(e)
 	case l.isSale(counter) && (l.lastSale.Counter < firstOfGroup(counter) || e.Before(l.lastSale)):

@@ -123,9 +123,9 @@ func firstOfGroup(counter uint64) uint64 { return counter - (counter-1)%saleGrou
 func (l *Ledger) queueForEviction(counter uint64, r *row) {
 	switch {
 	case !r.sold():
-		l.settled.Push(deadline.Entry{At: r.updated, Counter: counter})
+		l.settled.Push(deadline.Item{At: r.updated, Counter: counter})
 	case r.updated < l.now || !l.followsSale(counter):
-		l.sales.Push(deadline.Entry{At: r.updated, Counter: counter})
+		l.sales.Push(deadline.Item{At: r.updated, Counter: counter})
 	}
 }
 
@@ -141,7 +141,7 @@ func (l *Ledger) followsSale(counter uint64) bool {
 
 // oldestSale returns the first entry of sales, after it has replaced stale entries by the oldest
 // sales of their groups. It fails if no sale is past the retention.
-func (l *Ledger) oldestSale(now stock.Time, retention int64) (deadline.Entry, bool) {
+func (l *Ledger) oldestSale(now stock.Time, retention int64) (deadline.Item, bool) {
 	for {
 		e, ok := l.sales.First()
 		if !ok || e.At.Add(retention) > now {
@@ -156,8 +156,8 @@ func (l *Ledger) oldestSale(now stock.Time, retention int64) (deadline.Entry, bo
 }
 
 // requeueGroup queues the oldest sale in the group of stale, which was the first entry.
-func (l *Ledger) requeueGroup(stale deadline.Entry) {
-	var oldest deadline.Entry
+func (l *Ledger) requeueGroup(stale deadline.Item) {
+	var oldest deadline.Item
 	first := firstOfGroup(stale.Counter)
 	for counter := first; counter < first+saleGroup; counter++ {
 		if !l.isSale(counter) {
@@ -165,7 +165,7 @@ func (l *Ledger) requeueGroup(stale deadline.Entry) {
 		}
 		at := l.rows.numbers(counter - 1).updated
 		if oldest.Counter == 0 || at < oldest.At {
-			oldest = deadline.Entry{At: at, Counter: counter}
+			oldest = deadline.Item{At: at, Counter: counter}
 		}
 		if at == stale.At { // No sale is older.
 			break
@@ -262,7 +262,7 @@ func (l *Ledger) dropReturns(counter uint64) {
 
 // stillSettled and isSale skip an order until its participants have acknowledged it (R34). Done
 // then adds the entry again.
-func (l *Ledger) stillSettled(e deadline.Entry) bool {
+func (l *Ledger) stillSettled(e deadline.Item) bool {
 	r := l.rows.numbers(e.Counter - 1)
 	return r.settled() && !r.sold() && r.updated == e.At && !l.inProgress[e.Counter]
 }
@@ -271,14 +271,14 @@ func (l *Ledger) isSale(counter uint64) bool {
 	return l.rows.state(counter-1).Sold() && !l.inProgress[counter]
 }
 
-func (l *Ledger) stillSold(e deadline.Entry) bool {
+func (l *Ledger) stillSold(e deadline.Item) bool {
 	return l.isSale(e.Counter) && l.rows.numbers(e.Counter-1).updated == e.At
 }
 
 // nextEvictableRefund returns the position of the oldest paid refund without an order, if it is
 // flushed and past the sold retention.
 func (l *Ledger) nextEvictableRefund(now stock.Time, flushed uint64) (i uint64, ok bool) {
-	e, ok := l.orphans.FirstCurrent(func(e deadline.Entry) bool {
+	e, ok := l.orphans.FirstCurrent(func(e deadline.Item) bool {
 		f := l.refunds.At(e.Counter - 1)
 		return f != nil && f.counter != 0 && f.updated() == e.At
 	})

@@ -198,7 +198,7 @@ func (l *Ledger) openTransaction(counter uint64, r *row, k *cart, t *transaction
 	r.placedQty, r.placedExpires = r.asPlaced()
 	l.setCart(counter, r, k)
 	l.store(counter, r)
-	l.due.Push(deadline.Entry{At: k.until, Counter: counter})
+	l.due.Push(deadline.Item{At: k.until, Counter: counter})
 	l.noteDecision(counter, r)
 	l.recordLevel()
 	return l.joinTransaction(counter, r, k)

@@ -48,7 +48,7 @@ func (c *Amend) apply(l *Ledger) stock.Outcome {
 	l.editOrder(c.Order.Counter, &r)
 	r.placedQty, r.placedExpires = r.asPlaced()
 	r.expires = c.ExpiresAt
-	l.due.Push(deadline.Entry{At: r.expires, Counter: c.Order.Counter})
+	l.due.Push(deadline.Item{At: r.expires, Counter: c.Order.Counter})
 	l.save(c.Order.Counter, &r)
 	l.recordFreed(stock.EventChanged, c.Order.Counter, &r, r.qty)
 	return stock.Outcome{Code: stock.OK, Order: l.view(c.Order.Counter, &r)}

@@ -92,7 +92,7 @@ func (l *Ledger) commit(counter uint64, r *row, k *cart) stock.Outcome {
 	}
 	l.addDecision(counter, r, k)
 	l.save(counter, r)
-	l.due.Push(deadline.Entry{At: r.expires, Counter: counter})
+	l.due.Push(deadline.Item{At: r.expires, Counter: counter})
 	if placing {
 		l.recordOrder(stock.EventHeld, counter, r, orderChange{qty: r.qty, first: true})
 	} else {

@@ -423,7 +423,7 @@ func (l *Ledger) grant() {
 	l.version = l.index
 	l.transitions().Won++
 	l.save(counter, &r)
-	l.due.Push(deadline.Entry{At: r.expires, Counter: counter})
+	l.due.Push(deadline.Item{At: r.expires, Counter: counter})
 	l.recordOrder(stock.EventHeld, counter, &r, orderChange{qty: r.qty})
 }
 

@@ -1,5 +1,5 @@
 // This file divides the bounds on requests in flight among callers (ADR 66). Like the limits in
-// memory.go, it affects only admission (R1).
+// admission_memory.go, it affects only admission (R1).
 
 package ledger
 

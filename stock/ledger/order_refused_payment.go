@@ -203,7 +203,7 @@ func (l *Ledger) indexRefund(i uint64, f *refundRecord) {
 // refund must remain to be marked. And without its record, a payment could buy an order in memory.
 func (l *Ledger) scheduleRefund(i uint64) {
 	if f := l.refunds.At(i); f.refunded != 0 && l.rows.state(f.counter-1) == 0 {
-		l.orphans.Push(deadline.Entry{At: f.updated(), Counter: i + 1})
+		l.orphans.Push(deadline.Item{At: f.updated(), Counter: i + 1})
 	}
 }
 

@@ -394,7 +394,7 @@ func (l *Ledger) accept(c *Place, d *demand) stock.Outcome {
 	}
 	l.recordAccepted(c, counter, &r)
 	if r.pending() {
-		l.due.Push(deadline.Entry{At: r.expires, Counter: counter})
+		l.due.Push(deadline.Item{At: r.expires, Counter: counter})
 	}
 	if l.journal.noReply {
 		return stock.Outcome{Code: stock.OK}

@@ -1,4 +1,4 @@
-// This file has the command behind an item of a SKU batch and behind a stock count. count.go has
+// This file has the command behind an item of a SKU batch and behind a stock count. sku_count.go has
 // the rule for the count itself.
 
 package ledger
