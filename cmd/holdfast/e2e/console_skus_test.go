@@ -1,0 +1,179 @@
+package e2e
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/chromedp/chromedp"
+	"github.com/chromedp/chromedp/kb"
+
+	"holdfast/api/access"
+	"holdfast/api/monitor/explain"
+	"holdfast/api/operator"
+	"holdfast/client"
+	"holdfast/internal/testkit/browsertest"
+	"holdfast/internal/testkit/longtest"
+	"holdfast/internal/testkit/waittest"
+)
+
+// wrongClock puts the browser's clock a day ahead.
+const wrongClock = `window.Date = class extends Date {
+	constructor(...time) { super(...(time.length ? time : [Date.now()])); }
+	static now() { return super.now() + 86400000; }
+}`
+
+// markupSKU needs escaping in a path, a query and HTML.
+const markupSKU = "eu/<b>cap</b> & 50%+#?"
+
+// The SKUs view works with the keyboard alone and with a wrong clock, and axe-core accepts it.
+func TestConsoleSKUs(t *testing.T) {
+	longtest.Skip(t, needsBrowser)
+	axe, b, node := browsertest.AxeSource(t), newBrowser(t), launchConsole(t)
+	var items []client.SKUItem
+	for i := range 30 {
+		items = append(items, client.SKUItem{SKU: fmt.Sprintf("shoe-%02d", i), Stock: new(int64(10))})
+	}
+	_, err := node.client.UpsertSKUs(waittest.Context(t), items, false)
+	b.Must(err)
+	b.Preload(wrongClock)
+	b.Open(node.url + "#skus")
+	b.signIn(node.keys[access.RoleAdmin])
+	b.Await("#range", "1 to 25, and more")
+	b.Eval("document.getElementById('next').focus()") // saves 75 presses of the Tab key
+	b.Press("#next")
+	b.Await("#range", "26 to 30 of 30")
+	b.Await("tbody tr:first-child", "shoe-25")
+	b.TypeInto("#prefix", "shoe-1")
+	b.Await("#range", "1 to 10 of 10")
+	b.TypeInto("#prefix", "x")
+	b.Await("main", "No name starts with “shoe-1x”")
+
+	checkCreate(b, axe)
+	checkCount(b, node, axe)
+	checkOnlyShort(b)
+	for _, role := range []access.Role{access.RoleView, access.RoleRead, access.RoleAdmin} {
+		b.Press("#sign-out")
+		b.signIn(node.keys[role])
+		b.Await("tbody th", markupSKU)
+		want := map[access.Role]string{access.RoleRead: "2 short", access.RoleAdmin: "Create SKU\n2 short\nCount\nDelete"}[role]
+		if buttons := b.Text("header button, tbody button"); buttons != want {
+			t.Errorf("a %s key gets the buttons %q", role, buttons)
+		}
+	}
+	checkDelete(b, node, axe)
+	checkPools(b, node, axe)
+}
+
+func checkCreate(b *browser, axe string) {
+	b.Press("#create")
+	b.TypeInto("[name=sku]", "shoe-00")
+	b.TypeInto("[name=stock]", "20"+kb.Enter)
+	b.Await("dialog .error", "exists already")
+	b.CheckAccessible(axe, "Create SKU")
+	b.Eval("document.querySelector('[name=sku]').value = ''")
+	b.TypeInto("[name=sku]", markupSKU)
+	b.TypeInto("[name=public]", "")
+	browsertest.Run(b.Browser, chromedp.KeyEvent(" "))
+	b.submitUntilDone("with 20 units available")
+	b.Await("#range", "1 to 1 of 1")
+	b.Await("tbody th", markupSKU+"public")
+}
+
+// checkCount leaves a shortfall of 2.
+func checkCount(b *browser, node consoleNode, axe string) {
+	openCount := func(onHand string) {
+		b.Press(".count-sku")
+		b.Await("dialog[open] h2", "Count "+markupSKU)
+		b.TypeInto("[name=on_hand]", onHand)
+	}
+	b.sell(node.client, markupSKU, 4)
+	openCount("30")
+	b.Await("output", "27 units available")
+	b.sell(node.client, markupSKU, 4) // one unit is sold while the operator counts
+	b.submitUntilDone("has 23 units available")
+
+	openCount("50")
+	_, err := node.client.AdjustSKU(waittest.Context(b.t), "key", markupSKU, 1, "found")
+	b.Must(err)
+	b.Press("#submit")
+	b.Await("dialog .error", "after this dialog opened")
+	browsertest.Run(b.Browser, chromedp.KeyEvent(kb.Escape))
+
+	openCount("4")
+	b.submitUntilDone("has a shortfall of 2 units")
+	b.Await(".shortfall", "2 short")
+	b.CheckAccessible(axe, "SKUs")
+	b.Press(".shortfall")
+	b.Await("dialog[open] h2", "is 2 units short")
+	if rows := strings.Count(b.Text("dialog tbody tr"), "\n") + 1; rows != 2 {
+		b.t.Errorf("the dialog lists %d holds", rows)
+	}
+	browsertest.Run(b.Browser, chromedp.KeyEvent(kb.Escape))
+}
+
+func checkOnlyShort(b *browser) {
+	b.Eval("location.hash = '#skus'")
+	b.Await("#range", "1 to 25, and more")
+	b.TypeInto("#only-short", "")
+	browsertest.Run(b.Browser, chromedp.KeyEvent(" "))
+	b.Await("#range", "1 to 1 of 1")
+	b.TypeInto("#prefix", "eu/")
+	b.Await("tbody th", markupSKU)
+}
+
+func checkDelete(b *browser, node consoleNode, axe string) {
+	b.Press(".delete-sku")
+	if focused := b.Text("dialog :focus"); focused != "Cancel" {
+		b.t.Errorf("a second Enter would press %q", focused)
+	}
+	b.Press("#submit")
+	b.Await("dialog .error", "has unpaid orders")
+	b.CheckAccessible(axe, "Delete SKU")
+
+	b.Open(node.url + "#skus/shoe-29")
+	b.Await("#range", "1 to 1 of 1")
+	b.Eval("(%s)('?purge=true')", loseResponse)
+	b.Press(".delete-sku")
+	b.TypeInto("[name=purge]", "")
+	browsertest.Run(b.Browser, chromedp.KeyEvent(" "))
+	b.Press("#submit")
+	b.Await("dialog .error", "The outcome is unknown")
+	b.submitUntilDone("shoe-29 is deleted")
+	b.Await("main", "No name starts with")
+}
+
+// checkPools creates a seat, and follows its order from the pool's shortfall to the explanation.
+func checkPools(b *browser, node consoleNode, axe string) {
+	ctx := waittest.Context(b.t)
+	b.Press("#create")
+	b.TypeInto("[name=sku]", "seat")
+	b.TypeInto("[name=stock]", "1")
+	b.TypeInto("[name=pools]", "shoe-01, shoe-02")
+	b.submitUntilDone("with 1 unit available")
+	b.Await("tbody .pools", "draws from shoe-01, shoe-02")
+	b.CheckAccessible(axe, "SKUs with pools")
+
+	placed, err := node.client.PlaceOrder(ctx, "seat", client.NewOrder{SKU: "seat", User: "ada"})
+	b.Must(err)
+	pool, err := node.client.SKU(ctx, "shoe-01")
+	b.Must(err)
+	_, err = node.client.CountSKU(ctx, "shoe-01", client.Count{CountedAt: pool.CountedAt.Add(time.Millisecond)})
+	b.Must(err)
+	b.Until("both pools have the order's row", func() bool {
+		x, err := operator.Explain(ctx, node.client, explain.Query{Order: placed.ID})
+		return err == nil && len(x.Facts) == 3
+	})
+	b.Open(node.url + "#skus/shoe-01")
+	b.Await(".shortfall", "1 short")
+	b.Press(".delete-sku")
+	b.Press("#submit")
+	b.Await("dialog .error", `a pool of "seat"`)
+	browsertest.Run(b.Browser, chromedp.KeyEvent(kb.Escape))
+	b.Press(".shortfall")
+	b.Await("dialog tbody a", placed.ID)
+	b.Press("dialog tbody a")
+	b.Await(".summary", "holds 1 unit of seat")
+	b.Await(".timeline", "pool shoe-02")
+}
