@@ -10,7 +10,7 @@ import (
 
 	"holdfast/api/access"
 	"holdfast/api/console"
-	"holdfast/api/http1"
+	"holdfast/api/transport/http1"
 	"holdfast/stock"
 )
 

@@ -31,7 +31,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"golang.org/x/time/rate"
 
-	"holdfast/api/http1"
+	"holdfast/api/transport/http1"
 	"holdfast/cluster/cart"
 	"holdfast/cluster/meta"
 	"holdfast/internal/share"
