@@ -1,5 +1,5 @@
 # The archives, Debian packages and SBOMs. Run "make release": deploy/release/build.sh sets the
-# variables, generates the files in dist/stage, and adds the other artifacts. See docs/design/releasing.md.
+# variables, generates the files in dist/stage, and adds the other artifacts. See CONTRIBUTING.md.
 version: 2
 project_name: holdfast
 dist: dist/goreleaser

@@ -1,6 +1,6 @@
 // This file holds the JSON of an order, in both directions. It is written by hand because it runs
 // once per order (ADR 58); all other request bodies use request.decode. To add a field, follow
-// docs/design/recipes/order-field.md.
+// docs/design/recipes.md.
 
 package api
 

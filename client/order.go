@@ -1,5 +1,5 @@
 // This file holds every place where the client lists the fields of an order. To add a field, follow
-// docs/design/recipes/order-field.md.
+// docs/design/recipes.md.
 
 package client
 

@@ -1,4 +1,4 @@
-// This file has the table of event types. To add one, follow docs/design/recipes/event-type.md.
+// This file has the table of event types. To add one, follow docs/design/recipes.md.
 
 package stock
 

@@ -98,7 +98,7 @@ func (t Time) Add(dMS int64) Time {
 }
 
 // Order is an order as clients and storage see it. The time of an event is zero until it happens.
-// To add a field, follow docs/design/recipes/order-field.md.
+// To add a field, follow docs/design/recipes.md.
 type Order struct {
 	ID          OrderID
 	SKU         string

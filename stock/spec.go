@@ -1,5 +1,5 @@
 // This file has the settings of a SKU and their table. To add a setting, follow
-// docs/design/recipes/sku-setting.md. setting.go has the code that the table drives.
+// docs/design/recipes.md. setting.go has the code that the table drives.
 
 package stock
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds every artifact of a release into dist, and uploads nothing. See docs/design/releasing.md.
+# Builds every artifact of a release into dist, and uploads nothing. See CONTRIBUTING.md.
 source "$(dirname "$0")/common.sh"
 
 stage=dist/stage

@@ -16,7 +16,7 @@ require() {
 	for program; do
 		type -P "$program" >/dev/null || missing+=("$program")
 	done
-	((${#missing[@]} == 0)) || fail "not on PATH: ${missing[*]}; docs/design/releasing.md lists the packages to install"
+	((${#missing[@]} == 0)) || fail "not on PATH: ${missing[*]}; CONTRIBUTING.md lists the packages to install"
 }
 
 # identify sets RELEASE, COMMIT and VERSION. Only an unmodified checkout of the release's tag gets

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Moves the Go module to the address at which the repository is published. See docs/design/releasing.md.
+# Moves the Go module to the address at which the repository is published. See CONTRIBUTING.md.
 source "$(dirname "$0")/common.sh"
 require go gofmt git
 

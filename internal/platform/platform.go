@@ -1,6 +1,6 @@
 // Package platform hides the differences between Linux, macOS and Windows that several packages
 // meet: error numbers, permission bits and the use of resources. Package vfs does the same for
-// files, and docs/reference/platforms.md lists the differences that remain.
+// files, and docs/operating/install.md lists the differences that remain.
 package platform
 
 import (

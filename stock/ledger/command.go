@@ -1,5 +1,5 @@
 // This file defines what a command is. Each command is one type, in a file with its encoding and
-// its rule, and one row in the table in command_kinds.go. See docs/design/recipes/command.md.
+// its rule, and one row in the table in command_kinds.go. See docs/design/recipes.md.
 
 package ledger
 

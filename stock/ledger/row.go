@@ -1,6 +1,6 @@
 // This file holds an order as a ledger stores it: the row, its encoding in snapshots, its hash, and
 // the Order that clients see. row_packed.go has its encoding in memory. To add a field, follow
-// docs/design/recipes/order-field.md.
+// docs/design/recipes.md.
 
 package ledger
 

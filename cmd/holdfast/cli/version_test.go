@@ -43,7 +43,7 @@ func TestVersionsAgree(t *testing.T) {
 		{"deploy/helm/holdfast/Chart.yaml", `(?m)^(?:version|appVersion): "?([^"\s]+)`},
 		{"docs/operating/install.md", inGuide},
 		{"docs/operating/node.md", inGuide},
-		{"docs/design/releasing.md", inGuide},
+		{"CONTRIBUTING.md", inGuide},
 		{"sdk/python/pyproject.toml", `(?m)^version = "(.*)"`},
 		{"sdk/typescript/README.md", inGuide},
 		{"sdk/typescript/package.json", npm},
