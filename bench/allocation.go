@@ -16,9 +16,9 @@ import (
 	"time"
 
 	"holdfast/api/operator"
+	"holdfast/bench/adapter"
 	"holdfast/bench/load"
 	"holdfast/bench/sale"
-	"holdfast/bench/target"
 	"holdfast/client"
 	"holdfast/stock"
 )
@@ -100,13 +100,13 @@ func (a *Allocation) checkStored(v *sale.Verdict) error {
 
 // apiTarget is a target that consists of Holdfast nodes.
 type apiTarget interface {
-	API() *target.HTTP
+	API() *adapter.HTTP
 }
 
 // allocationSale is the common state of both scenarios.
 type allocationSale struct {
 	*workload
-	api    *target.HTTP
+	api    *adapter.HTTP
 	client *client.Client
 	result *Result
 	// entries counts the accepted entries.
@@ -237,6 +237,6 @@ func (s *allocationSale) update(ctx context.Context, win *stock.Event, step sale
 	} else {
 		_, err = s.client.Cancel(ctx, id, "")
 	}
-	s.log.Updated(u, target.ReplyOfCall(id, err).Status)
+	s.log.Updated(u, adapter.ReplyOfCall(id, err).Status)
 	return err
 }

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"holdfast/bench/adapter"
 	"holdfast/bench/sale"
-	"holdfast/bench/target"
 	"holdfast/internal/testkit/longtest"
 	"holdfast/internal/testkit/waittest"
 )
@@ -27,7 +27,7 @@ func entriesConfig(scenario string) *Config {
 	return &cfg
 }
 
-func measureEntries(ctx context.Context, cfg *Config, t target.Target) (*Result, error) {
+func measureEntries(ctx context.Context, cfg *Config, t adapter.Target) (*Result, error) {
 	r := newResult(cfg)
 	return r, measure(ctx, cfg, t, r)
 }
@@ -43,7 +43,7 @@ func TestRaffleScenarioPassesUnpaidUnitsOn(t *testing.T) {
 	longtest.Skip(t, "unpaid holds must expire")
 	t.Parallel()
 	cfg := entriesConfig(raffle)
-	r, err := measureEntries(waittest.Context(t), cfg, openNodes(t, 1, target.ViaHTTP))
+	r, err := measureEntries(waittest.Context(t), cfg, openNodes(t, 1, adapter.ViaHTTP))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -64,7 +64,7 @@ func TestDispatchScenarioSellsAndDeletesEveryJob(t *testing.T) {
 	longtest.Skip(t, "the deletion waits for a flush")
 	t.Parallel()
 	cfg := entriesConfig(dispatch)
-	r, err := measureEntries(waittest.Context(t), cfg, openNodes(t, 1, target.ViaHTTP))
+	r, err := measureEntries(waittest.Context(t), cfg, openNodes(t, 1, adapter.ViaHTTP))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -77,7 +77,7 @@ func TestDispatchScenarioSellsAndDeletesEveryJob(t *testing.T) {
 
 // entryInventor acknowledges one entry that it never sends, and ends the run after that call.
 type entryInventor struct {
-	*target.InProcess
+	*adapter.InProcess
 	invent    bool
 	interrupt context.CancelFunc
 }
@@ -95,7 +95,7 @@ func (t entryInventor) Place(ctx context.Context, orders []sale.Order, replies [
 
 func TestInterruptedRaffleIsClosedAndAudited(t *testing.T) {
 	t.Parallel()
-	cluster := openNodes(t, 1, target.ViaHTTP)
+	cluster := openNodes(t, 1, adapter.ViaHTTP)
 	for _, invent := range []bool{false, true} {
 		ctx, interrupt := context.WithCancel(waittest.Context(t))
 		r, err := measureEntries(ctx, entriesConfig(raffle), entryInventor{cluster, invent, interrupt})

@@ -11,8 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"holdfast/bench/adapter"
 	"holdfast/bench/load"
-	"holdfast/bench/target"
 )
 
 // The nodes at which a request can enter, by their role in the SKU's shard.
@@ -46,7 +46,7 @@ func Capacity(ctx context.Context, cfg StudyConfig) (*Study, error) {
 // refusal/single/at-follower/leader. The nodes have no sink, because a postponed flush would count
 // towards a later load.
 func (l *lab) costsByRole(ctx context.Context, nodes int) error {
-	cluster, err := l.open(ctx, target.Options{Nodes: nodes, Sink: "none"})
+	cluster, err := l.open(ctx, adapter.Options{Nodes: nodes, Sink: "none"})
 	if err != nil {
 		return err
 	}
@@ -75,12 +75,12 @@ func (l *lab) costsByRole(ctx context.Context, nodes int) error {
 		return err
 	}
 	for name, u := range uses {
-		followers := slices.DeleteFunc(slices.Clone(u.Followers), func(p *target.Process) bool { return p == u.entry })
+		followers := slices.DeleteFunc(slices.Clone(u.Followers), func(p *adapter.Process) bool { return p == u.entry })
 		l.set(name+"/entry", u.microsPerOrder(u.entry, idle))
 		l.set(name+"/leader", u.microsPerOrder(u.Leader, idle))
-		l.set(name+"/follower", mean(followers, func(p *target.Process) float64 { return u.microsPerOrder(p, idle) }))
+		l.set(name+"/follower", mean(followers, func(p *adapter.Process) float64 { return u.microsPerOrder(p, idle) }))
 	}
-	l.set("idle_cores", mean(cluster.Nodes, func(p *target.Process) float64 { return idle.cpu[p] / idle.seconds }))
+	l.set("idle_cores", mean(cluster.Nodes, func(p *adapter.Process) float64 { return idle.cpu[p] / idle.seconds }))
 	return nil
 }
 
@@ -89,7 +89,7 @@ func (c crowd) refused() crowd {
 	return c
 }
 
-func mean(nodes []*target.Process, value func(*target.Process) float64) (sum float64) {
+func mean(nodes []*adapter.Process, value func(*adapter.Process) float64) (sum float64) {
 	for _, p := range nodes {
 		sum += value(p)
 	}
@@ -98,7 +98,7 @@ func mean(nodes []*target.Process, value func(*target.Process) float64) (sum flo
 
 // costWithFlush records what an order costs one replica until its row is written.
 func (l *lab) costWithFlush(ctx context.Context, sink string) error {
-	cluster, err := l.open(ctx, target.Options{Nodes: 3, Sink: sink})
+	cluster, err := l.open(ctx, adapter.Options{Nodes: 3, Sink: sink})
 	if err != nil {
 		return err
 	}
@@ -115,7 +115,7 @@ func (l *lab) costWithFlush(ctx context.Context, sink string) error {
 		return err
 	}
 	u.orders = float64(o.log.Accepted())
-	l.set("replica_us", mean(cluster.Nodes, func(p *target.Process) float64 { return u.microsPerOrder(p, nil) }))
+	l.set("replica_us", mean(cluster.Nodes, func(p *adapter.Process) float64 { return u.microsPerOrder(p, nil) }))
 	node := cluster.Nodes[0]
 	m, err := node.Metrics(ctx)
 	if err != nil {
@@ -138,7 +138,7 @@ func (l *lab) costWithFlush(ctx context.Context, sink string) error {
 
 // delayed records rates and latencies with a delay between the nodes and in every fsync.
 func (l *lab) delayed(ctx context.Context, delay time.Duration) error {
-	cluster, err := l.open(ctx, target.Options{Nodes: 3, PeerDelay: delay, FsyncDelay: delay})
+	cluster, err := l.open(ctx, adapter.Options{Nodes: 3, PeerDelay: delay, FsyncDelay: delay})
 	if err != nil {
 		return err
 	}
@@ -168,14 +168,14 @@ func (l *lab) delayed(ctx context.Context, delay time.Duration) error {
 
 // use is the processor time of the nodes during some seconds, in which they decided some orders.
 type use struct {
-	cpu             map[*target.Process]float64 // seconds
+	cpu             map[*adapter.Process]float64 // seconds
 	seconds, orders float64
-	target.Roles
-	entry *target.Process
+	adapter.Roles
+	entry *adapter.Process
 }
 
 // microsPerOrder subtracts what the node would have used without load, unless idle is nil.
-func (u *use) microsPerOrder(node *target.Process, idle *use) float64 {
+func (u *use) microsPerOrder(node *adapter.Process, idle *use) float64 {
 	cpu := u.cpu[node]
 	if idle != nil {
 		cpu = max(0, cpu-idle.cpu[node]*u.seconds/idle.seconds)
@@ -183,8 +183,8 @@ func (u *use) microsPerOrder(node *target.Process, idle *use) float64 {
 	return 1e6 * cpu / u.orders
 }
 
-func useDuring(cluster *target.Processes, work func() error) (*use, error) {
-	u, start := &use{cpu: make(map[*target.Process]float64)}, time.Now()
+func useDuring(cluster *adapter.Processes, work func() error) (*use, error) {
+	u, start := &use{cpu: make(map[*adapter.Process]float64)}, time.Now()
 	add := func(sign float64) error {
 		for _, p := range cluster.Nodes {
 			cpu, err := p.CPUTime()
@@ -201,7 +201,7 @@ func useDuring(cluster *target.Processes, work func() error) (*use, error) {
 }
 
 // idleUse should follow the loads, because new nodes exchange their status more often.
-func idleUse(ctx context.Context, cluster *target.Processes, d time.Duration) (*use, error) {
+func idleUse(ctx context.Context, cluster *adapter.Processes, d time.Duration) (*use, error) {
 	load.Sleep(ctx, d/2) // Collections and replication end.
 	return useDuring(cluster, func() error {
 		load.Sleep(ctx, d)
@@ -211,7 +211,7 @@ func idleUse(ctx context.Context, cluster *target.Processes, d time.Duration) (*
 
 // measureUse sends a crowd to one node, whatever the responses hint, and audits the sale. It starts
 // again if the leader changes, because the time could not be attributed to roles.
-func (l *lab) measureUse(ctx context.Context, cluster *target.Processes, c crowd, entry string) (*use, error) {
+func (l *lab) measureUse(ctx context.Context, cluster *adapter.Processes, c crowd, entry string) (*use, error) {
 	const attempts = 5
 	for range attempts {
 		o := l.plan(c)
@@ -223,7 +223,7 @@ func (l *lab) measureUse(ctx context.Context, cluster *target.Processes, c crowd
 		if err != nil {
 			return nil, err
 		}
-		node := map[string][]*target.Process{atLeader: {roles.Leader}, atFollower: roles.Followers, atOther: roles.Others}[entry][0]
+		node := map[string][]*adapter.Process{atLeader: {roles.Leader}, atFollower: roles.Followers, atOther: roles.Others}[entry][0]
 		if err := l.connect(ctx, o, cluster, node); err != nil {
 			return nil, err
 		}
@@ -241,7 +241,7 @@ func (l *lab) measureUse(ctx context.Context, cluster *target.Processes, c crowd
 }
 
 // useUnderLoad measures within a running load, which leaves out the set-up of connections.
-func (l *lab) useUnderLoad(ctx context.Context, cluster *target.Processes, o *offer) (*use, error) {
+func (l *lab) useUnderLoad(ctx context.Context, cluster *adapter.Processes, o *offer) (*use, error) {
 	var decided atomic.Int64
 	cfg := o.cfg.load()
 	cfg.Duration += time.Hour // until stop

@@ -4,9 +4,9 @@ import (
 	"context"
 	"slices"
 
+	"holdfast/bench/adapter"
 	"holdfast/bench/load"
 	"holdfast/bench/sale"
-	"holdfast/bench/target"
 )
 
 // cartLines is the size of every cart, and the pool's limit per user.
@@ -14,14 +14,14 @@ const cartLines = 3
 
 // cartTarget is a target that supports orders with several lines.
 type cartTarget interface {
-	Carts() target.Carts
+	Carts() adapter.Carts
 }
 
 // cartScenario lets each client serve one buyer after the other. A call is one request: a
 // placement, a change, a payment or a cancellation. Results count all alike.
 type cartScenario struct {
 	*workload
-	carts  target.Carts
+	carts  adapter.Carts
 	buyers []cartBuyer // by client
 }
 

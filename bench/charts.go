@@ -10,9 +10,9 @@ import (
 	"slices"
 	"strings"
 
+	"holdfast/bench/adapter"
 	"holdfast/bench/chart"
 	"holdfast/bench/load"
-	"holdfast/bench/target"
 )
 
 // chart draws throughput and latency over time. It returns "" if the result has no intervals.
@@ -112,7 +112,7 @@ func (m *Match) title(contestant string) string {
 		return "Hold, pay and expire"
 	case m.Batch > 1:
 		return "Batches of " + commas(m.Batch)
-	case contestants[contestant].Via == target.ViaClient:
+	case contestants[contestant].Via == adapter.ViaClient:
 		return "Go client, " + plural(m.Clients, "caller")
 	}
 	return "One order per request"

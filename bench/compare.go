@@ -11,9 +11,9 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"holdfast/bench/adapter"
 	"holdfast/bench/load"
 	"holdfast/bench/sale"
-	"holdfast/bench/target"
 )
 
 // Names of the contestants in results.
@@ -32,16 +32,16 @@ const (
 
 // contestants holds the target of each contestant.
 var contestants = map[string]Config{
-	holdfastClient:  {Target: Processes, Options: target.Options{Nodes: 3, Via: target.ViaClient}},
-	holdfastHTTP:    {Target: Processes, Options: target.Options{Nodes: 3, Via: target.ViaHTTP}},
-	oneNodeClient:   {Target: Processes, Options: target.Options{Nodes: 1, Via: target.ViaClient, Sink: "sqlite"}},
-	oneNodeHTTP:     {Target: Processes, Options: target.Options{Nodes: 1, Via: target.ViaHTTP, Sink: "sqlite"}},
-	redisWait:       {Target: kindRedis, Options: target.Options{Replicated: true}},
-	redisWaitAuto:   {Target: kindRedis, Options: target.Options{Replicated: true, AutoPipeline: true}},
+	holdfastClient:  {Target: Processes, Options: adapter.Options{Nodes: 3, Via: adapter.ViaClient}},
+	holdfastHTTP:    {Target: Processes, Options: adapter.Options{Nodes: 3, Via: adapter.ViaHTTP}},
+	oneNodeClient:   {Target: Processes, Options: adapter.Options{Nodes: 1, Via: adapter.ViaClient, Sink: "sqlite"}},
+	oneNodeHTTP:     {Target: Processes, Options: adapter.Options{Nodes: 1, Via: adapter.ViaHTTP, Sink: "sqlite"}},
+	redisWait:       {Target: kindRedis, Options: adapter.Options{Replicated: true}},
+	redisWaitAuto:   {Target: kindRedis, Options: adapter.Options{Replicated: true, AutoPipeline: true}},
 	redisAlone:      {Target: kindRedis},
-	redisAloneAuto:  {Target: kindRedis, Options: target.Options{AutoPipeline: true}},
-	postgresStandby: {Target: kindPostgres, Options: target.Options{Replicated: true, OneStatement: true}},
-	postgresAlone:   {Target: kindPostgres, Options: target.Options{OneStatement: true}},
+	redisAloneAuto:  {Target: kindRedis, Options: adapter.Options{AutoPipeline: true}},
+	postgresStandby: {Target: kindPostgres, Options: adapter.Options{Replicated: true, OneStatement: true}},
+	postgresAlone:   {Target: kindPostgres, Options: adapter.Options{OneStatement: true}},
 }
 
 // copies returns the number of nodes that have an order when a contestant acknowledges it.
@@ -123,7 +123,7 @@ type CompareConfig struct {
 	Sink             string // of the contestants with three Holdfast nodes
 	Dir              string
 	Redis, Postgres  string    // optional URLs of servers for the contestants without replicas
-	Program          string    // see target.Options
+	Program          string    // see adapter.Options
 	Progress         *Progress // optional
 }
 
@@ -160,14 +160,14 @@ type Match struct {
 
 // Contestant is one system's results in a match.
 type Contestant struct {
-	Name    string       `json:"name"`
-	About   target.About `json:"about"`
-	PerS    []float64    `json:"per_s"` // by round
-	Rate    Spread       `json:"rate"`
-	P50MS   float64      `json:"p50_ms"` // medians over the rounds
-	P99MS   float64      `json:"p99_ms"`
-	Errors  int64        `json:"errors"` // sums over the rounds
-	Unknown int64        `json:"unknown"`
+	Name    string        `json:"name"`
+	About   adapter.About `json:"about"`
+	PerS    []float64     `json:"per_s"` // by round
+	Rate    Spread        `json:"rate"`
+	P50MS   float64       `json:"p50_ms"` // medians over the rounds
+	P99MS   float64       `json:"p99_ms"`
+	Errors  int64         `json:"errors"` // sums over the rounds
+	Unknown int64         `json:"unknown"`
 	// CatchUp is the spread of Result.CatchUpS, in seconds.
 	CatchUp Spread `json:"catch_up_s,omitzero"`
 }
@@ -290,7 +290,7 @@ func (c *Comparison) runMatch(cfg *CompareConfig, m *Match, run runFunc) error {
 		config, start := cfg.runConfig(m, name, round), time.Now()
 		config.skipProbes = len(runs) > 0
 		r, err := run(name, config)
-		if missing, ok := errors.AsType[*target.MissingError](err); ok && config.Target != Processes {
+		if missing, ok := errors.AsType[*adapter.MissingError](err); ok && config.Target != Processes {
 			c.Skipped = append(c.Skipped, Skipped{name, missing.Error()})
 			cfg.Progress.Printf("skipping %s: %v", name, missing)
 			continue

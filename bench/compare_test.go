@@ -12,9 +12,9 @@ import (
 	"testing"
 	"time"
 
+	"holdfast/bench/adapter"
 	"holdfast/bench/load"
 	"holdfast/bench/sale"
-	"holdfast/bench/target"
 	"holdfast/internal/testkit/programtest"
 	"holdfast/internal/testkit/waittest"
 )
@@ -33,7 +33,7 @@ func (s scripted) compare(parts string, rounds int) (c *Comparison, order []stri
 		r := &Result{Latency: load.Percentiles{P50: 1, P99: 2}, Fsync: Fsync{0.1, 0.2}}
 		switch rate := s[name][run.Seed]; {
 		case rate == 0:
-			return nil, &target.MissingError{Program: name + "-server", Debian: name}
+			return nil, &adapter.MissingError{Program: name + "-server", Debian: name}
 		case rate < 0:
 			r.Audit.Lost, r.Findings = 1, []string{"an order is missing"}
 		default:
@@ -75,7 +75,7 @@ func TestCompareAlternatesOrderAndPairsRounds(t *testing.T) {
 }
 
 func TestRivalWithoutASecondFsyncHasAWeakerPromise(t *testing.T) {
-	for rival, about := range map[string]target.About{redisWait: {UnsyncedReplica: true}, redisAlone: {}} {
+	for rival, about := range map[string]adapter.About{redisWait: {UnsyncedReplica: true}, redisAlone: {}} {
 		r := Ratio{Of: holdfastHTTP, To: rival}
 		r.measure(map[string][]*Result{holdfastHTTP: {{}}, rival: {{About: about}}})
 		text := (&Comparison{Matches: []Match{{Ratios: []Ratio{r}}}}).Text()
@@ -176,7 +176,7 @@ func TestContestantsPassTheAudit(t *testing.T) {
 			waittest.Until(t, "a run accepts orders", func() bool { // an election can outlast a run
 				var err error
 				r, err = Run(t.Context(), run)
-				if _, missing := errors.AsType[*target.MissingError](err); missing {
+				if _, missing := errors.AsType[*adapter.MissingError](err); missing {
 					programtest.Missing(t, err.Error())
 				}
 				if err != nil || r.Err() != nil || r.Unresolved > 0 {

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
+	"holdfast/bench/adapter"
 	"holdfast/bench/load"
-	"holdfast/bench/target"
 	"holdfast/bench/visitors"
 	"holdfast/stock/ledger"
 	"holdfast/storage"
@@ -32,7 +32,7 @@ type Config struct {
 	// Target is processes, in-process, raft, redis, postgres, the URL of a Redis or PostgreSQL
 	// server, or the comma-separated URLs of a cluster's public listeners.
 	Target string
-	target.Options
+	adapter.Options
 
 	Scenario string
 	SKUs     int     // 0 means the scenario's default
@@ -60,7 +60,7 @@ type Config struct {
 // program; the command uses DefaultTarget.
 func DefaultConfig() Config {
 	return Config{
-		Target: InProcess, Options: target.Options{Nodes: 3, Sink: "sqlite"},
+		Target: InProcess, Options: adapter.Options{Nodes: 3, Sink: "sqlite"},
 		Scenario: hot, Skew: 1.1, Seed: 1, Buyers: 100_000, Units: 1000,
 		Clients: 64, MaxOutstanding: 1024, Batch: 1, Warmup: 2 * time.Second, Duration: 10 * time.Second,
 	}
@@ -84,8 +84,8 @@ func (c *Config) Check() error {
 	switch kind := c.kind(); {
 	case !slices.Contains(Scenarios, c.Scenario):
 		return invalidf("--scenario must be one of %s, not %q", strings.Join(Scenarios, ", "), c.Scenario)
-	case c.Nodes < 1 || c.Nodes > target.MaxNodes:
-		return invalidf("--nodes must be between 1 and %d", target.MaxNodes)
+	case c.Nodes < 1 || c.Nodes > adapter.MaxNodes:
+		return invalidf("--nodes must be between 1 and %d", adapter.MaxNodes)
 	case kind != Processes && c.Nodes != 1 && c.Nodes != 3:
 		return invalidf("--nodes must be 1 or 3 for --target in-process")
 	case !(c.Rate >= 0 && c.Rate <= maxRate):
@@ -94,8 +94,8 @@ func (c *Config) Check() error {
 		return invalidf("--clients must be at least 1")
 	case c.MaxOutstanding < 1:
 		return invalidf("--max-outstanding must be at least 1")
-	case c.Batch < 1 || c.Batch > target.MaxBatch:
-		return invalidf("--batch must be between 1 and %d", target.MaxBatch)
+	case c.Batch < 1 || c.Batch > adapter.MaxBatch:
+		return invalidf("--batch must be between 1 and %d", adapter.MaxBatch)
 	case c.Duration <= 0:
 		return invalidf("--duration must be positive")
 	case c.Warmup < 0:
@@ -174,7 +174,7 @@ func (c *Config) checkQueue() error {
 func (c *Config) checkTarget() error {
 	kind := c.kind()
 	for addr := range strings.SplitSeq(c.Target, ",") {
-		if _, err := target.ParseListener(addr); err != nil && kind == kindHTTP {
+		if _, err := adapter.ParseListener(addr); err != nil && kind == kindHTTP {
 			return invalidf("--target: %v", err)
 		}
 	}
@@ -188,8 +188,8 @@ func (c *Config) checkTarget() error {
 		return invalidf("--admin-addr is for http targets")
 	case kind != kindHTTP && c.Storage != "":
 		return invalidf("--storage is for http targets; the --sink of nodes that bench starts is always audited")
-	case c.Via != "" && c.Via != target.ViaHTTP && c.Via != target.ViaClient:
-		return invalidf("--via must be %s or %s, not %q", target.ViaHTTP, target.ViaClient, c.Via)
+	case c.Via != "" && c.Via != adapter.ViaHTTP && c.Via != adapter.ViaClient:
+		return invalidf("--via must be %s or %s, not %q", adapter.ViaHTTP, adapter.ViaClient, c.Via)
 	case c.Via != "" && kind != Processes && kind != InProcess && kind != kindHTTP:
 		return invalidf("--via is for processes, in-process and http targets")
 	case kind != Processes && c.Program != "":
@@ -231,33 +231,33 @@ func (c *Config) kind() string {
 	return ""
 }
 
-func (c *Config) open(ctx context.Context) (target.Target, error) {
+func (c *Config) open(ctx context.Context) (adapter.Target, error) {
 	opts, serverURL := c.Options, c.Target
 	opts.Connections = c.load().Clients
 	if c.Scenario == carts {
-		opts.Via = target.ViaClient
+		opts.Via = adapter.ViaClient
 	} else if c.hasEntries() {
-		opts.Via = cmp.Or(opts.Via, target.ViaHTTP)
+		opts.Via = cmp.Or(opts.Via, adapter.ViaHTTP)
 	}
 	if c.Target == c.kind() {
 		serverURL = "" // start a server
 	}
 	switch c.kind() {
 	case Processes:
-		return target.OpenProcesses(ctx, opts)
+		return adapter.OpenProcesses(ctx, opts)
 	case kindHTTP:
-		return target.OpenHTTP(ctx, strings.Split(c.Target, ","), opts)
+		return adapter.OpenHTTP(ctx, strings.Split(c.Target, ","), opts)
 	case kindRedis:
 		if c.Scenario == lifecycle || c.Scenario == carts {
-			return target.OpenRedisOrders(ctx, serverURL, opts)
+			return adapter.OpenRedisOrders(ctx, serverURL, opts)
 		}
-		return target.OpenRedis(ctx, serverURL, opts)
+		return adapter.OpenRedis(ctx, serverURL, opts)
 	case kindPostgres:
-		return target.OpenPostgres(ctx, serverURL, opts)
+		return adapter.OpenPostgres(ctx, serverURL, opts)
 	case kindRaft:
 		opts.Unbatched, opts.Sink = true, "none"
 	}
-	return target.OpenInProcess(ctx, opts)
+	return adapter.OpenInProcess(ctx, opts)
 }
 
 func (c *Config) load() load.Config {

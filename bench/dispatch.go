@@ -10,9 +10,9 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
+	"holdfast/bench/adapter"
 	"holdfast/bench/load"
 	"holdfast/bench/sale"
-	"holdfast/bench/target"
 	"holdfast/client"
 	"holdfast/stock"
 )
@@ -41,7 +41,7 @@ type dispatchSale struct {
 
 // job is a SKU with one unit.
 type job struct {
-	target.DeletedSKU
+	adapter.DeletedSKU
 	// events gets the waves and wins, and has room for all of them. It is nil after the closing.
 	events   chan stock.Event
 	closesAt stock.Time
@@ -75,7 +75,7 @@ func runDispatch(ctx context.Context, w *workload, r *Result) error {
 	follower.Wait()
 	s.conclude()
 
-	deleted := make(map[string]target.DeletedSKU)
+	deleted := make(map[string]adapter.DeletedSKU)
 	w.skus = w.skus[:len(s.jobs)]
 	for name, j := range s.jobs {
 		deleted[name] = j.DeletedSKU
@@ -199,7 +199,7 @@ func (s *dispatchSale) enter(ctx context.Context, name string, waves int, r *loa
 				SKU: o.SKU, User: o.User, Score: int32(n % scores), Wave: waveName(int(n / scores % uint64(waves))), Waitlist: true,
 			}}
 		}
-		target.PlaceItems(ctx, s.client, items, replies)
+		adapter.PlaceItems(ctx, s.client, items, replies)
 	})
 	countReplies(r, replies)
 	s.entries.Add(r.Accepted)

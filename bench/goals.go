@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"holdfast/bench/adapter"
 	"holdfast/bench/load"
-	"holdfast/bench/target"
 	"holdfast/stock"
 )
 
@@ -58,7 +58,7 @@ func sustainedPart(name string, c crowd) Part {
 }
 
 func (l *lab) burst(ctx context.Context, c crowd, sink string) error {
-	cluster, err := l.open(ctx, target.Options{Nodes: 3, Sink: sink})
+	cluster, err := l.open(ctx, adapter.Options{Nodes: 3, Sink: sink})
 	if err != nil {
 		return err
 	}
@@ -120,7 +120,7 @@ func refusalsPart() Part {
 
 // refusals sends one order per request for a sold-out SKU to one follower.
 func (l *lab) refusals(ctx context.Context, clients int) error {
-	cluster, err := l.open(ctx, target.Options{Nodes: 3})
+	cluster, err := l.open(ctx, adapter.Options{Nodes: 3})
 	if err != nil {
 		return err
 	}
@@ -133,7 +133,7 @@ func (l *lab) refusals(ctx context.Context, clients int) error {
 		return err
 	}
 	l.set("per_s", u.orders/u.seconds)
-	for role, node := range map[string]*target.Process{"leader": u.Leader, "follower": u.entry} {
+	for role, node := range map[string]*adapter.Process{"leader": u.Leader, "follower": u.entry} {
 		l.set(role+"_us", u.microsPerOrder(node, nil))
 		l.set(role+"_net_us", u.microsPerOrder(node, idle))
 	}
@@ -178,7 +178,7 @@ func floodPart() Part {
 // quietSKU measures the latency of a SKU that stays below --hot-rps. If flooded is set, another SKU
 // of its shard sells as fast as it can.
 func (l *lab) quietSKU(ctx context.Context, flooded bool) error {
-	cluster, err := l.open(ctx, target.Options{Nodes: 3})
+	cluster, err := l.open(ctx, adapter.Options{Nodes: 3})
 	if err != nil {
 		return err
 	}

@@ -11,8 +11,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"holdfast/bench/adapter"
 	"holdfast/bench/sale"
-	"holdfast/bench/target"
 )
 
 const (
@@ -35,7 +35,7 @@ func heapPart() Part {
 
 // heapPerOrder measures how the live heap of one node grows with paid and flushed orders.
 func heapPerOrder(ctx context.Context, l *lab) error {
-	cluster, err := l.open(ctx, target.Options{Nodes: 1})
+	cluster, err := l.open(ctx, adapter.Options{Nodes: 1})
 	if err != nil {
 		return err
 	}
@@ -133,7 +133,7 @@ func restartPart(baseline string) Part {
 // killedNode is a node that was killed after a sale. Each build records a sale, because it may not
 // read the other's format.
 type killedNode struct {
-	cluster *target.Processes
+	cluster *adapter.Processes
 	offer   *offer
 	dir     string // the files at the time of the kill
 }
@@ -171,7 +171,7 @@ func (l *lab) restart(ctx context.Context, program string) error {
 
 func (l *lab) record(ctx context.Context, program string) error {
 	l.cfg.Progress.Printf("restart: %s: placing %s", l.Side, plural(l.cfg.RestartOrders, "order"))
-	cluster, err := target.OpenProcesses(ctx, l.options(target.Options{Nodes: 1, Program: program, Connections: concurrentBatches}))
+	cluster, err := adapter.OpenProcesses(ctx, l.options(adapter.Options{Nodes: 1, Program: program, Connections: concurrentBatches}))
 	if err != nil {
 		return err
 	}

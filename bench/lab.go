@@ -11,8 +11,8 @@ import (
 	"sync"
 	"time"
 
+	"holdfast/bench/adapter"
 	"holdfast/bench/load"
-	"holdfast/bench/target"
 )
 
 // A trial may place tens of millions of orders, and its audit must still take seconds. So it
@@ -42,7 +42,7 @@ type crowd struct {
 }
 
 var (
-	clientCrowd = crowd{via: target.ViaClient, clients: 1024, batch: 1}
+	clientCrowd = crowd{via: adapter.ViaClient, clients: 1024, batch: 1}
 	singleCrowd = crowd{clients: 64, batch: 1}
 	batchCrowd  = crowd{clients: 16, batch: 100}
 )
@@ -50,7 +50,7 @@ var (
 // offer is a crowd with its SKUs, its connections and the log of its replies.
 type offer struct {
 	*workload
-	http *target.HTTP
+	http *adapter.HTTP
 }
 
 // set records a value with five significant digits. It omits the result of a division by zero.
@@ -65,14 +65,14 @@ func (l *lab) set(name string, value float64) {
 	l.Values[name] = value
 }
 
-func (l *lab) options(opts target.Options) target.Options {
+func (l *lab) options(opts adapter.Options) adapter.Options {
 	opts.Program, opts.ServeFlags, opts.Dir = cmp.Or(opts.Program, l.cfg.Program), l.cfg.ServeFlags, l.cfg.Dir
 	return opts
 }
 
 // open starts a cluster that ends with the trial.
-func (l *lab) open(ctx context.Context, opts target.Options) (*target.Processes, error) {
-	cluster, err := target.OpenProcesses(ctx, l.options(opts))
+func (l *lab) open(ctx context.Context, opts adapter.Options) (*adapter.Processes, error) {
+	cluster, err := adapter.OpenProcesses(ctx, l.options(opts))
 	if err != nil {
 		return nil, err
 	}
@@ -106,8 +106,8 @@ func (l *lab) plan(c crowd) *offer {
 }
 
 // connect directs an offer's requests to the given nodes.
-func (l *lab) connect(ctx context.Context, o *offer, cluster *target.Processes, nodes ...*target.Process) (err error) {
-	o.http, err = cluster.Connect(ctx, target.Options{Via: o.cfg.Via, Connections: o.cfg.load().Clients}, nodes...)
+func (l *lab) connect(ctx context.Context, o *offer, cluster *adapter.Processes, nodes ...*adapter.Process) (err error) {
+	o.http, err = cluster.Connect(ctx, adapter.Options{Via: o.cfg.Via, Connections: o.cfg.load().Clients}, nodes...)
 	if err == nil {
 		o.target, l.opened = o.http, append(l.opened, o.http)
 	}
@@ -116,7 +116,7 @@ func (l *lab) connect(ctx context.Context, o *offer, cluster *target.Processes, 
 
 // prepare creates the SKUs of an offer whose requests may enter at any node. It waits for their
 // rows, so that the measurement starts on idle nodes.
-func (l *lab) prepare(ctx context.Context, o *offer, cluster *target.Processes) error {
+func (l *lab) prepare(ctx context.Context, o *offer, cluster *adapter.Processes) error {
 	if err := l.connect(ctx, o, cluster, cluster.Nodes...); err != nil {
 		return err
 	}
@@ -128,7 +128,7 @@ func (l *lab) prepare(ctx context.Context, o *offer, cluster *target.Processes) 
 }
 
 // sell runs a crowd on a cluster, and audits the sale.
-func (l *lab) sell(ctx context.Context, c crowd, cluster *target.Processes) (*load.Report, error) {
+func (l *lab) sell(ctx context.Context, c crowd, cluster *adapter.Processes) (*load.Report, error) {
 	o := l.plan(c)
 	if err := l.prepare(ctx, o, cluster); err != nil {
 		return nil, err
@@ -139,7 +139,7 @@ func (l *lab) sell(ctx context.Context, c crowd, cluster *target.Processes) (*lo
 
 // sellAlone is sell on three new nodes.
 func (l *lab) sellAlone(ctx context.Context, c crowd) (*load.Report, error) {
-	cluster, err := l.open(ctx, target.Options{Nodes: 3})
+	cluster, err := l.open(ctx, adapter.Options{Nodes: 3})
 	if err != nil {
 		return nil, err
 	}
@@ -160,7 +160,7 @@ func (l *lab) countErrors(r *load.Report) {
 
 // audit fails if ctx has ended, so an interrupted trial never counts.
 func (o *offer) audit(ctx context.Context, withSink bool) error {
-	verdict, err := target.Audit(ctx, o.http.Sampled(lookedUpOrders, withSink), o.log, o.skus)
+	verdict, err := adapter.Audit(ctx, o.http.Sampled(lookedUpOrders, withSink), o.log, o.skus)
 	switch {
 	case err != nil:
 		return fmt.Errorf("audit incomplete: %w", err)
@@ -176,7 +176,7 @@ func acceptedPerS(r *load.Report) float64 { return float64(r.Within.Accepted) / 
 
 // observe samples the nodes until stop is called, which records the flush lag, the highest values
 // and the alerts.
-func (l *lab) observe(ctx context.Context, cluster *target.Processes) (stop func()) {
+func (l *lab) observe(ctx context.Context, cluster *adapter.Processes) (stop func()) {
 	const interval, megabyte = time.Second, 1e6
 	var lag, heap, resident, missed float64
 	var alerts []string

@@ -10,9 +10,9 @@ import (
 
 	"github.com/HdrHistogram/hdrhistogram-go"
 
+	"holdfast/bench/adapter"
 	"holdfast/bench/load"
 	"holdfast/bench/sale"
-	"holdfast/bench/target"
 	"holdfast/bench/visitors"
 	"holdfast/client"
 )
@@ -42,7 +42,7 @@ func runQueue(ctx context.Context, w *workload, r *Result) (err error) {
 	cfg := w.cfg
 	histogram := func() *hdrhistogram.Histogram { return hdrhistogram.New(64, int64(time.Hour), 3) }
 	s := &queueSale{workload: w, result: r, latency: histogram(), refusals: histogram()}
-	for _, addrs := range w.target.(*target.InProcess).Addrs() {
+	for _, addrs := range w.target.(*adapter.InProcess).Addrs() {
 		c, err := client.New(client.Config{Addr: addrs.HTTP, AdminAddr: addrs.Admin, Timeout: time.Minute})
 		if err != nil {
 			return err

@@ -10,9 +10,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"holdfast/bench/adapter"
 	"holdfast/bench/load"
 	"holdfast/bench/sale"
-	"holdfast/bench/target"
 	"holdfast/client"
 	"holdfast/stock"
 )
@@ -156,7 +156,7 @@ func (s *raffleSale) alone(ctx context.Context, p *Phase) error {
 // awaitDatabase keeps the rows of one phase from slowing down the next, if the run can observe the
 // sinks.
 func (s *raffleSale) awaitDatabase(ctx context.Context) (err error) {
-	if nodes, ok := s.target.(*target.Processes); ok {
+	if nodes, ok := s.target.(*adapter.Processes); ok {
 		_, err = nodes.CatchUp(ctx)
 	}
 	return err

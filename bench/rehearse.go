@@ -12,8 +12,8 @@ import (
 
 	"holdfast/api/monitor/watch"
 	"holdfast/api/operator"
+	"holdfast/bench/adapter"
 	"holdfast/bench/load"
-	"holdfast/bench/target"
 	"holdfast/client"
 	"holdfast/stock"
 )
@@ -57,7 +57,7 @@ func (e *ClonesError) KeyRejected() bool { return client.CodeOf(e.error) == "una
 type rehearser struct {
 	*Rehearsal
 	result *Result
-	target *target.Shadow
+	target *adapter.Shadow
 	clones []client.SKUSpec
 	total  *load.Report
 }
@@ -73,8 +73,8 @@ func Rehearse(ctx context.Context, cfg RehearsalConfig) (*Result, error) {
 	}
 	opts := cfg.Options
 	opts.Connections = cfg.MaxOutstanding
-	t, err := target.OpenShadow(ctx, strings.Split(cfg.Target, ","), cfg.ShadowKey, opts)
-	if errors.Is(err, target.ErrNotShadow) {
+	t, err := adapter.OpenShadow(ctx, strings.Split(cfg.Target, ","), cfg.ShadowKey, opts)
+	if errors.Is(err, adapter.ErrNotShadow) {
 		return nil, invalidf("--shadow-key-file: %v; create one with 'holdfast keys new --name rehearsal --role admin --shadow', "+
 			"and add it to the --api-keys file of every node, unless you have swapped the two key files", err)
 	} else if err != nil {
@@ -103,7 +103,7 @@ func Rehearse(ctx context.Context, cfg RehearsalConfig) (*Result, error) {
 	return r, nil
 }
 
-func newRehearser(cfg *RehearsalConfig, t *target.Shadow) *rehearser {
+func newRehearser(cfg *RehearsalConfig, t *adapter.Shadow) *rehearser {
 	build, _ := debug.ReadBuildInfo()
 	r := &Result{
 		Scenario: "rehearsal", Target: redact(cfg.Target), Loop: load.Open, Batch: cfg.Batch, Seed: cfg.Seed, MaxOutstanding: cfg.MaxOutstanding,
@@ -262,7 +262,7 @@ func (h *rehearser) audit(ctx context.Context, step *rehearsalStep) error {
 	h.audited = false
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 	defer cancel()
-	verdict, err := target.Audit(ctx, h.target, step.log, step.skus)
+	verdict, err := adapter.Audit(ctx, h.target, step.log, step.skus)
 	// The orders of a clone that was deleted during the audit are not lost.
 	for i := 0; i < len(step.skus) && err == nil; i++ {
 		_, err = h.target.Counters(ctx, step.skus[i])

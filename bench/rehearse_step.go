@@ -9,9 +9,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"holdfast/bench/adapter"
 	"holdfast/bench/load"
 	"holdfast/bench/sale"
-	"holdfast/bench/target"
 	"holdfast/client"
 )
 
@@ -27,7 +27,7 @@ const (
 // senders, so they delay no arrival and are not part of an order's latency.
 type rehearsalStep struct {
 	*workload
-	shadow *target.Shadow
+	shadow *adapter.Shadow
 	clones []client.SKUSpec
 	plan   *loadPlan
 	rate   float64 // the mean of a replay
@@ -49,7 +49,7 @@ type unitsSample struct {
 	available, held, sold int64
 }
 
-func newRehearsalStep(cfg *RehearsalConfig, t *target.Shadow, clones []client.SKUSpec, rate float64) *rehearsalStep {
+func newRehearsalStep(cfg *RehearsalConfig, t *adapter.Shadow, clones []client.SKUSpec, rate float64) *rehearsalStep {
 	s := &rehearsalStep{shadow: t, clones: clones, plan: cfg.plan(rate), units: make([]unitsSample, 1)}
 	s.rate = cmp.Or(rate, float64(s.plan.orders())/s.plan.duration.Seconds())
 	loop := *cfg.Config

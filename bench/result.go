@@ -13,9 +13,9 @@ import (
 	"strings"
 	"time"
 
+	"holdfast/bench/adapter"
 	"holdfast/bench/load"
 	"holdfast/bench/sale"
-	"holdfast/bench/target"
 	"holdfast/bench/visitors"
 )
 
@@ -44,16 +44,16 @@ type Result struct {
 	Fsync        Fsync            `json:"fsync_ms"`
 	Audit        sale.Violations  `json:"audit"`
 
-	Machine      Machine      `json:"machine"`
-	Commit       string       `json:"commit"`
-	Started      time.Time    `json:"started,omitzero"`
-	WarmupS      float64      `json:"warmup_s"`
-	SKUs         int          `json:"skus"`
-	Skew         float64      `json:"skew"`
-	Shards       int          `json:"shards"`
-	PayloadBytes int          `json:"payload_bytes"` // always 0
-	Preloaded    int64        `json:"preloaded"`     // always 0
-	About        target.About `json:"about"`
+	Machine      Machine       `json:"machine"`
+	Commit       string        `json:"commit"`
+	Started      time.Time     `json:"started,omitzero"`
+	WarmupS      float64       `json:"warmup_s"`
+	SKUs         int           `json:"skus"`
+	Skew         float64       `json:"skew"`
+	Shards       int           `json:"shards"`
+	PayloadBytes int           `json:"payload_bytes"` // always 0
+	Preloaded    int64         `json:"preloaded"`     // always 0
+	About        adapter.About `json:"about"`
 
 	RefusedLatency load.Percentiles `json:"refused_latency_ms"`
 	Reasons        map[string]int64 `json:"reasons,omitempty"`
@@ -80,7 +80,7 @@ type Result struct {
 	Thresholds  []ThresholdResult `json:"thresholds,omitempty"`
 	Findings    []string          `json:"findings,omitempty"`
 	Gaps        []Gap             `json:"gaps,omitempty"`
-	// FeedGaps is nil unless the run started the nodes; see target.InProcess.FeedGaps.
+	// FeedGaps is nil unless the run started the nodes; see adapter.InProcess.FeedGaps.
 	FeedGaps   *int             `json:"feed_gaps,omitempty"`
 	Queue      *visitors.Report `json:"queue,omitempty"`
 	Allocation *Allocation      `json:"allocation,omitempty"`
@@ -194,7 +194,7 @@ func (r *Result) addProbes(sortedFsyncs []time.Duration, ceiling float64) {
 	r.CeilingPerS = math.Round(ceiling)
 }
 
-func (r *Result) addTarget(about target.About, skus int) {
+func (r *Result) addTarget(about adapter.About, skus int) {
 	about.Sink = redact(about.Sink)
 	r.About, r.Nodes, r.Sink, r.SKUs = about, about.Nodes, about.Sink, skus
 }

@@ -15,9 +15,9 @@ import (
 
 	hdrhistogram "github.com/HdrHistogram/hdrhistogram-go"
 
+	"holdfast/bench/adapter"
 	"holdfast/bench/load"
 	"holdfast/bench/sale"
-	"holdfast/bench/target"
 )
 
 const goldenResult = "testdata/result.golden.json"
@@ -35,7 +35,7 @@ func sampleResult(t *testing.T) *Result {
 	r.Started, r.Commit = time.Date(2026, 11, 11, 0, 0, 0, 123e6, time.UTC), "abc"
 	r.Machine = Machine{CPU: "Chip", Cores: 2, OS: "linux 6", Go: "go1.26"}
 	r.addProbes(append(slices.Repeat([]time.Duration{98765}, 198), time.Millisecond, 2*time.Millisecond), 1234567.89)
-	r.addTarget(target.About{Name: "http", Version: "0.1.0", Durability: "fsync on 2 of 3 nodes", Replicas: 3, Nodes: 3, Sink: "sqlite"}, 1)
+	r.addTarget(adapter.About{Name: "http", Version: "0.1.0", Durability: "fsync on 2 of 3 nodes", Replicas: 3, Nodes: 3, Sink: "sqlite"}, 1)
 	r.addLoad(&load.Report{
 		Stats: load.Stats{
 			Totals:  load.Counts{Calls: 100, Accepted: 900, Refused: 90, Failed: 9, Unknown: 1},

@@ -1,7 +1,7 @@
 // Package bench implements holdfast bench. [Run] measures one sale:
 //
 //  1. It probes the disk and the load generator, because every rate depends on both.
-//  2. It opens a target (package target) and creates the scenario's SKUs.
+//  2. It opens a target (package adapter) and creates the scenario's SKUs.
 //  3. It generates load (package load) and logs every reply, including the warm-up.
 //  4. It waits for the database and audits the target against the log (package sale).
 //
@@ -22,8 +22,8 @@ import (
 	"strings"
 	"time"
 
+	"holdfast/bench/adapter"
 	"holdfast/bench/load"
-	"holdfast/bench/target"
 	"holdfast/internal/vfs"
 )
 
@@ -75,7 +75,7 @@ type feedTarget interface {
 }
 
 // measure runs the scenario against an open target and fills in the result.
-func measure(ctx context.Context, cfg *Config, t target.Target, r *Result) error {
+func measure(ctx context.Context, cfg *Config, t adapter.Target, r *Result) error {
 	w := newWorkload(cfg, t)
 	r.addTarget(t.About(), len(w.skus))
 	cfg.Progress.Printf("preparing %s", cfg.Scenario)
@@ -86,7 +86,7 @@ func measure(ctx context.Context, cfg *Config, t target.Target, r *Result) error
 
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), auditTimeout)
 	defer cancel()
-	if nodes, ok := t.(*target.Processes); ok && r.Sink != "none" {
+	if nodes, ok := t.(*adapter.Processes); ok && r.Sink != "none" {
 		cfg.Progress.Printf("waiting for the database")
 		took, err := nodes.CatchUp(ctx)
 		if err != nil {
@@ -98,7 +98,7 @@ func measure(ctx context.Context, cfg *Config, t target.Target, r *Result) error
 	if err := s.finish(ctx, r); err != nil {
 		return fmt.Errorf("finish %s: %w", cfg.Scenario, err)
 	}
-	verdict, err := target.Audit(ctx, w.target, w.log, w.skusAndPools())
+	verdict, err := adapter.Audit(ctx, w.target, w.log, w.skusAndPools())
 	switch {
 	case err != nil:
 		return fmt.Errorf("audit incomplete: %w", err)

@@ -17,23 +17,23 @@ import (
 
 	"go.uber.org/goleak"
 
+	"holdfast/bench/adapter"
 	"holdfast/bench/load"
 	"holdfast/bench/sale"
-	"holdfast/bench/target"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // fakeTarget sells one SKU in memory. A call takes a millisecond. Its fault occurs once.
 type fakeTarget struct {
-	target.Target
+	adapter.Target
 	mu     sync.Mutex
 	stock  int64
 	orders []sale.Record
 	fault  string
 }
 
-func (*fakeTarget) About() target.About { return target.About{Name: "fake"} }
+func (*fakeTarget) About() adapter.About { return adapter.About{Name: "fake"} }
 
 func (f *fakeTarget) Create(_ context.Context, skus []sale.SKU) error {
 	f.stock = skus[0].Stock

@@ -7,9 +7,9 @@ import (
 	"sync"
 	"time"
 
+	"holdfast/bench/adapter"
 	"holdfast/bench/load"
 	"holdfast/bench/sale"
-	"holdfast/bench/target"
 )
 
 // updater is a target that supports payments, cancellations and returns.
@@ -116,14 +116,14 @@ const (
 // latency of an order includes the outage.
 type failoverScenario struct {
 	*workload
-	cluster *target.InProcess
+	cluster *adapter.InProcess
 	pauses  pauseTracker
 	stop    context.CancelFunc
 	stopped chan error
 	gaps    []Gap // owned by killLeaders until it returns
 }
 
-func startFailover(w *workload, cluster *target.InProcess) *failoverScenario {
+func startFailover(w *workload, cluster *adapter.InProcess) *failoverScenario {
 	ctx, stop := context.WithCancel(context.Background())
 	s := &failoverScenario{workload: w, cluster: cluster, stop: stop, stopped: make(chan error, 1)}
 	s.pauses.last = time.Now()

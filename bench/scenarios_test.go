@@ -12,14 +12,14 @@ import (
 	"testing"
 	"time"
 
+	"holdfast/bench/adapter"
 	"holdfast/bench/load"
 	"holdfast/bench/sale"
-	"holdfast/bench/target"
 	"holdfast/internal/testkit/programtest"
 	"holdfast/internal/testkit/waittest"
 )
 
-func testWorkload(scenario string, seed uint64, t target.Target) *workload {
+func testWorkload(scenario string, seed uint64, t adapter.Target) *workload {
 	cfg := DefaultConfig()
 	cfg.Scenario, cfg.Seed, cfg.Clients, cfg.Batch = scenario, seed, 4, 10
 	return newWorkload(&cfg, t)
@@ -80,8 +80,8 @@ func TestZipfTableFollowsTheDistribution(t *testing.T) {
 	}
 }
 
-func openNodes(t *testing.T, nodes int, via string) *target.InProcess {
-	cluster, err := target.OpenInProcess(waittest.Context(t), target.Options{
+func openNodes(t *testing.T, nodes int, via string) *adapter.InProcess {
+	cluster, err := adapter.OpenInProcess(waittest.Context(t), adapter.Options{
 		Nodes: nodes, Sink: "sqlite", Dir: t.TempDir(), SegmentBytes: 4 << 20, Via: via,
 	})
 	if err != nil {
@@ -110,7 +110,7 @@ func playUntil(t *testing.T, w *workload, done func(scenario, *load.CallResult) 
 	if err := s.finish(ctx, &r); err != nil {
 		t.Fatal(err)
 	}
-	v, err := target.Audit(ctx, w.target, w.log, w.skusAndPools())
+	v, err := adapter.Audit(ctx, w.target, w.log, w.skusAndPools())
 	if err != nil || v.Err() != nil || v.Unresolved != 0 || v.Checked != w.log.Accepted() || v.Sources[len(v.Sources)-1].Orders != v.Checked {
 		t.Fatalf("%+v, %+v, %v", sum, v, err)
 	}
@@ -154,8 +154,8 @@ func TestRedisPassesTheAuditOfCartsAndLifecycle(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			redis, err := target.OpenRedisOrders(t.Context(), "", target.Options{Dir: t.TempDir(), Connections: 4, AutoPipeline: true})
-			if _, missing := errors.AsType[*target.MissingError](err); missing {
+			redis, err := adapter.OpenRedisOrders(t.Context(), "", adapter.Options{Dir: t.TempDir(), Connections: 4, AutoPipeline: true})
+			if _, missing := errors.AsType[*adapter.MissingError](err); missing {
 				programtest.Missing(t, err.Error())
 			} else if err != nil {
 				t.Fatal(err)
@@ -171,7 +171,7 @@ func TestRedisPassesTheAuditOfCartsAndLifecycle(t *testing.T) {
 }
 
 // partialTarget stores one line of one cart in another state than its order.
-type partialTarget struct{ *target.InProcess }
+type partialTarget struct{ *adapter.InProcess }
 
 func (p partialTarget) Sources(ctx context.Context, skus []string) []sale.Source {
 	sources := p.InProcess.Sources(ctx, skus)
@@ -189,7 +189,7 @@ func (p partialTarget) Sources(ctx context.Context, skus []string) []sale.Source
 
 func TestCartsPassTheAuditUnlessAnOrderIsPartial(t *testing.T) {
 	t.Parallel()
-	cluster := openNodes(t, 1, target.ViaClient)
+	cluster := openNodes(t, 1, adapter.ViaClient)
 	w := testWorkload(carts, 1, cluster)
 	w.cfg.Batch, w.skus = 1, w.skus[:8]
 	_, stored := playUntil(t, w, func(_ scenario, sum *load.CallResult) bool { return sum.Accepted >= 60 })
@@ -202,7 +202,7 @@ func TestCartsPassTheAuditUnlessAnOrderIsPartial(t *testing.T) {
 		t.Errorf("no order was changed: %v", err)
 	}
 
-	v, err := target.Audit(t.Context(), partialTarget{cluster}, w.log, w.skusAndPools())
+	v, err := adapter.Audit(t.Context(), partialTarget{cluster}, w.log, w.skusAndPools())
 	var r Result
 	r.addVerdict(&v)
 	if err != nil || r.Audit.Partial != 1 || !errors.Is(r.Err(), ErrAudit) {

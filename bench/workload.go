@@ -10,9 +10,9 @@ import (
 	"strconv"
 	"time"
 
+	"holdfast/bench/adapter"
 	"holdfast/bench/load"
 	"holdfast/bench/sale"
-	"holdfast/bench/target"
 )
 
 // The scenarios. All SKUs are in hold mode with a limit of one unit per user.
@@ -44,7 +44,7 @@ type scenario interface {
 // scenarios that only place orders.
 type workload struct {
 	cfg     *Config
-	target  target.Target
+	target  adapter.Target
 	log     *sale.Log
 	prefix  string // of SKUs, keys and users; unique, so that runs can share a cluster
 	spec    sale.SKU
@@ -67,7 +67,7 @@ type clientState struct {
 	_       [64]byte // avoids false sharing
 }
 
-func newWorkload(cfg *Config, t target.Target) *workload {
+func newWorkload(cfg *Config, t adapter.Target) *workload {
 	clients, skus := cfg.load().Clients, cmp.Or(cfg.SKUs, 1)
 	w := &workload{
 		cfg: cfg, target: t, log: sale.NewLog(clients), clients: make([]clientState, clients), ordersPerUser: 1,
@@ -129,7 +129,7 @@ func (w *workload) scenario() scenario {
 	case carts:
 		return &cartScenario{w, w.target.(cartTarget).Carts(), make([]cartBuyer, len(w.clients))}
 	case failover:
-		return startFailover(w, w.target.(*target.InProcess))
+		return startFailover(w, w.target.(*adapter.InProcess))
 	}
 	return w
 }

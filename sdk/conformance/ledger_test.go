@@ -7,8 +7,8 @@ import (
 	"maps"
 	"path/filepath"
 
+	"holdfast/bench/adapter"
 	"holdfast/bench/sale"
-	"holdfast/bench/target"
 	"holdfast/cmd/holdfast/fleettest"
 	"holdfast/storage"
 )
@@ -143,7 +143,7 @@ func (l *ledger) checkDatabase(ctx context.Context, n *fleettest.Node, wantRefun
 	var records []sale.Record
 	for _, row := range rows {
 		if l.skus[row.SKU] != "" {
-			record := target.RecordOfRow(row)
+			record := adapter.RecordOfRow(row)
 			record.Key = keySuffix.ReplaceAllString(record.Key, "")
 			records = append(records, record)
 		}

@@ -14,8 +14,8 @@ import (
 	"testing"
 
 	"holdfast/bench"
+	"holdfast/bench/adapter"
 	"holdfast/bench/sale"
-	"holdfast/bench/target"
 	"holdfast/internal/testkit/longtest"
 	"holdfast/internal/testkit/waittest"
 )
@@ -29,7 +29,7 @@ func TestBenchNodeRestartsAndCatchesUp(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	cluster, err := target.OpenProcesses(ctx, target.Options{
+	cluster, err := adapter.OpenProcesses(ctx, adapter.Options{
 		Program: program(t), Nodes: 1, Dir: t.TempDir(), ServeFlags: []string{"--wal-segment-bytes", "4194304"},
 	})
 	must(err)
@@ -53,7 +53,7 @@ func TestBenchNodeRestartsAndCatchesUp(t *testing.T) {
 	}
 	_, err = cluster.CatchUp(ctx)
 	must(err)
-	if v, err := target.Audit(ctx, cluster, log, []string{"shoe"}); err != nil || v.Err() != nil || v.Sources[1].Orders != 1 {
+	if v, err := adapter.Audit(ctx, cluster, log, []string{"shoe"}); err != nil || v.Err() != nil || v.Sources[1].Orders != 1 {
 		t.Errorf("%+v, %v", v, err)
 	}
 }

@@ -18,10 +18,10 @@ import (
 	"time"
 
 	"holdfast/bench"
+	"holdfast/bench/adapter"
 	"holdfast/bench/fleet/child"
 	"holdfast/bench/load"
 	"holdfast/bench/recording"
-	"holdfast/bench/target"
 	"holdfast/client"
 	"holdfast/internal/testkit/longtest"
 	"holdfast/internal/testkit/waittest"
@@ -317,8 +317,8 @@ func TestRehearseInterruptedAndKilled(t *testing.T) {
 func TestRehearsalsDoNotShareAClone(t *testing.T) {
 	s, ctx := newRehearsalSite(t), waittest.Context(t)
 	key := func(file string) string { return strings.TrimSpace(string(readFiles(t, filepath.Join(s.dir, file)))) }
-	opts := target.Options{AdminAddr: "http://" + s.node.Ready.Admin, APIKey: key("view.key"), Connections: 1}
-	second, err := target.OpenShadow(ctx, []string{"http://" + s.node.Ready.HTTP}, key("shadow.key"), opts)
+	opts := adapter.Options{AdminAddr: "http://" + s.node.Ready.Admin, APIKey: key("view.key"), Connections: 1}
+	second, err := adapter.OpenShadow(ctx, []string{"http://" + s.node.Ready.HTTP}, key("shadow.key"), opts)
 	s.must(err)
 	defer second.Close()
 	spec := client.SKUSpec{SKU: "sneaker", Stock: 10}

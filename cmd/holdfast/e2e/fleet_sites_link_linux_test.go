@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"holdfast/bench/target"
+	"holdfast/bench/adapter"
 	"holdfast/cmd/holdfast/fleettest"
 )
 
@@ -42,8 +42,8 @@ func newSiteLink(t *testing.T) *siteLink {
 		l.net = newNetwork(t, 2*siteNodes)
 		l.net.isolate(3, 4, 5)
 		p, q := l.openTap("p"), l.openTap("q")
-		l.running.Go(func() { target.CopyDelayed(frameWriter{p, &l.cut}, q, siteDelay) })
-		l.running.Go(func() { target.CopyDelayed(frameWriter{q, &l.cut}, p, siteDelay) })
+		l.running.Go(func() { adapter.CopyDelayed(frameWriter{p, &l.cut}, q, siteDelay) })
+		l.running.Go(func() { adapter.CopyDelayed(frameWriter{q, &l.cut}, p, siteDelay) })
 	}
 	t.Cleanup(l.running.Wait)
 	return l
@@ -143,8 +143,8 @@ func (l *siteLink) forward(front net.Conn, to *fleettest.Node) {
 		return
 	}
 	l.running.Go(func() {
-		target.CopyDelayed(streamWriter{back, cut}, from, delay)
+		adapter.CopyDelayed(streamWriter{back, cut}, from, delay)
 		back.Close()
 	})
-	target.CopyDelayed(streamWriter{front, cut}, back, delay)
+	adapter.CopyDelayed(streamWriter{front, cut}, back, delay)
 }

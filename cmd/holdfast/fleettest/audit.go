@@ -9,8 +9,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"holdfast/bench/adapter"
 	"holdfast/bench/sale"
-	"holdfast/bench/target"
 	"holdfast/client"
 	"holdfast/cluster/meta"
 	"holdfast/internal/testkit/waittest"
@@ -117,7 +117,7 @@ func (f *Fleet) lookUpOrders(wanted func(id string) bool, visit func(sale.Record
 			if err != nil {
 				return fmt.Errorf("acknowledged order %s: %w", id, err)
 			}
-			records[i] = target.RecordOfOrder(o)
+			records[i] = adapter.RecordOfOrder(o)
 			return nil
 		})
 	}
@@ -139,7 +139,7 @@ func (f *Fleet) checkDatabase(n *Node) error {
 		Orders: func(visit func(sale.Record)) error {
 			rows, err := f.opts.ReadOrders(f.t.Context(), filepath.Join(n.DataDir, "orders.db"))
 			for _, row := range rows {
-				visit(target.RecordOfRow(row))
+				visit(adapter.RecordOfRow(row))
 			}
 			return err
 		},

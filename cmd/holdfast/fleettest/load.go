@@ -13,9 +13,9 @@ import (
 	"sync"
 	"time"
 
+	"holdfast/bench/adapter"
 	"holdfast/bench/load"
 	"holdfast/bench/sale"
-	"holdfast/bench/target"
 	"holdfast/client"
 	"holdfast/internal/testkit/waittest"
 )
@@ -150,7 +150,7 @@ func (op *Op) send(ctx context.Context, c *client.Client) {
 var wantState = map[sale.Step]string{0: "held", sale.Pay: "confirmed", sale.Cancel: "cancelled"}
 
 func (f *Fleet) logReply(op *Op) sale.Reply {
-	r := target.ReplyOfCall(op.Result.ID, op.Err)
+	r := adapter.ReplyOfCall(op.Result.ID, op.Err)
 	if r.Status == sale.Refused && r.Reason != "sold_out" && r.Reason != "sold_out_pending" ||
 		r.Status == sale.Accepted && (op.Result.State != wantState[op.Step] || op.Step != 0 && r.ID != op.ID) {
 		f.log.Contradict("unexpected reply: %+v", *op)

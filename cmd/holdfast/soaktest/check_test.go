@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"holdfast/api/operator"
+	"holdfast/bench/adapter"
 	"holdfast/bench/sale"
-	"holdfast/bench/target"
 	"holdfast/client"
 )
 
@@ -89,7 +89,7 @@ func (s *soak) checkOrders(c *catalogue) {
 			if err != nil {
 				return fmt.Errorf("acknowledged order %s: %w", id, err)
 			}
-			visit(target.RecordOfOrder(o))
+			visit(adapter.RecordOfOrder(o))
 			s.counts.add("orders read back", 1)
 		}
 		return nil

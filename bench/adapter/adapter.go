@@ -1,11 +1,11 @@
-// Package target connects the benchmark to the system it measures: Holdfast nodes as separate
+// Package adapter connects the benchmark to the system it measures: Holdfast nodes as separate
 // [Processes] or in this process ([InProcess]), a running cluster reached over [HTTP], [Redis] or
 // [Postgres].
 //
 // All targets do the same work for an order. They check the idempotency key, the per-user limit and
 // the stock, and store the order durably before they reply. A reply is sale.Failed only if the
 // order was certainly not executed. [Audit] checks every target in the same way.
-package target
+package adapter
 
 import (
 	"cmp"
