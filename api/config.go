@@ -149,10 +149,10 @@ const (
 	// would exceed most machines' memory.
 	DefaultMaxBodyMemoryBytes = 256 << 20
 	// DefaultBatchGateThreshold is a quarter of the default --max-pending, so that batches wait
-	// well before one SKU has used its half (ADR 29).
+	// well before one SKU has used its half.
 	DefaultBatchGateThreshold = 16 << 10
 	// DefaultMaxBatchWait slows down clients that retry at once. Refusing their batches immediately
-	// would take the processors from the batches that sell (ADR 29).
+	// would take the processors from the batches that sell.
 	DefaultMaxBatchWait = time.Second
 	// DefaultBodyTimeout keeps a slow sender from holding reserved memory for long.
 	DefaultBodyTimeout = 5 * time.Second

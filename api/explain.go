@@ -12,7 +12,7 @@ import (
 )
 
 // maxExplains limits the queries that clients run through this node. It is small because each query
-// scans the feed and the refusals (ADR 51).
+// scans the feed and the refusals.
 const maxExplains = 8
 
 func (req *request) getExplain() *problem {

@@ -167,7 +167,8 @@ func wrongContentType(h http.Header) *problem {
 	return fieldProblem(unsupportedMediaType, "", "Content-Type is "+got+". Send JSON, with Content-Type: application/json.")
 }
 
-// isEncoded reports whether the body has a content coding. The node decompresses nothing (ADR 72).
+// isEncoded reports whether the body has a content coding. The node decompresses nothing, because a
+// few bytes of input could then cost megabytes of memory.
 func isEncoded(h http.Header) bool {
 	return slices.ContainsFunc(h["Content-Encoding"], func(coding string) bool {
 		return coding != "" && !strings.EqualFold(coding, "identity")

@@ -20,7 +20,7 @@ const (
 // holds about payment_rps calls.
 const maxPaymentWait = time.Second
 
-// limiter enforces one value of meta.Limits on this node (ADR 48). Its fields never change;
+// limiter enforces one value of meta.Limits on this node. Its fields never change;
 // SetLimits replaces the whole limiter.
 type limiter struct {
 	meta.Limits

@@ -1,8 +1,8 @@
 # The contract of the HTTP API. Nodes serve it as /openapi.json (see openapi.go).
 # The tests of this package validate their responses against it and replay its examples.
 #
-# The SDKs take their types from this file, so it follows the rules of ADR 95: every object has a
-# name, alternatives are unions, and a property states its default in words.
+# The SDKs take their types from this file, so it follows the rules in CONTRIBUTING.md: every
+# object has a name, alternatives are unions, and a property states its default in words.
 openapi: 3.1.0
 info:
   title: Holdfast

@@ -16,7 +16,7 @@ import (
 	"holdfast/stock"
 )
 
-// The rules of ADR 95 keep generated types exact and readable.
+// The rules in CONTRIBUTING.md keep generated types exact and readable.
 func TestSchemasSuitGenerators(t *testing.T) {
 	named := regexp.MustCompile(`^/components/schemas/\w+(/allOf/1)?$`)
 	variant := regexp.MustCompile(`/(oneOf|anyOf)/\d+$`)

@@ -92,7 +92,7 @@ func (req *request) call(method func(context.Context) stock.Outcome) stock.Outco
 }
 
 // hintRoute names the SKU's shard and its leader, so that the client can avoid the forwarding hop.
-// With withVoters, it also names the nodes over which the client can spread refusals (ADR 88).
+// With withVoters, it also names the nodes over which the client can spread refusals.
 func (req *request) hintRoute(sku string, withVoters bool) {
 	cfg := &req.server.cfg
 	if cfg.PublicAddr == nil {

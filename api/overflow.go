@@ -1,6 +1,9 @@
 // This file diverts orders above a rate to the overflow cluster. That cluster does not share the
-// idempotency keys of this one, so only an order with an unused key may go there (ADR 61). It
+// idempotency keys of this one, so only an order with an unused key may go there. It
 // does not share the entries either, so an order that could become an entry stays here too.
+//
+// A diverted key is looked up and not fenced. A fence costs a log entry and a record like an order,
+// and the overflow cluster exists to save those.
 
 package api
 

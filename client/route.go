@@ -14,7 +14,7 @@ import (
 
 const (
 	// stallTime is the age at which a request counts as stalled. A healthy commit is far faster, so
-	// later orders should not wait behind it (ADR 43).
+	// later orders should not wait behind it.
 	stallTime = time.Second
 	// A failed node is avoided for minCooldown. The time doubles with each consecutive failure. A
 	// restarted node is thus used again soon, while a dead one costs few requests.

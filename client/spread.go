@@ -1,5 +1,5 @@
 // This file spreads the orders for a SKU that cannot sell over the voters of its shard, because
-// every voter can refuse them (ADR 88). All other orders go to the leader; see route.go.
+// every voter can refuse them. All other orders go to the leader; see route.go.
 
 package client
 

@@ -1,4 +1,4 @@
-// This file defines the ID of an order and its text form (ADR 60).
+// This file defines the ID of an order and its text form.
 
 package stock
 

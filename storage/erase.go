@@ -1,4 +1,4 @@
-// This file erases the names of users from the orders table (ADR 80). An erasure leaves the version
+// This file erases the names of users from the orders table. An erasure leaves the version
 // of a row alone, because the version orders the row's states: a raised version would hide a state
 // that this sink has missed from seeding, and after a restore it would mark an old order as lost.
 // Instead, an empty name wins over a name, whatever the versions are.

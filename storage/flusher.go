@@ -13,7 +13,11 @@
 //   - A lower term, another cluster or a build with an older schema cannot write to the sink.
 //   - Errors, status, metrics and log messages never contain a database password.
 //
-// DESIGN.md explains how each failure is handled.
+// The loop copies current state, not events. An order that changed five times during an outage is
+// written once, and no queue is needed. But the loop copies from memory, so a sink that a flush
+// mark has left behind lacks the evicted rows. flushmark.go records that gap before the cursor
+// advances, and seed.go fills it from a peer. Copying the peer's whole file would not work, because
+// a file holds several shards.
 package storage
 
 import (

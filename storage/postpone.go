@@ -1,4 +1,9 @@
-// This file decides when the flush yields to the sale; see "Postponing" in DESIGN.md.
+// This file decides when the flush yields to the sale (ADR 89). A timeline divides each shard's
+// backlog into parts with a size and an age, without reading a row. A part is late by
+//
+//	its age + costFactor * seconds per row * rows up to and including it + margin - MaxDelay
+//
+// If some part is late, the oldest parts are due, as many as make up for that time.
 
 package storage
 

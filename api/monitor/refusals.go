@@ -13,7 +13,7 @@ import (
 
 // Limits of Config.RefusalEntries.
 const (
-	// DefaultRefusalEntries takes 32 MiB, and holds a million refused users (ADR 51).
+	// DefaultRefusalEntries takes 32 MiB, and holds a million refused users.
 	DefaultRefusalEntries = 1 << 20
 	// MaxRefusalEntries takes 8 GiB, all of which a search reads.
 	MaxRefusalEntries = 1 << 28

@@ -85,7 +85,7 @@ func pollBeforeOpeningMS(remainingMS, ahead, pollRate int64) int64 {
 
 // PollAfterMS returns the delay until a waiting user's next poll. It grows with the distance, so
 // users next in line poll often enough to take a returned unit. No state may have a longer delay,
-// because the leader activates users at the speed at which they poll (ADR 69).
+// because the leader activates users at the speed at which they poll (ADR 49).
 func PollAfterMS(ahead, pollRate int64) int64 {
 	return max(minPollMS, turnMS(ledger.PollSlowdown*min(ahead, math.MaxInt64/ledger.PollSlowdown), pollRate))
 }

@@ -60,7 +60,7 @@ const WindowMS = 500
 // milliseconds.
 const (
 	// windowSlots fixes the memory at 8 MiB for any number of users. A collision only admits an
-	// extra request (ADR 48).
+	// extra request.
 	windowSlots = 1 << 20
 	timeMask    = 1<<32 - 1
 )

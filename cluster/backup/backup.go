@@ -8,6 +8,15 @@
 // Verify rejects an archive in which any bit is changed or missing. Restore seeds a new cluster in
 // the next epoch, so that the ids of lost orders are never reused (R6). It keeps each cart whole or
 // cancels it (R37).
+//
+// A leader commits a barrier, an entry without effect, before it takes its snapshot. A deposed
+// leader may lack recent orders, but it cannot commit the barrier. The archive has its checksums
+// last, so a truncated archive is recognized. It has no ticket keys, because anyone with a backup
+// could otherwise sign the first place in a running sale.
+//
+// A restore writes its changes as log entries, and not into the snapshots, so that the feed and the
+// database get them like any other change. They precede the first term, so no order comes between
+// them. Log indexes continue from the backup, because storage compares changes by epoch and index.
 package backup
 
 import (

@@ -1,4 +1,8 @@
 // This file has what a site promotion adds to a restore: a freeze or a margin for each SKU.
+//
+// The standby lacks the primary's last entries, so units that those entries sold look available.
+// The guard follows the repairs of carts, because a repair can turn sold units into available ones,
+// which the margin must cover too.
 
 package backup
 

@@ -4,7 +4,7 @@
 // The node with the client's connection is the entry node. It sends each step as an ordinary
 // request for one SKU, so actors never wait for each other, and the forwarder handles leader
 // changes (R18). Start reading at [Entry.Place] and [call.run]. plan.go has the rules of step 1,
-// and resolver.go delivers what entry nodes leave undone. DESIGN.md gives the reasons.
+// and resolver.go delivers what entry nodes leave undone. R31 to R36 are the rules.
 //
 // Invariants:
 //   - A Decide commits only if every voter that the coordinator named has voted yes (R32).

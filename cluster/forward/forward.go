@@ -6,8 +6,7 @@
 //
 // Start reading at [Forwarder.Do]. If this node is the leader, that is one call of the gateway with
 // no extra goroutine or allocation. Otherwise [shardCall.run] retries, and [shardCall.complete]
-// interprets each result. refusals.go first lets a follower refuse a hopeless order. DESIGN.md
-// gives the reasons.
+// interprets each result. refusals.go first lets a follower refuse a hopeless order.
 //
 // Invariants:
 //   - An acceptance of any attempt is final. A refusal is final only from the newest attempt.

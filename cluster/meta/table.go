@@ -33,8 +33,7 @@ const (
 	MaxNodesLimit = 64
 
 	maxVersionBytes = 64
-	// maxRetired is the number of removed ids that are kept, so that their old disks cannot return
-	// (ADR 23).
+	// maxRetired is the number of removed ids that are kept, so that their old disks cannot return.
 	maxRetired = 1024
 )
 

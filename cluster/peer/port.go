@@ -12,6 +12,10 @@
 //
 // A request either succeeds, is known not to have been executed, or has an unknown outcome. Retries
 // depend on this distinction (R18). Start reading at Port.handshake and Port.Call.
+//
+// That distinction is why the package has its own RPC framing. If a write fails after n bytes, the
+// requests that start at or after byte n were certainly not sent. All earlier requests may have
+// arrived.
 package peer
 
 import (

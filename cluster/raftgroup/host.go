@@ -12,7 +12,7 @@
 //   - A snapshot counts once it is durable. Only the newest is ever restored (R23).
 //   - A failed machine or log stops the replica, not the process. No entry is skipped (R17).
 //
-// DESIGN.md lists the library's pitfalls and the guard against each.
+// docs/design/libraries.md lists the library's pitfalls and the guard against each.
 package raftgroup
 
 import (

@@ -121,7 +121,7 @@ func (t *transport) AppendEntries(id raft.ServerID, at raft.ServerAddress,
 	return err
 }
 
-// deferHeartbeat waits while appends do the heartbeat's job (ADR 44). An accepted append resets the
+// deferHeartbeat waits while appends do the heartbeat's job. An accepted append resets the
 // member's election timer and renews the leader's lease. A leadership check ends the wait.
 func (t *transport) deferHeartbeat(id raft.ServerID, term uint64) {
 	for {

@@ -7,7 +7,7 @@ import (
 )
 
 // An exclusive lock waits this long for shared locks. Tools take a shared lock briefly to detect a
-// running node, which must not prevent a node from starting (ADR 42).
+// running node, which must not prevent a node from starting.
 const (
 	sharedLockWait = 2 * time.Second
 	lockRetryPause = 10 * time.Millisecond

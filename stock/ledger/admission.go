@@ -118,7 +118,7 @@ func (a *Admission) byKey(hash uint64, caller, key string) *Flight {
 }
 
 // join makes a duplicate wait for the first order. A different body is refused immediately, because
-// the key is reused whatever the first outcome is (ADR 14).
+// the key is reused whatever the first outcome is.
 func (first *Flight) join(f *Flight, c *Place) (Action, stock.Outcome) {
 	place, ok := first.Req.(*Place)
 	if !ok {
@@ -289,7 +289,7 @@ func (a *Admission) admitCommand(l *Ledger, clock stock.Time, f *Flight, c Comma
 }
 
 // mayAddress is the ownership check of all commands. The order of another caller looks like an
-// order that does not exist. An owner never changes, so apply need not check again (ADR 31).
+// order that does not exist. An owner never changes, so apply need not check again.
 func (l *Ledger) mayAddress(m *Meta, t Target) bool {
 	if !t.IsOrder() {
 		return true

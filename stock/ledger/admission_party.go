@@ -1,4 +1,4 @@
-// This file divides the bounds on requests in flight among callers (ADR 66). Like the limits in
+// This file divides the bounds on requests in flight among callers. Like the limits in
 // admission_memory.go, it affects only admission (R1).
 
 package ledger

@@ -1,6 +1,6 @@
 // This file loads the state of many SKUs into the CPU cache before their commands run. An order
 // reads about forty cache lines of its ledger, mostly behind pointers. If consecutive orders have
-// different SKUs, each of these reads would wait for memory in turn (ADR 91).
+// different SKUs, each of these reads would wait for memory in turn.
 
 package ledger
 

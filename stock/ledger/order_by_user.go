@@ -1,4 +1,4 @@
-// This file indexes the orders of each user (ADR 81). The index is derived from the rows, so it is
+// This file indexes the orders of each user. The index is derived from the rows, so it is
 // in neither snapshot nor hash, and a restore rebuilds it.
 //
 // A user's orders in memory form a doubly linked list in the order of their counters, which starts

@@ -111,7 +111,7 @@ func (l *Ledger) soldRetention() int64 {
 }
 
 // saleGroup consecutive rows share entries in Ledger.sales, because an entry for each sold order
-// would take an eighth of its memory for 30 days (ADR 92).
+// would take an eighth of its memory for 30 days (ADR 25).
 //
 // Invariant: for each group, sales has an entry at or before the group's oldest sale. So a first
 // entry that is current is the oldest sale of all.
@@ -298,7 +298,7 @@ func (l *Ledger) evictRefunds(flushed uint64) {
 }
 
 // evictOrders is a soft limit on the orders that one FlushSpan evicts. It keeps the apply short,
-// during which the shard sells nothing (ADR 17).
+// during which the shard sells nothing.
 const evictOrders = 8192
 
 // Evictable scans up to limit ledgers after SKU number start. It returns the span of ledgers with

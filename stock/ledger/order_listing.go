@@ -1,5 +1,5 @@
 // This file has the queries that return a page of records: the orders of a user, and the refunds
-// that are due (ADR 81). They run in the actor that sells the SKU, so their work is bounded.
+// that are due. They run in the actor that sells the SKU, so their work is bounded.
 
 package ledger
 

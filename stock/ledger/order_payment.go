@@ -109,7 +109,7 @@ func (l *Ledger) finalPayment(p *payment, admin bool) (stock.Outcome, bool) {
 	case p.recorded(), p.boughtOrder():
 		return l.paymentOutcome(p), true
 	case admin && len(l.recordsOfAllOwners(p)) > 0:
-		// A new record could be paid twice, and the other one could be a stranger's (ADR 63).
+		// A new record could be paid twice, and the other one could be a stranger's.
 		return invalid("payment_id", "has a refund under another key name; see the refunds table, or report it with the shop's key"), true
 	case p.row.state == 0 && !l.leftUnsold(p.order):
 		return refuse(stock.OrderNotFound), true

@@ -175,7 +175,7 @@ func (a *Admission) ServeQueue(l *Ledger, clock stock.Time) *AdvanceQueue {
 //
 // Users poll just after an opening that they know of. At any other time, a user sleeps for
 // PollSlowdown polls per user ahead. A faster serving position would pass sleeping users, and a
-// script behind them would take their units. So the rule is paced to that speed (ADR 69).
+// script behind them would take their units. So the rule is paced to that speed (ADR 49).
 func (s *queueLeader) servingInput(l *Ledger, now stock.Time) servingInput {
 	d, q := servingInput{retrying: int64(len(s.refused))}, &l.queue.Queue
 	if l.unsold() == 0 && l.queue.Activated > 0 {

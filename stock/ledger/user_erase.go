@@ -1,4 +1,4 @@
-// This file erases a user's name from a shard (ADR 80). A ledger has the name in one place, its
+// This file erases a user's name from a shard. A ledger has the name in one place, its
 // table of users; orders, refunds and remembered outcomes refer to users by number or not at all.
 // The database has the name in every order, even if the order has left memory. So the shard
 // keeps a pending Erasure for storage, until a flush mark passes it.

@@ -39,7 +39,7 @@ func TestUserTable(t *testing.T) {
 	}
 }
 
-// The first name of a page is its prefix, which must not outlive an erasure (ADR 80).
+// The first name of a page is its prefix, which must not outlive an erasure.
 func TestErasureRemovesThePrefix(t *testing.T) {
 	t.Parallel()
 	b, apply := shard(t)

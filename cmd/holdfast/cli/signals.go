@@ -24,7 +24,7 @@ func (signalError) Unwrap() error { return context.Canceled }
 func (a *app) hangupIsTerminal() bool { return isTerminal(a.Err) && !signal.Ignored(syscall.SIGHUP) }
 
 // stopOnSignal cancels the returned context on SIGTERM or SIGINT, and on SIGHUP if hangupStops.
-// Supervisors and wrappers repeat signals, so only a later Ctrl-C exits at once (ADR 73). Exiting
+// Supervisors and wrappers repeat signals, so only a later Ctrl-C exits at once. Exiting
 // is always safe, because every acknowledged order is in the log.
 func (a *app) stopOnSignal(ctx context.Context, hangupStops bool) (_ context.Context, release func()) {
 	stops := []os.Signal{os.Interrupt, syscall.SIGTERM}

@@ -14,7 +14,7 @@ import (
 )
 
 // testdata/development holds a data directory and a backup that a build before 0.1.0 wrote. Every
-// command that reads them must refuse them, name the cause, and change nothing (ADR 56).
+// command that reads them must refuse them, name the cause, and change nothing.
 func TestFilesOfADevelopmentBuildAreRefusedUnchanged(t *testing.T) {
 	offlineBackup := []string{"cluster", "backup", "new.tar", "--from", "data", "--partial"}
 	for name, c := range map[string]struct {

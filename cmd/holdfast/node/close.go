@@ -137,7 +137,7 @@ func (n *Node) finishCarts(ctx context.Context) {
 }
 
 // releaseClients ends the traffic so that every client gets either a response or a refused
-// connection. Neither leaves the outcome of its request unknown (ADR 73).
+// connection. Neither leaves the outcome of its request unknown.
 func (n *Node) releaseClients(ctx context.Context) {
 	ctx, cancel := withShare(ctx, 4)
 	defer cancel()

@@ -55,7 +55,7 @@ func (c Config) OpenFilesNeeded() int64 {
 }
 
 // budgetOpenFiles lowers the connection limits until all listeners together cannot take the file
-// descriptors of the log, the snapshots, the feed, the database or the peers (ADR 65).
+// descriptors of the log, the snapshots, the feed, the database or the peers.
 func (n *Node) budgetOpenFiles() error {
 	c := &n.cfg
 	have, need := c.World.OpenFiles, c.neededFiles(n.id.Shards)

@@ -36,7 +36,7 @@ type indexTable struct {
 }
 
 const (
-	// bucketSlots fit one cache line, so a lookup normally costs one miss (ADR 26).
+	// bucketSlots fit one cache line, so a lookup normally costs one miss.
 	bucketSlots = 8
 	// indexSlots is the size at which a table splits. Small tables grow in short steps; growing one
 	// large table blocked apply for 20 to 30 ms (ADR 25).

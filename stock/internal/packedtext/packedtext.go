@@ -1,5 +1,5 @@
 // Package packedtext packs the texts that stay in memory for weeks: keys, references, payment IDs
-// and user names. The encoding is lossless and is never persisted (ADR 92).
+// and user names. The encoding is lossless and is never persisted (ADR 25).
 //
 // [Append] omits the bytes that a text shares with the [Prefix] of its page, and stores a UUID in
 // 16 bytes. Reading the resulting [Text] needs the same prefix.

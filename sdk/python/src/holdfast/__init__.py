@@ -9,7 +9,8 @@ An order travels through these modules, which is also the order in which to read
     _network   moves the bytes
 
 All rules are written once, as coroutines that await nothing but a Network. AsyncHoldfast gives them
-a network that suspends. Holdfast gives them a network that blocks, so they need no event loop.
+a network that suspends. Holdfast gives them a network that blocks, so they need no event loop. A
+loop in a background thread would not survive a fork.
 
 The invariant of the package: once an attempt may have been executed, the call reports either a
 decision that took this attempt into account, or an OutcomeUnknownError.
