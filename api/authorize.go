@@ -87,16 +87,8 @@ func crossSiteProblem(r *http.Request) *problem {
 // trustConnection gives the slots of an authorized request to its caller. It rejects the request if
 // the caller has used up its share of the listener.
 func (req *request) trustConnection() *problem {
-	if req.conn == nil {
-		return nil
-	}
-	l := req.conn.listener
-	trusted := l.evictor.trust(&req.conn.slot, req.caller.Party())
-	if body, ownsSlot := req.r.Body.(*streamBody); ownsSlot && trusted {
-		trusted = l.evictor.trust(&body.stream.slot, req.caller.Party())
-	}
-	if !trusted {
-		return overloaded(l.bound).closing()
+	if !req.conn.Trust(req.r, req.caller.Party()) {
+		return overloaded(req.router.connBound).closing()
 	}
 	return nil
 }
@@ -105,17 +97,13 @@ func (req *request) trustConnection() *problem {
 // connection, unless it has a valid key of the connection's party. Otherwise the holder of a leaked
 // key could keep the name's whole share with health probes, and lock out the key that replaces it.
 func (req *request) closeIfKeyIsGone() {
-	c, reloads := req.conn, req.server.keyReloads.Load()
-	if c == nil || c.keyReloads.Load() == reloads {
-		return
+	identify := func() string {
+		caller, _ := req.server.cfg.Keys.Identify(req.r.Header["Authorization"])
+		return caller.Party()
 	}
-	if name := c.listener.evictor.partyOf(&c.slot); name != "" {
-		if caller, _ := req.server.cfg.Keys.Identify(req.r.Header["Authorization"]); caller.Party() != name {
-			req.w.Header()["Connection"] = valueClose // HTTP/2 sends GOAWAY instead
-			return
-		}
+	if !req.conn.Recheck(req.server.keyReloads.Load(), identify) {
+		req.w.Header()["Connection"] = valueClose // HTTP/2 sends GOAWAY instead
 	}
-	c.keyReloads.Store(reloads)
 }
 
 // isAnonymous reports whether anyone could have sent the request although the listener needs keys

@@ -20,6 +20,7 @@ import (
 
 	"holdfast/api/access"
 	"holdfast/api/monitor/audit"
+	"holdfast/api/transport/transporttest"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 )
@@ -422,7 +423,7 @@ func TestHostRuleFollowsListenAddress(t *testing.T) {
 	for addr, want := range map[net.Addr]bool{
 		&net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)}: true, &net.TCPAddr{IP: net.IPv4(127, 9, 9, 9)}: true, &net.TCPAddr{IP: net.IPv6loopback}: true,
 		&net.TCPAddr{IP: net.IPv4zero}: false, &net.TCPAddr{IP: net.IPv6zero}: false, &net.TCPAddr{IP: net.IPv4(10, 0, 0, 1)}: false,
-		&net.TCPAddr{}: false, newPipes().Addr(): false,
+		&net.TCPAddr{}: false, transporttest.NewListener().Addr(): false,
 	} {
 		if isLoopback(addr) != want {
 			t.Errorf("%v: %v", addr, !want)

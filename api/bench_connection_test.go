@@ -15,29 +15,28 @@ import (
 	"holdfast/stock"
 )
 
-// BenchmarkConnection compares http1 and net/http for one order over TCP, excluding the Core.
+// BenchmarkConnection compares transport and net/http for one order over TCP, excluding the Core.
 func BenchmarkConnection(b *testing.B) {
-	for _, stack := range []string{"http1", "net-http"} {
+	for _, stack := range []string{"transport", "net-http"} {
 		for _, callers := range []int{1, 64} {
 			b.Run(fmt.Sprintf("stack=%s/callers=%d", stack, callers), func(b *testing.B) {
 				s := newFixture(b)
 				s.core.Before = fixedOutcome(stock.Outcome{Code: stock.SoldOut})
-				own := s.server.newHTTP1Server(s.server.public, publicName, s.server.public.http2)
+				own := s.server.public.transport
+				own.Handler = s.server.public // without the check of the contract
 				std := &http.Server{
-					Handler: own.Handler, ConnState: own.ConnState, ConnContext: own.ConnContext,
-					ReadHeaderTimeout: own.ReadHeaderTimeout, WriteTimeout: own.WriteTimeout, IdleTimeout: own.IdleTimeout,
+					Handler: own.Handler, ReadHeaderTimeout: headerTimeout, WriteTimeout: writeTimeout, IdleTimeout: DefaultIdleTimeout,
 				}
 				var server interface {
 					Serve(l net.Listener) error
 					Shutdown(ctx context.Context) error
 				} = std
-				if stack == "http1" {
+				if stack == "transport" {
 					server = own
 				}
 				public := listening(b)
-				l := s.server.newListener(public, publicName, DefaultMaxConns, boundConns)
 				served := make(chan error, 1)
-				go func() { served <- server.Serve(l) }()
+				go func() { served <- server.Serve(public) }()
 				benchmarkConnections(b, public.Addr().String(), callers)
 				if err := server.Shutdown(context.Background()); err != nil {
 					b.Error(err)

@@ -13,6 +13,7 @@ import (
 	"unicode/utf8"
 
 	"holdfast/api/access"
+	"holdfast/api/transport"
 	"holdfast/cluster/meta"
 	"holdfast/stock"
 )
@@ -338,7 +339,7 @@ func (req *request) stream(src io.Reader) error {
 	for chunk := make([]byte, backupChunkBytes); ; {
 		n, readErr := src.Read(chunk)
 		// Write reports any error
-		_ = http.NewResponseController(req.w).SetWriteDeadline(time.Now().Add(writeTimeout))
+		_ = http.NewResponseController(req.w).SetWriteDeadline(time.Now().Add(transport.WriteTimeout))
 		n, err := req.w.Write(chunk[:n])
 		req.sent += n
 		if err != nil || readErr == io.EOF {

@@ -18,6 +18,7 @@ import (
 
 	"holdfast/api/access"
 	"holdfast/api/monitor/audit"
+	"holdfast/api/transport"
 	"holdfast/cluster/cart"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
@@ -110,7 +111,7 @@ type Config struct {
 	// IdleTimeout closes a connection that has had no request for so long.
 	IdleTimeout time.Duration
 	// TrustedProxies may name the client in X-Forwarded-For.
-	TrustedProxies Proxies
+	TrustedProxies transport.Proxies
 
 	// CheckoutURL receives active tickets from the waiting page; see CheckCheckoutURL.
 	CheckoutURL string
@@ -170,10 +171,6 @@ const (
 	DefaultMaxWaitingRoomConns = 10_000
 )
 
-// SpareFiles is the number of file descriptors that a listener needs beyond its connection limit:
-// its own, those of evicted connections, and that of a connection that it is rejecting.
-const SpareFiles = maxEvictions + 2
-
 // DefaultMaxQueuePolls returns 1,500 polls per second and processor. Twice that rate, half of it
 // rejected, still leaves most of the processors to orders (ADR 49).
 func DefaultMaxQueuePolls() int { return 1500 * runtime.GOMAXPROCS(0) }
@@ -187,21 +184,9 @@ const (
 	MaxTimeout = 60 * time.Second
 )
 
-const (
-	// maxHeaderBytes bounds the memory that a client can occupy before it is authenticated.
-	maxHeaderBytes = 20 << 10
-	// headerTimeout includes the TLS handshake. It frees the connections of clients that send
-	// slowly.
-	headerTimeout = 5 * time.Second
-	// writeTimeout frees the connection and the buffer of a client that does not read.
-	writeTimeout = 15 * time.Second
-	// discardTimeout limits how long the server reads a body that it does not need. Closing at once
-	// could reset the connection before the client has read the response.
-	discardTimeout = time.Second
-	// rejectionTimeout limits the write to a client that has lost its slot or found none, so that
-	// it cannot delay the next client.
-	rejectionTimeout = 50 * time.Millisecond
-)
+// discardTimeout limits how long the server reads a body that it does not need. Closing at once
+// could reset the connection before the client has read the response.
+const discardTimeout = time.Second
 
 // Values of "bound" in an overloaded problem. Most are flag names.
 const (

@@ -293,13 +293,14 @@ func checkContract(t testing.TB, rt *router, r *http.Request, a response) {
 
 // contractHandler applies checkContract to responses on real connections.
 type contractHandler struct {
-	t  testing.TB
-	rt *router
+	t    testing.TB
+	rt   *router
+	next http.Handler // rt, unless a test wraps it
 }
 
-func (h contractHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (h *contractHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	tee := &teeWriter{ResponseWriter: w, status: http.StatusOK}
-	h.rt.ServeHTTP(tee, r)
+	h.next.ServeHTTP(tee, r)
 	checkContract(h.t, h.rt, r, response{tee.status, w.Header(), tee.body.String()})
 }
 

@@ -82,7 +82,7 @@ func newFixture(t testing.TB, change ...func(*Config)) *fixture {
 	t.Cleanup(s.server.closeQueues)
 	s.server.SetTicketKey(ticketKey)
 	for _, rt := range []*router{s.server.public, s.server.admin} {
-		rt.http1.Handler, rt.http2.handler = contractHandler{t, rt}, contractHandler{t, rt}
+		rt.transport.Handler = &contractHandler{t: t, rt: rt, next: rt}
 	}
 	return s
 }

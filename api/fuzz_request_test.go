@@ -129,9 +129,9 @@ func (h *recordingHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func sendRaw(t *testing.T, text []byte) (seen []seenRequest, reply []byte, took time.Duration) {
 	onWire(t, func(w *wire) {
 		w.sku("shoe", `{"stock":1000}`)
-		h := &recordingHandler{Handler: w.server.public.http1.Handler, shop: w.fixture}
-		w.server.public.http1.Handler = h
-		c := w.publicAt.dial(t)
+		h := &recordingHandler{Handler: w.server.public, shop: w.fixture}
+		w.server.public.transport.Handler.(*contractHandler).next = h
+		c := w.publicAt.Dial(t)
 		began := time.Now()
 		go func() { _, _ = c.Write(text) }() // the server may close first
 		reply, _ = io.ReadAll(c)

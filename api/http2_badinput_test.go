@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/net/http2"
 
+	"holdfast/api/transport/transporttest"
 	"holdfast/internal/testkit/badinputtest"
 )
 
@@ -27,14 +28,14 @@ func http2Cases() []badinputtest.Case {
 		})),
 		wireCase("h2-too-large-a-body", badStream(func(f *frameClient) uint32 {
 			id := f.openOrder("k")
-			f.sendSpaces(id, DefaultMaxBodyBytes>>10+1)
+			f.SendSpaces(id, DefaultMaxBodyBytes>>10+1)
 			return id
 		})),
 		wireCase("h2-bodies-beyond-memory", badStream(func(f *frameClient) uint32 {
 			first := f.openOrder("k", "content-length: 60000")
-			f.sendSpaces(first, 50)
+			f.SendSpaces(first, 50)
 			second := f.openOrder("k2", "content-length: 20000")
-			f.sendSpaces(second, 9)
+			f.SendSpaces(second, 9)
 			return second
 		}), func(c *Config) { c.MaxBodyMemoryBytes = 70_000 }),
 		wireCase("h2-two-lengths", badStream(func(f *frameClient) uint32 {
@@ -43,8 +44,8 @@ func http2Cases() []badinputtest.Case {
 		wireCase("h2-a-signed-length", badStream(func(f *frameClient) uint32 {
 			return f.openOrder("k", "content-length: +27")
 		})),
-		wireCase("h2-two-hosts", badStream(func(f *frameClient) uint32 { return f.open("GET /livez", "host: other") })),
-		wireCase("h2-a-host-in-the-path", badStream(func(f *frameClient) uint32 { return f.open("GET http://other/livez") })),
+		wireCase("h2-two-hosts", badStream(func(f *frameClient) uint32 { return f.Open("GET /livez", "host: other") })),
+		wireCase("h2-a-host-in-the-path", badStream(func(f *frameClient) uint32 { return f.Open("GET http://other/livez") })),
 		wireCase("h2-one-stream-too-many", tooManyStreams),
 		wireCase("h2-stream-flood", streamFlood, func(c *Config) { c.MaxConns = floodLimit }),
 		wireCase("h2-data-without-a-stream", dataWithoutStream),
@@ -56,65 +57,65 @@ func http2Cases() []badinputtest.Case {
 func badStream(send func(*frameClient) uint32) func(*testing.T, *wire, badinputtest.Row) {
 	return func(t *testing.T, w *wire, r badinputtest.Row) {
 		f := dialHTTP2(t, w.publicAt)
-		got := f.result(send(f))
-		expectRow(t, r, got.status, got.contentType, got.body)
-		f.expect(f.open("GET /livez"), 200, "live")
+		got := f.Result(send(f))
+		expectRow(t, r, got.Status, got.ContentType, got.Body)
+		f.Expect(f.Open("GET /livez"), 200, "live")
 	}
 }
 
 func trickledPreface(t *testing.T, w *wire, _ badinputtest.Row) {
-	c := w.publicAt.dial(t)
+	c := w.publicAt.Dial(t)
 	go drip(c, http2.ClientPreface)
-	expectClose(t, c, headerTimeout)
+	transporttest.ExpectClose(t, c, headerTimeout)
 }
 
 func idleHTTP2(t *testing.T, w *wire, _ badinputtest.Row) {
 	f := dialHTTP2(t, w.publicAt)
-	f.expect(f.open("GET /livez"), 200, "live")
+	f.Expect(f.Open("GET /livez"), 200, "live")
 	<-time.After(DefaultIdleTimeout - time.Second)
-	f.must(f.framer.WritePing(false, [8]byte{})) // is not a request
-	if got := f.connection(); got.goAway {
+	f.Must(f.Framer.WritePing(false, [8]byte{})) // is not a request
+	if got := f.Connection(); got.GoAway {
 		t.Errorf("too early: %+v", got)
 	}
 	<-time.After(2 * time.Second)
-	if got := f.connection(); !got.goAway || !got.closed {
+	if got := f.Connection(); !got.GoAway || !got.Closed {
 		t.Errorf("%+v", got)
 	}
 }
 
 func evictIdleHTTP2(t *testing.T, w *wire, _ badinputtest.Row) {
 	idle := dialHTTP2(t, w.publicAt)
-	idle.expect(idle.open("GET /livez"), 200, "live")
+	idle.Expect(idle.Open("GET /livez"), 200, "live")
 	<-time.After(evictableAfter)
 	next := dialHTTP2(t, w.publicAt)
-	next.expect(next.open("GET /livez"), 200, "live")
-	if got := idle.connection(); !got.closed {
+	next.Expect(next.Open("GET /livez"), 200, "live")
+	if got := idle.Connection(); !got.Closed {
 		t.Errorf("%+v", got)
 	}
 	next.Close()
-	next.connection()
+	next.Connection()
 }
 
 func unreadHTTP2(t *testing.T, w *wire, _ badinputtest.Row) {
-	f := startHTTP2(t, w.publicAt.dial(t))
+	f := transporttest.StartHTTP2(t, w.publicAt.Dial(t))
 	defer f.Close()
 	for range maxStreams {
-		f.open("GET /livez")
+		f.Open("GET /livez")
 	}
 	<-time.After(writeTimeout + time.Second)
 	w.expectNothingOpen(t)
 }
 
 func withheldWindow(t *testing.T, w *wire, _ badinputtest.Row) {
-	f := dialHTTP2(t, w.publicAt, noWindow)
+	f := dialHTTP2(t, w.publicAt, transporttest.NoWindow)
 	defer f.Close()
-	id := f.open("GET /livez")
+	id := f.Open("GET /livez")
 	<-time.After(writeTimeout - time.Second)
-	if got := f.result(id); got.reset || w.counter("streams") != 1 {
+	if got := f.Result(id); got.Reset || w.counter("streams") != 1 {
 		t.Errorf("the blocked stream must be open and counted: %+v", got)
 	}
 	<-time.After(time.Second)
-	if got := f.result(id); !got.reset || w.counter("streams") != 0 {
+	if got := f.Result(id); !got.Reset || w.counter("streams") != 0 {
 		t.Errorf("%+v", got)
 	}
 }
@@ -125,7 +126,7 @@ func tooManyStreams(t *testing.T, w *wire, _ badinputtest.Row) {
 	for i := range maxStreams {
 		f.openOrder(fmt.Sprint("k", i))
 	}
-	if got := f.result(f.open("GET /livez")); !got.reset || w.counter("streams") != maxStreams {
+	if got := f.Result(f.Open("GET /livez")); !got.Reset || w.counter("streams") != maxStreams {
 		t.Errorf("%+v with %v streams", got, w.counter("streams"))
 	}
 }
@@ -136,27 +137,27 @@ const floodLimit = 3 * fewStreams
 func streamFlood(t *testing.T, w *wire, _ badinputtest.Row) {
 	flood := func(f *frameClient, n int) (closed bool) {
 		for range n {
-			f.result(f.open("GET /livez", "connection: forbidden"))
+			f.Result(f.Open("GET /livez", "connection: forbidden"))
 		}
-		return f.connection().closed
+		return f.Connection().Closed
 	}
-	first, second := dialHTTP2(t, w.publicAt, noWindow), dialHTTP2(t, w.publicAt, noWindow)
+	first, second := dialHTTP2(t, w.publicAt, transporttest.NoWindow), dialHTTP2(t, w.publicAt, transporttest.NoWindow)
 	if flood(first, floodLimit) || flood(second, fewStreams) {
 		t.Fatal("closed too early")
 	}
 	// Streams that get a slot do not count, even if the listener is flooded.
-	browser := dialHTTP2(t, w.publicAt, noWindow)
+	browser := dialHTTP2(t, w.publicAt, transporttest.NoWindow)
 	for range 2 * fewStreams {
 		browser.openOrder("k")
 	}
-	if browser.connection().closed {
+	if browser.Connection().Closed {
 		t.Error("a connection was closed for valid requests")
 	}
 	browser.Close()
 	const startOfHeaders = "\x00\x00\x01\x01\x05\x00\x00\x01\x01"
 	go io.WriteString(second, startOfHeaders)
 	<-time.After(evictableAfter)
-	if !second.connection().closed {
+	if !second.Connection().Closed {
 		t.Error("the connection stays open")
 	}
 	// The closed connection no longer counts, nor does the first after its streams have timed out.
@@ -170,9 +171,9 @@ func streamFlood(t *testing.T, w *wire, _ badinputtest.Row) {
 
 func dataWithoutStream(t *testing.T, w *wire, _ badinputtest.Row) {
 	f := dialHTTP2(t, w.publicAt)
-	f.must(f.framer.WriteData(1, true, []byte(orderText)))
+	f.Must(f.Framer.WriteData(1, true, []byte(orderText)))
 	<-time.After(time.Second)
-	if got := f.connection(); got.code != http2.ErrCodeProtocol || !got.closed {
+	if got := f.Connection(); got.Code != http2.ErrCodeProtocol || !got.Closed {
 		t.Errorf("%+v", got)
 	}
 }

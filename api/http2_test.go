@@ -1,7 +1,6 @@
 package api
 
 import (
-	"bytes"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -9,7 +8,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -17,16 +15,16 @@ import (
 	"time"
 
 	"golang.org/x/net/http2"
-	"golang.org/x/net/http2/hpack"
 
+	"holdfast/api/transport/transporttest"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 )
 
 // standardClient returns a net/http client that speaks only HTTP/2, and the server's base URL.
-func (w *wire) standardClient(t *testing.T, l *pipes) (*http.Client, string) {
+func (w *wire) standardClient(t *testing.T, l *transporttest.Listener) (*http.Client, string) {
 	transport := &http.Transport{
-		DialContext:     func(context.Context, string, string) (net.Conn, error) { return l.dial(t), nil },
+		DialContext:     func(context.Context, string, string) (net.Conn, error) { return l.Dial(t), nil },
 		TLSClientConfig: &tls.Config{InsecureSkipVerify: true},
 		Protocols:       new(http.Protocols),
 	}
@@ -68,7 +66,7 @@ func TestEveryListenerSpeaksHTTP2(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			onWire(t, func(w *wire) {
 				for _, row := range []struct {
-					at                 *pipes
+					at                 *transporttest.Listener
 					method, path, body string
 					status             int
 					want               string
@@ -107,8 +105,8 @@ func TestEveryListenerSpeaksHTTP2(t *testing.T) {
 
 func TestStreamLimitOfEachListener(t *testing.T) {
 	onWire(t, func(w *wire) {
-		for l, want := range map[*pipes]uint32{w.publicAt: maxStreams, w.adminAt: maxStreams, w.waitingRoomAt: fewStreams} {
-			if got := dialHTTP2(t, l).connection().maxStreams; got != want {
+		for l, want := range map[*transporttest.Listener]uint32{w.publicAt: maxStreams, w.adminAt: maxStreams, w.waitingRoomAt: fewStreams} {
+			if got := dialHTTP2(t, l).Connection().MaxStreams; got != want {
 				t.Errorf("%d streams, want %d", got, want)
 			}
 		}
@@ -121,17 +119,17 @@ func TestStreamsCountTowardsConnectionLimit(t *testing.T) {
 		w.sku("shoe", `{"stock":9}`)
 		other, f := dialHTTP2(t, w.publicAt), dialHTTP2(t, w.publicAt)
 		admitted := []uint32{f.openOrder("k1"), f.openOrder("k2"), f.openOrder("k3"), f.openOrder("k5"), f.openOrder("k6")}
-		f.expect(f.order("refused"), 503, `"bound":"max-conns"`)
+		f.Expect(f.order("refused"), 503, `"bound":"max-conns"`)
 		if w.counter("connections") != 6 || w.counter("streams") != 5 || w.counter("streams_closed_total", "reason", "refused") != 1 {
 			t.Error("wrong metric values")
 		}
 		if r, body := w.send(t, 0); r.StatusCode != 503 {
 			t.Errorf("a new connection: %d %s", r.StatusCode, body)
 		}
-		other.expect(other.order("k4"), 201, "") // uses the slot of its connection
+		other.Expect(other.order("k4"), 201, "") // uses the slot of its connection
 		for _, id := range admitted {
 			f.finishOrder(id)
-			f.expect(id, 201, "")
+			f.Expect(id, 201, "")
 		}
 		if w.counter("connections") != 2 || w.core.Calls() != 7 {
 			t.Errorf("%v slots in use after %d calls", w.counter("connections"), w.core.Calls())
@@ -144,10 +142,10 @@ func TestStrangersCannotTakeTheStreamsOfAShop(t *testing.T) {
 	const limit, key = 10, "authorization: Bearer one"
 	onWire(t, func(w *wire) {
 		w.core.Before = fixedOutcome(stock.Outcome{Code: stock.SoldOut})
-		shop, stranger := dialHTTP2(t, w.publicAt), dialHTTP2(t, w.publicAt, noWindow)
-		shop.expect(shop.order("k", key), 409, "sold_out")
+		shop, stranger := dialHTTP2(t, w.publicAt), dialHTTP2(t, w.publicAt, transporttest.NoWindow)
+		shop.Expect(shop.order("k", key), 409, "sold_out")
 		for range limit + 1 {
-			stranger.result(stranger.open("GET /livez"))
+			stranger.Result(stranger.Open("GET /livez"))
 		}
 		if got := w.counter("connections"); got != 2+limit/2 {
 			t.Errorf("%v slots in use; the streams of strangers get half", got)
@@ -162,13 +160,13 @@ func TestStrangersCannotTakeTheStreamsOfAShop(t *testing.T) {
 		for range 1 + limit/2 {
 			admitted = append(admitted, shop.openOrder("k", key))
 		}
-		shop.expect(shop.order("k", key), 503, "max-conns")
+		shop.Expect(shop.order("k", key), 503, "max-conns")
 		for _, id := range admitted {
 			shop.finishOrder(id)
-			shop.expect(id, 409, "sold_out")
+			shop.Expect(id, 409, "sold_out")
 		}
 		<-time.After(headerTimeout)
-		if got := stranger.result(stranger.nextID - 2); !got.reset {
+		if got := stranger.Result(stranger.NextID - 2); !got.Reset {
 			t.Errorf("a refused stream stays open: %+v", got)
 		}
 	}, withKeys(t, entryOf("shop", "order", "one")), func(c *Config) { c.MaxConns = limit })
@@ -179,18 +177,18 @@ func TestStrangersWithoutAWindowAreEvicted(t *testing.T) {
 	const limit = 4
 	onWire(t, func(w *wire) {
 		w.core.Before = fixedOutcome(stock.Outcome{Code: stock.SoldOut})
-		shop := dialHTTP2(t, w.publicAt, noWindow)
+		shop := dialHTTP2(t, w.publicAt, transporttest.NoWindow)
 		shop.order("k", "authorization: Bearer one")
 		for range limit - 1 {
-			stranger := dialHTTP2(t, w.publicAt, noWindow)
-			stranger.result(stranger.open("GET /livez"))
+			stranger := dialHTTP2(t, w.publicAt, transporttest.NoWindow)
+			stranger.Result(stranger.Open("GET /livez"))
 		}
 		<-time.After(evictableAfter)
 		for range limit - 1 {
 			next := dialHTTP2(t, w.publicAt)
-			next.expect(next.open("GET /livez"), 200, "live")
+			next.Expect(next.Open("GET /livez"), 200, "live")
 		}
-		if r, body := w.send(t, 0); r.StatusCode != 503 || shop.connection().closed {
+		if r, body := w.send(t, 0); r.StatusCode != 503 || shop.Connection().Closed {
 			t.Errorf("the response to an order was dropped: %d %s", r.StatusCode, body)
 		}
 		shop.Close()
@@ -199,40 +197,21 @@ func TestStrangersWithoutAWindowAreEvicted(t *testing.T) {
 
 func TestStrangersDoNotDelayShutdown(t *testing.T) {
 	onWire(t, func(w *wire) {
-		stranger := dialHTTP2(t, w.publicAt, noWindow)
-		stranger.result(stranger.open("GET /livez"))
-		go io.WriteString(w.publicAt.dial(t), liveRequest)
-		go io.WriteString(w.waitingRoomAt.dial(t), "GET /li")
+		stranger := dialHTTP2(t, w.publicAt, transporttest.NoWindow)
+		stranger.Result(stranger.Open("GET /livez"))
+		go io.WriteString(w.publicAt.Dial(t), liveRequest)
+		go io.WriteString(w.waitingRoomAt.Dial(t), "GET /li")
 		synctest.Wait()
 		began := time.Now()
-		stranger.must(w.server.Shutdown(w.t.Context()))
+		stranger.Must(w.server.Shutdown(w.t.Context()))
 		if took := time.Since(began); took > 3*evictableAfter {
 			t.Errorf("the shutdown took %v", took)
 		}
 	}, withKeys(t, entryOf("shop", "order", "one")))
 }
 
-// Streams that never open keep the listener's count above its limit. The guard must then slow a
-// burst of valid requests down, and not reject it.
-func TestFloodGuardWaitsForTheHandlers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		l := &boundedListener{evictor: evictor{limit: 10}}
-		l.slotless.Store(11)
-		g := floodGuard{listener: l, most: maxStreams, fewer: make(chan struct{}, 1)}
-		for i := range maxStreams {
-			if !g.admit(1) {
-				t.Fatalf("stream %d was rejected", i)
-			}
-			time.AfterFunc(time.Millisecond, func() { g.add(-1) }) // its handler takes a slot
-		}
-		if g.admit(2 * fewStreams) {
-			t.Error("streams that never get a slot were admitted")
-		}
-	})
-}
-
 func TestSlowStreamIsEvicted(t *testing.T) {
-	for name, settings := range map[string][]http2.Setting{"reads the response": nil, "does not read": {noWindow}} {
+	for name, settings := range map[string][]http2.Setting{"reads the response": nil, "does not read": {transporttest.NoWindow}} {
 		t.Run(name, func(t *testing.T) {
 			onWire(t, func(w *wire) {
 				w.sku("shoe", `{"stock":9}`)
@@ -241,9 +220,9 @@ func TestSlowStreamIsEvicted(t *testing.T) {
 				first, executing, slow := f.openOrder("k1"), f.order("k2", "content-length: 27"), f.openOrder("k3")
 				<-time.After(evictableAfter)
 				next := dialHTTP2(t, w.publicAt)
-				next.expect(next.open("GET /v1/skus/shoe/availability"), 200, "shoe")
+				next.Expect(next.Open("GET /v1/skus/shoe/availability"), 200, "shoe")
 				<-time.After(rejectionTimeout)
-				if got := f.result(slow); got.status != 408 || w.counter("connections") != 3 || w.counter("streams_closed_total", "reason", "evicted") != 1 {
+				if got := f.Result(slow); got.Status != 408 || w.counter("connections") != 3 || w.counter("streams_closed_total", "reason", "evicted") != 1 {
 					t.Errorf("%+v, %v slots in use", got, w.counter("connections"))
 				}
 				<-time.After(evictableAfter / 2)
@@ -252,50 +231,11 @@ func TestSlowStreamIsEvicted(t *testing.T) {
 				}
 				release()
 				f.finishOrder(first)
-				if a, b := f.result(first), f.result(executing); a.status != 201 || b.status != 201 {
+				if a, b := f.Result(first), f.Result(executing); a.Status != 201 || b.Status != 201 {
 					t.Errorf("the other streams: %+v %+v", a, b)
 				}
 			}, func(c *Config) { c.MaxConns = 3 })
 		})
-	}
-}
-
-// A trusted connection that is evicted as a stream arrives responds before it closes.
-func TestEvictedWhileAStreamArrives(t *testing.T) {
-	onWire(t, func(w *wire) {
-		w.sku("shoe", `{"stock":5}`)
-		_, release := w.blockOrders()
-		h := w.server.public.http2
-		var l *boundedListener
-		h.server.ConnState = func(conn net.Conn, state http.ConnState) {
-			if c := conn.(*http2Conn); state == http.StateActive && c.slot.trusted.Load() {
-				l = c.listener
-				if !l.evictor.evictAny() {
-					t.Error("no connection is evictable")
-				}
-			}
-			h.connState(conn, state)
-		}
-		f := dialHTTP2(t, w.publicAt)
-		f.expect(f.open("GET /v1/skus/shoe/availability"), 200, "shoe")
-		id := f.order("k")
-		<-time.After(2 * time.Second)
-		release()
-		f.expect(id, 201, "held")
-		<-time.After(time.Second)
-		if got := f.connection(); !got.goAway || !got.closed || l.evictor.evicting != 0 || l.evictor.trusted != 0 {
-			t.Errorf("%+v, %d being evicted, %d trusted", got, l.evictor.evicting, l.evictor.trusted)
-		}
-	})
-}
-
-// A handler that outlives its connection must not leave it in the evictor.
-func TestClosedConnectionIsForgotten(t *testing.T) {
-	e := &evictor{limit: 1}
-	s := arrive(e, "192.0.2.1")
-	e.release(s)
-	if e.trust(s, "shop") || e.await(s, awaitNextRequest) || e.trusted != 0 || e.evictAny() {
-		t.Errorf("%d trusted", e.trusted)
 	}
 }
 
@@ -308,11 +248,11 @@ func TestResetCancelsStream(t *testing.T) {
 			return stock.Outcome{Code: stock.OutcomeUnknown}
 		}
 		f := dialHTTP2(t, w.publicAt)
-		f.must(f.framer.WriteRSTStream(f.order("k"), http2.ErrCodeCancel))
+		f.Must(f.Framer.WriteRSTStream(f.order("k"), http2.ErrCodeCancel))
 		if err := <-gone; !errors.Is(err, context.Canceled) {
 			t.Errorf("the context ended with %v", err)
 		}
-		f.expect(f.open("GET /livez"), 200, "live")
+		f.Expect(f.Open("GET /livez"), 200, "live")
 	})
 }
 
@@ -323,10 +263,10 @@ func TestRapidReset(t *testing.T) {
 		w.sku("shoe", `{"stock":1000}`)
 		waiting, release := w.blockOrders()
 		f := dialHTTP2(t, w.publicAt)
-		for i := 0; i < 10*maxStreams && !f.connection().goAway; i++ {
-			f.must(f.framer.WriteRSTStream(f.order(fmt.Sprint("k", i)), http2.ErrCodeCancel))
+		for i := 0; i < 10*maxStreams && !f.Connection().GoAway; i++ {
+			f.Must(f.Framer.WriteRSTStream(f.order(fmt.Sprint("k", i)), http2.ErrCodeCancel))
 		}
-		if got := f.connection(); got.code != http2.ErrCodeEnhanceYourCalm {
+		if got := f.Connection(); got.Code != http2.ErrCodeEnhanceYourCalm {
 			t.Errorf("%+v", got)
 		}
 		if waiting.Load() != maxStreams || w.counter("connections") != maxStreams {
@@ -340,75 +280,8 @@ func TestRapidReset(t *testing.T) {
 			release()
 		case <-time.After(time.Minute):
 			release()
-			f.must(<-stopped)
+			f.Must(<-stopped)
 		}
-		w.expectNothingOpen(t)
-	})
-}
-
-func TestFloodGuardFindsStreamsInAnyPieces(t *testing.T) {
-	input := bytes.NewBufferString(http2.ClientPreface)
-	framer := http2.NewFramer(input, nil)
-	headers := func(id uint32) error {
-		return framer.WriteHeaders(http2.HeadersFrameParam{StreamID: id, BlockFragment: []byte{0x82}, EndHeaders: true})
-	}
-	looksLikeHeaders := []byte{0, 0, 0, 1, 4, 0, 0, 0, 99}
-	if err := errors.Join(framer.WriteSettings(), headers(1), framer.WriteData(1, false, looksLikeHeaders),
-		headers(1), headers(3), framer.WriteWindowUpdate(7, 1), headers(5)); err != nil {
-		t.Fatal(err)
-	}
-	for size := 1; size <= input.Len(); size++ {
-		g, found := floodGuard{skip: prefaceBytes}, 0
-		for piece := range slices.Chunk(input.Bytes(), size) {
-			found += g.newStreams(piece)
-		}
-		if found != 3 {
-			t.Errorf("%d streams in pieces of %d bytes", found, size)
-		}
-	}
-}
-
-func TestHTTP2HeaderLimit(t *testing.T) {
-	onWire(t, func(w *wire) {
-		f := dialHTTP2(t, w.publicAt)
-		// HPACK sends each repetition in one byte.
-		pad := func(n int) []string { return strings.Split(strings.Repeat("\nx-pad: "+long(1000), n), "\n")[1:] }
-		f.expect(f.open("GET /livez", pad(maxHeaderBytes/1100)...), 200, "live")
-		f.expect(f.open("GET /livez", pad(maxHeaderBytes/1000+1)...), 431, "")
-	})
-}
-
-func TestHTTP2FrameLimit(t *testing.T) {
-	onWire(t, func(w *wire) {
-		f := dialHTTP2(t, w.publicAt)
-		// The write fails, because the server closes first.
-		_ = f.framer.WriteData(f.openOrder("k"), true, make([]byte, maxFrameBytes+1))
-		if got := f.connection(); got.code != http2.ErrCodeFrameSize || !got.closed {
-			t.Errorf("%+v", got)
-		}
-	})
-}
-
-func TestEndlessHeadersCloseTheConnection(t *testing.T) {
-	onWire(t, func(w *wire) {
-		f := dialHTTP2(t, w.publicAt)
-		f.must(f.encoder.WriteField(hpack.HeaderField{Name: "x-pad", Value: long(1000), Sensitive: true}))
-		err := f.framer.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: f.block.Bytes()})
-		for sent := 0; err == nil; sent += 1000 {
-			if sent > 2*maxHeaderBytes {
-				t.Fatal("the server keeps reading")
-			}
-			err = f.framer.WriteContinuation(1, false, f.block.Bytes())
-		}
-		w.expectNothingOpen(t)
-	})
-}
-
-func TestPrefaceWithoutSettings(t *testing.T) {
-	onWire(t, func(w *wire) {
-		c := w.publicAt.dial(t)
-		go io.WriteString(c, http2.ClientPreface+"\x00\x00")
-		expectClose(t, c, headerTimeout)
 		w.expectNothingOpen(t)
 	})
 }
@@ -419,15 +292,15 @@ func TestLongStreams(t *testing.T) {
 		w.sku("shoe", `{"stock":5}`)
 		_, release := w.blockOrders()
 		shop, reader := dialHTTP2(t, w.publicAt), dialHTTP2(t, w.adminAt)
-		order, poll := shop.order("k", "request-timeout-ms: 60000"), reader.open("GET /v1/feed?wait_ms=60000")
+		order, poll := shop.order("k", "request-timeout-ms: 60000"), reader.Open("GET /v1/feed?wait_ms=60000")
 		<-time.After(MaxTimeout - time.Second)
-		if got := reader.result(poll); got != (streamResult{}) {
+		if got := reader.Result(poll); got != (transporttest.StreamResult{}) {
 			t.Errorf("too early: %+v", got)
 		}
 		release()
-		shop.expect(order, 201, "held")
+		shop.Expect(order, 201, "held")
 		<-time.After(time.Second)
-		reader.expect(poll, 200, `"events":[]`)
+		reader.Expect(poll, 200, `"events":[]`)
 	})
 }
 
@@ -449,11 +322,11 @@ func TestBackupOverHTTP2(t *testing.T) {
 			}
 			onWire(t, func(w *wire) {
 				f := dialHTTP2(t, w.adminAt)
-				id := f.open("POST /v1/backup")
-				f.must(f.framer.WriteData(id, true, nil))
+				id := f.Open("POST /v1/backup")
+				f.Must(f.Framer.WriteData(id, true, nil))
 				<-time.After(8 * writeTimeout)
-				if got := f.result(id); got.status != 200 || len(got.body) != 32<<10 || got.ended != (failure == nil) || got.reset == got.ended {
-					t.Errorf("status %d, %d bytes, ended %t, reset %t", got.status, len(got.body), got.ended, got.reset)
+				if got := f.Result(id); got.Status != 200 || len(got.Body) != 32<<10 || got.Ended != (failure == nil) || got.Reset == got.Ended {
+					t.Errorf("status %d, %d bytes, ended %t, reset %t", got.Status, len(got.Body), got.Ended, got.Reset)
 				}
 			}, func(c *Config) { c.Backup = backup })
 		})
@@ -465,31 +338,31 @@ func TestDrainWithOpenStreams(t *testing.T) {
 		w.sku("shoe", `{"stock":5}`)
 		_, release := w.blockOrders()
 		shop, idle, reader := dialHTTP2(t, w.publicAt), dialHTTP2(t, w.publicAt), dialHTTP2(t, w.adminAt)
-		order, poll := shop.order("k"), reader.open("GET /v1/feed?wait_ms=60000")
+		order, poll := shop.order("k"), reader.Open("GET /v1/feed?wait_ms=60000")
 		synctest.Wait()
 		w.server.Drain()
-		reader.expect(poll, 200, `"events":[]`)
-		shop.expect(shop.openOrder("k2"), 503, "draining")
-		if got := shop.connection(); !got.goAway || got.closed {
+		reader.Expect(poll, 200, `"events":[]`)
+		shop.Expect(shop.openOrder("k2"), 503, "draining")
+		if got := shop.Connection(); !got.GoAway || got.Closed {
 			t.Errorf("after a response during the drain: %+v", got)
 		}
 		stopped := make(chan error, 1)
 		go func() { stopped <- w.server.Shutdown(w.t.Context()) }()
 		<-time.After(2 * time.Second)
-		if got := idle.connection(); !got.goAway || !got.closed || len(stopped) > 0 {
+		if got := idle.Connection(); !got.GoAway || !got.Closed || len(stopped) > 0 {
 			t.Errorf("the idle connection: %+v; shut down: %t", got, len(stopped) > 0)
 		}
 		release()
-		shop.expect(order, 201, "held")
-		shop.must(<-stopped)
+		shop.Expect(order, 201, "held")
+		shop.Must(<-stopped)
 		w.expectNothingOpen(t)
 	})
 }
 
 func TestShutdownDeadlineClosesStreams(t *testing.T) {
 	onWire(t, func(w *wire) {
-		f := dialHTTP2(t, w.publicAt, noWindow)
-		f.result(f.open("GET /v1/skus/shoe/availability"))
+		f := dialHTTP2(t, w.publicAt, transporttest.NoWindow)
+		f.Result(f.Open("GET /v1/skus/shoe/availability"))
 		ctx, cancel := context.WithTimeout(w.t.Context(), time.Second)
 		defer cancel()
 		if err := w.server.Shutdown(ctx); !errors.Is(err, context.DeadlineExceeded) {

@@ -259,9 +259,7 @@ func (req *request) receive(limit int64) *problem {
 			return malformed("the body is truncated or has malformed chunks").closing()
 		}
 	}
-	if req.conn != nil && req.conn.awaitsBody { // for HTTP/2, see streamBody
-		req.conn.markBusy()
-	}
+	req.conn.BodyReceived()
 	return nil
 }
 

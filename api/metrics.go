@@ -16,6 +16,8 @@ import (
 	"holdfast/stock/ledger"
 )
 
+const metricPrefix = "holdfast_api_"
+
 // metrics creates all known label values at startup, so that alerts see the first increment.
 type metrics struct {
 	requests, reloads                              *prometheus.CounterVec
@@ -25,7 +27,6 @@ type metrics struct {
 	inFlight, waitingBatches, draining, certExpiry prometheus.Gauge
 	problems                                       [numCodes]prometheus.Counter
 	overloaded                                     map[string]prometheus.Counter // by bound
-	listeners                                      map[string]*listenerMetrics
 	// allRoutes, if set, replaces the metrics of each route.
 	allRoutes *routeMetrics
 	limitMetrics
@@ -41,18 +42,6 @@ type limitMetrics struct {
 	limited                      map[string]prometheus.Counter // by reason
 	degradation, waitingPayments prometheus.Gauge
 	notDiverted                  prometheus.Counter
-}
-
-type listenerMetrics struct {
-	open                                                  prometheus.Gauge
-	refused, malformed, handshakeFailures, acceptFailures prometheus.Counter
-	// Connections closed by the server, by reason.
-	slowHead, idle, unread, evicted, flooded prometheus.Counter
-
-	streams     prometheus.Gauge
-	http2Errors prometheus.Counter
-	// HTTP/2 streams closed by the server, by reason.
-	streamsRefused, streamsUnread, streamsEvicted prometheus.Counter
 }
 
 var latencyBuckets = []float64{
@@ -89,7 +78,7 @@ func (f metricFactory) gauge(name, help string) prometheus.Gauge {
 func newMetrics(reg prometheus.Registerer, bodyMemory *share.Pool, queues *waitingroom.Queues) *metrics {
 	limits := newLimitMetrics(prometheus.WrapRegistererWithPrefix("holdfast_limits_", reg))
 	queue := newQueueMetrics(prometheus.WrapRegistererWithPrefix("holdfast_queue_", reg), queues)
-	reg = prometheus.WrapRegistererWithPrefix("holdfast_api_", reg)
+	reg = prometheus.WrapRegistererWithPrefix(metricPrefix, reg)
 	f := metricFactory{promauto.With(reg)}
 	m := &metrics{
 		requests: f.counters("requests_total", "Completed requests by route (none if unmatched) and status.",
@@ -107,7 +96,6 @@ func newMetrics(reg prometheus.Registerer, bodyMemory *share.Pool, queues *waiti
 		draining:       f.gauge("draining", "1 while the node is shutting down and rejects new commands."),
 		certExpiry:     f.gauge("certificate_not_after_timestamp_seconds", "Expiry of the TLS certificate; 0 without TLS."),
 		overloaded:     map[string]prometheus.Counter{},
-		listeners:      map[string]*listenerMetrics{},
 		limitMetrics:   limits,
 		queueMetrics:   queue,
 	}
@@ -127,9 +115,6 @@ func newMetrics(reg prometheus.Registerer, bodyMemory *share.Pool, queues *waiti
 	for _, what := range []string{"keys", "certificate", "audit"} {
 		m.reloads.WithLabelValues(what, "ok")
 		m.reloads.WithLabelValues(what, "failed")
-	}
-	for _, name := range []string{publicName, adminName, waitingRoomName} {
-		m.listeners[name] = newListenerMetrics(prometheus.WrapRegistererWith(prometheus.Labels{"listener": name}, reg))
 	}
 	return m
 }
@@ -182,31 +167,6 @@ func newQueueMetrics(reg prometheus.Registerer, queues *waitingroom.Queues) queu
 	f.NewGaugeFunc(prometheus.GaugeOpts{Name: "tracked_skus", Help: "Queues whose state this node exchanges with a leader."},
 		func() float64 { return float64(queues.Len()) })
 	return m
-}
-
-func newListenerMetrics(reg prometheus.Registerer) *listenerMetrics {
-	f := metricFactory{promauto.With(reg)}
-	ended := f.counters("connections_closed_total",
-		"Connections closed by the server, by reason: header_timeout, idle, write_timeout, evicted or stream_flood.", "reason")
-	streamsClosed := f.counters("streams_closed_total",
-		"HTTP/2 streams closed by the server, by reason: refused (connection limit), write_timeout or evicted.", "reason")
-	return &listenerMetrics{
-		open:              f.gauge("connections", "Open connections, plus their concurrent HTTP/2 streams beyond the first."),
-		refused:           f.counter("connections_refused_total", "Connections rejected at the connection limit."),
-		malformed:         f.counter("malformed_requests_total", "Requests rejected as malformed HTTP."),
-		handshakeFailures: f.counter("tls_handshake_failures_total", "TLS handshakes that failed or timed out."),
-		acceptFailures:    f.counter("accept_failures_total", "Accept errors, such as running out of file descriptors."),
-		slowHead:          ended.WithLabelValues("header_timeout"),
-		idle:              ended.WithLabelValues("idle"),
-		unread:            ended.WithLabelValues("write_timeout"),
-		evicted:           ended.WithLabelValues("evicted"),
-		flooded:           ended.WithLabelValues("stream_flood"),
-		streams:           f.gauge("streams", "HTTP/2 requests in flight."),
-		http2Errors:       f.counter("http2_errors_total", "HTTP/2 protocol errors that ended a stream or a connection."),
-		streamsRefused:    streamsClosed.WithLabelValues("refused"),
-		streamsUnread:     streamsClosed.WithLabelValues("write_timeout"),
-		streamsEvicted:    streamsClosed.WithLabelValues("evicted"),
-	}
 }
 
 func (m *metrics) countProblem(p *problem) {

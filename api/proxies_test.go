@@ -14,47 +14,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"holdfast/api/transport"
+	"holdfast/api/transport/transporttest"
 	"holdfast/internal/testkit/logtest"
 	"holdfast/stock/ledger"
 )
-
-func TestClientBehindProxies(t *testing.T) {
-	t.Parallel()
-	proxies, err := ParseProxies([]string{"10.0.0.0/24", " 10.9.9.9", "fd00::/8"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	const proxy = "10.0.0.1:7"
-	for name, c := range map[string]struct {
-		peer         string
-		forwardedFor []string
-		want         string
-	}{
-		"a stranger's header":    {"10.0.1.1:7", []string{"192.0.2.1"}, "10.0.1.1:7"},
-		"no header":              {proxy, nil, proxy},
-		"one proxy":              {proxy, []string{"192.0.2.1"}, "192.0.2.1"},
-		"two proxies":            {proxy, []string{"192.0.2.1,10.9.9.9"}, "192.0.2.1"},
-		"a forged entry":         {proxy, []string{"192.0.2.66, 192.0.2.1"}, "192.0.2.1"},
-		"a forged proxy":         {proxy, []string{"192.0.2.66, 10.0.0.2, 192.0.2.1"}, "192.0.2.1"},
-		"a forged line":          {proxy, []string{"192.0.2.66", "192.0.2.1"}, "192.0.2.1"},
-		"only proxies":           {proxy, []string{"10.0.0.3, 10.0.0.2"}, "10.0.0.3"},
-		"a malformed entry":      {proxy, []string{"192.0.2.66, unknown, 10.0.0.2"}, "10.0.0.2"},
-		"an empty entry":         {proxy, []string{"192.0.2.66,"}, proxy},
-		"ports":                  {"[fd00::1]:7", []string{"[2001:db8::1]:9, 10.0.0.2:9"}, "2001:db8::1"},
-		"a zone":                 {proxy, []string{"fe80::1%any text"}, "fe80::1"},
-		"a dual-stack listener":  {"[::ffff:10.0.0.1]:7", []string{"::ffff:192.0.2.1"}, "192.0.2.1"},
-		"a peer without address": {"pipe", []string{"192.0.2.1"}, "pipe"},
-	} {
-		if got := proxies.client(c.peer, c.forwardedFor); got != c.want {
-			t.Errorf("%s: %q, want %q", name, got, c.want)
-		}
-	}
-	for _, text := range []string{"", "proxy.example", "10.0.0.1:80", "10.0.0.0/33", "0.0.0.0/0", "::/0", "::ffff:10.0.0.0/120"} {
-		if _, err := ParseProxies([]string{text}); err == nil {
-			t.Errorf("%q was accepted", text)
-		}
-	}
-}
 
 func TestLogsNameTheClientBehindATrustedProxy(t *testing.T) {
 	t.Parallel()
@@ -64,7 +28,7 @@ func TestLogsNameTheClientBehindATrustedProxy(t *testing.T) {
 	} {
 		path, journal := filepath.Join(t.TempDir(), "audit.log"), &logtest.Journal{}
 		s := newFixture(t, withAudit(t, path), logging(journal, RequestLog{Mode: LogAll}), func(c *Config) {
-			c.TrustedProxies, _ = ParseProxies([]string{trusted})
+			c.TrustedProxies, _ = transport.ParseProxies([]string{trusted})
 		})
 		s.want(s.admin("PUT /v1/skus/shoe", `{"stock":1}`, "X-Forwarded-For: 203.0.113.9, 198.51.100.7"), 201, "")
 		if got := [2]any{auditLines(t, path)[0].Remote, journal.Records(t, "request")[0]["remote"]}; got != [2]any{want[0], want[1]} {
@@ -77,13 +41,13 @@ func TestIdleTimeoutIsConfigurable(t *testing.T) {
 	t.Parallel()
 	for _, timeout := range []time.Duration{time.Second, time.Hour} {
 		onWire(t, func(w *wire) {
-			c, f := w.publicAt.dial(t), dialHTTP2(t, w.publicAt)
+			c, f := w.publicAt.Dial(t), dialHTTP2(t, w.publicAt)
 			from := bufio.NewReader(c)
 			for range 3 {
 				_, err := io.WriteString(c, "GET /livez HTTP/1.1\r\nHost: h\r\n\r\n")
-				f.must(err)
-				reply(t, from)
-				f.expect(f.open("GET /livez"), 200, "live")
+				f.Must(err)
+				transporttest.Reply(t, from)
+				f.Expect(f.Open("GET /livez"), 200, "live")
 				<-time.After(timeout * 9 / 10)
 			}
 			<-time.After(timeout/10 + 2*time.Second) // GOAWAY precedes the close by a second
@@ -223,7 +187,7 @@ func TestDrainAnswersKeptConnections(t *testing.T) {
 			if _, err := io.WriteString(c, request); err != nil {
 				t.Fatal(err)
 			}
-			r, _ := reply(t, bufio.NewReader(c))
+			r, _ := transporttest.Reply(t, bufio.NewReader(c))
 			return r
 		}
 		const get = "GET %s HTTP/1.1\r\nHost: h\r\n%s\r\n"
@@ -232,11 +196,11 @@ func TestDrainAnswersKeptConnections(t *testing.T) {
 			request string
 			status  int
 		}{
-			{w.publicAt.dial(t), rawOrder("k"), 503},
-			{w.publicAt.dial(t), fmt.Sprintf(get, "/openapi.json", "If-None-Match: *\r\n"), 304},
-			{w.adminAt.dial(t), fmt.Sprintf(get, "/metrics", ""), 200},
-			{w.waitingRoomAt.dial(t), fmt.Sprintf(get, "/queue.js", ""), 200},
-			{conn: w.publicAt.dial(t)}, // is never used again
+			{w.publicAt.Dial(t), rawOrder("k"), 503},
+			{w.publicAt.Dial(t), fmt.Sprintf(get, "/openapi.json", "If-None-Match: *\r\n"), 304},
+			{w.adminAt.Dial(t), fmt.Sprintf(get, "/metrics", ""), 200},
+			{w.waitingRoomAt.Dial(t), fmt.Sprintf(get, "/queue.js", ""), 200},
+			{conn: w.publicAt.Dial(t)}, // is never used again
 		}
 		for _, k := range kept {
 			call(k.conn, fmt.Sprintf(get, "/livez", ""))

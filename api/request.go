@@ -18,6 +18,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"holdfast/api/access"
+	"holdfast/api/transport"
 	"holdfast/stock"
 )
 
@@ -33,7 +34,7 @@ type request struct {
 	scope  *scope
 	w      http.ResponseWriter
 	r      *http.Request
-	conn   *boundedConn // nil if the request did not arrive through Server.Serve
+	conn   transport.Conn // zero if the request did not arrive through Server.Serve
 
 	id       string
 	params   [2]string     // path parameters
@@ -73,7 +74,7 @@ func (rt *router) newRequest(w http.ResponseWriter, r *http.Request) *request {
 	req := requestPool.Get().(*request)
 	req.server, req.router, req.w, req.r = rt.server, rt, w, r
 	req.scope, req.route, req.start = rt.server.real, rt.unmatched, rt.server.cfg.Now()
-	req.conn, _ = r.Context().Value(connKey{}).(*boundedConn)
+	req.conn = transport.ConnOf(r)
 	rt.server.metrics.inFlight.Inc()
 	return req
 }
@@ -269,4 +270,9 @@ func (req *request) notModified(etag string) bool {
 		}
 	}
 	return false
+}
+
+// remote returns the client's address. It has a port only if the client is connected directly.
+func (req *request) remote() string {
+	return req.server.cfg.TrustedProxies.Client(req.r.RemoteAddr, req.r.Header["X-Forwarded-For"])
 }

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"holdfast/api/transport"
 	"holdfast/internal/lograte"
 	"holdfast/stock"
 )
@@ -47,10 +48,6 @@ const (
 	anonymousSpansPerSecond = 10
 )
 
-func newAnonymousLogLimiter() *lograte.Limiter {
-	return lograte.New(anonymousLogBurst, anonymousLogInterval)
-}
-
 // recordClass separates the rate limits, so that a flood of routine records cannot hide severe
 // ones.
 type recordClass uint8
@@ -77,7 +74,7 @@ func newRequestLogger(cfg *Config) *requestLogger {
 	l := &requestLogger{RequestLog: cfg.RequestLog}
 	l.limiters.New = func(b logBudget) *lograte.Limiter {
 		if b.anonymous && (l.Mode != LogAll || b.class == severeRecord) {
-			return newAnonymousLogLimiter()
+			return lograte.New(anonymousLogBurst, anonymousLogInterval)
 		}
 		return lograte.New(l.PerSecond, time.Second/time.Duration(l.PerSecond))
 	}
@@ -123,7 +120,7 @@ func (l *requestLogger) log(req *request, end time.Time) {
 	}
 	addIf(req.code != "", slog.String("code", req.code))
 	attrs = append(attrs, slog.Float64("took_ms", millis(req.start, end)))
-	attrs = append(attrs, slog.String("remote", withoutPort(req.remote())))
+	attrs = append(attrs, slog.String("remote", transport.WithoutPort(req.remote())))
 	addIf(req.bound != "", slog.String("bound", req.bound))
 	addIf(req.code == stock.Internal.String(), slog.Int("outcome", int(req.outcome)))
 	addIf(!req.coreEnd.IsZero(), slog.Float64("admit_ms", millis(req.start, req.coreStart)),

@@ -10,7 +10,7 @@ import (
 
 	"holdfast/api/access"
 	"holdfast/api/console"
-	"holdfast/api/transport/http1"
+	"holdfast/api/transport"
 	"holdfast/stock"
 )
 
@@ -73,27 +73,25 @@ func (r *route) readsBody() bool { return r.kind == command || r.method == http.
 // 404 and 405 as plain text.
 type router struct {
 	server      *Server
-	http1       *http1.Server
-	http2       *http2Server
+	transport   *transport.Server
+	connBound   string // the name of the connection limit
 	admin       bool
-	waitingRoom bool                            // the callers are browsers without API keys
-	loopback    atomic.Bool                     // the listener is bound to a loopback address
-	listener    atomic.Pointer[boundedListener] // nil before serve
+	waitingRoom bool        // the callers are browsers without API keys
+	loopback    atomic.Bool // the listener is bound to a loopback address
 	routes      []*route
 	unmatched   *routeMetrics
 	openAPI     func() openAPIDocument
 }
 
-func (s *Server) newRouter(listener string, routes []*route) *router {
+func (s *Server) newRouter(listener string, routes []*route, maxConns int, connBound string) *router {
 	rt := &router{
 		server: s, admin: listener == adminName, waitingRoom: listener == waitingRoomName,
-		routes: routes, unmatched: s.metrics.route("none"),
+		connBound: connBound, routes: routes, unmatched: s.metrics.route("none"),
 	}
 	for _, r := range routes {
 		r.metrics = s.metrics.route(r.name)
 	}
-	rt.http2 = s.newHTTP2Server(rt, listener)
-	rt.http1 = s.newHTTP1Server(rt, listener, rt.http2)
+	rt.transport = s.newTransport(rt, listener, maxConns)
 	rt.openAPI = sync.OnceValue(rt.buildOpenAPI)
 	return rt
 }
@@ -151,7 +149,7 @@ func (rt *router) dispatch(req *request) *problem {
 		return p
 	}
 	if req.r.ProtoMajor == 2 && req.r.ContentLength != 0 && !route.readsBody() {
-		req.discardStreamBody()
+		transport.DiscardStreamBody(req.w, req.r)
 	}
 	req.audited = route.kind == command && rt.admin && req.auditsCommands()
 	if route.kind == command && s.draining.Load() {

@@ -4,8 +4,8 @@
 //
 // Start reading at router.ServeHTTP. It finds the route, authorizes the caller and calls a handler
 // such as request.placeOrder. A handler decodes the input, calls the Core and encodes the outcome.
-// To fail a request, the handler returns a *problem and ServeHTTP writes it. Package http1 reads
-// HTTP/1 requests, and http2Server uses net/http for HTTP/2; both call the same router.
+// To fail a request, the handler returns a *problem and ServeHTTP writes it. Package transport
+// owns the connections, and calls the same router for HTTP/1 and HTTP/2.
 //
 // Invariants:
 //
@@ -28,10 +28,11 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"golang.org/x/time/rate"
 
-	"holdfast/api/transport/http1"
+	"holdfast/api/transport"
 	"holdfast/cluster/cart"
 	"holdfast/cluster/meta"
 	"holdfast/internal/share"
@@ -91,7 +92,7 @@ func New(cfg Config) (*Server, error) {
 	scrape := promhttp.HandlerFor(cfg.Registry, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError})
 	public := slices.Concat(orderRoutes(), listingRoutes(), quoteRoutes(), queueRoutes((*request).joinAsUser),
 		commonRoutes(shadowOpen))
-	s.public = s.newRouter(publicName, public)
+	s.public = s.newRouter(publicName, public, cfg.MaxConns, boundConns)
 	admin := slices.Concat(skuRoutes(), drawRoutes(), userRoutes(), promotionRoutes(), clusterRoutes(),
 		commonRoutes(shadowClosed), diagnosticRoutes(scrape))
 	if cfg.Monitor != nil {
@@ -100,31 +101,30 @@ func New(cfg Config) (*Server, error) {
 	if cfg.Feed != nil {
 		admin = append(admin, s.enableFeed())
 	}
-	s.admin = s.newRouter(adminName, admin)
-	s.waitingRoom = s.newRouter(waitingRoomName, waitingRoomRoutes(cfg.CheckoutURL))
+	s.admin = s.newRouter(adminName, admin, cfg.MaxAdminConns, boundAdminConns)
+	s.waitingRoom = s.newRouter(waitingRoomName, waitingRoomRoutes(cfg.CheckoutURL),
+		cfg.MaxWaitingRoomConns, boundWaitingRoomConns)
 	s.logCredentials()
 	return s, nil
 }
 
-// responseTimeout is the longest time that a request needs to be received, executed and answered.
-func (s *Server) responseTimeout() time.Duration {
-	return s.cfg.BodyTimeout + MaxTimeout + writeTimeout
-}
-
-// newHTTP1Server returns the server that reads every new connection. It passes HTTP/2 on to next.
-func (s *Server) newHTTP1Server(handler http.Handler, listener string, next *http2Server) *http1.Server {
-	return &http1.Server{
-		Handler:           handler,
-		ServeHTTP2:        next.takeOver,
-		ReadHeaderTimeout: headerTimeout,
-		WriteTimeout:      s.responseTimeout(),
-		IdleTimeout:       s.cfg.IdleTimeout,
-		MaxHeadBytes:      maxHeaderBytes,
-		ConnState:         connState,
-		ConnContext:       withConn,
-		OnReject:          s.metrics.listeners[listener].malformed.Inc,
-		Logger:            s.cfg.Logger,
+// newTransport returns the server of rt's connections.
+func (s *Server) newTransport(rt *router, listener string, maxConns int) *transport.Server {
+	labelled := prometheus.WrapRegistererWith(prometheus.Labels{"listener": listener}, s.cfg.Registry)
+	cfg := transport.Config{
+		MaxConns:       maxConns,
+		Overloaded:     appendProblem(nil, overloaded(rt.connBound), ""),
+		ForBrowsers:    rt.waitingRoom,
+		HandlerTimeout: s.cfg.BodyTimeout + MaxTimeout,
+		IdleTimeout:    s.cfg.IdleTimeout,
+		TrustedProxies: s.cfg.TrustedProxies,
+		Registerer:     prometheus.WrapRegistererWithPrefix(metricPrefix, labelled),
+		Logger:         s.cfg.Logger,
 	}
+	if s.cfg.Certificate != nil {
+		cfg.TLS = s.cfg.Certificate.ServerConfig()
+	}
+	return transport.NewServer(rt, cfg)
 }
 
 // Public returns the handler of the public listener.
@@ -139,18 +139,14 @@ func (s *Server) WaitingRoom() http.Handler { return s.waitingRoom }
 // Serve serves and then closes the listeners; waitingRoom may be nil. It returns nil after
 // Shutdown. If one listener fails, Serve closes the others and returns the error.
 func (s *Server) Serve(public, admin, waitingRoom net.Listener) error {
-	listeners := map[*router]*boundedListener{
-		s.public: s.newListener(public, publicName, s.cfg.MaxConns, boundConns),
-		s.admin:  s.newListener(admin, adminName, s.cfg.MaxAdminConns, boundAdminConns),
-	}
-	if waitingRoom != nil {
-		listeners[s.waitingRoom] = s.newListener(waitingRoom, waitingRoomName, s.cfg.MaxWaitingRoomConns, boundWaitingRoomConns)
-	}
+	listeners := map[*router]net.Listener{s.public: public, s.admin: admin, s.waitingRoom: waitingRoom}
 	return s.onAllListeners("serve", func(rt *router) error {
-		if listeners[rt] == nil {
+		l := listeners[rt]
+		if l == nil {
 			return nil
 		}
-		return rt.serve(listeners[rt])
+		rt.loopback.Store(isLoopback(l.Addr()))
+		return rt.transport.Serve(l)
 	})
 }
 
@@ -170,7 +166,7 @@ func (s *Server) Drain() {
 func (s *Server) AwaitKeptConns(ctx context.Context, grace time.Duration) {
 	const pollsPerGrace = 50
 	for before, quiet := 0, 0; quiet < pollsPerGrace; quiet++ {
-		idle := s.public.http1.IdleConns() + s.admin.http1.IdleConns() + s.waitingRoom.http1.IdleConns()
+		idle := s.public.transport.IdleConns() + s.admin.transport.IdleConns() + s.waitingRoom.transport.IdleConns()
 		if idle == 0 {
 			return
 		}
@@ -190,7 +186,7 @@ func (s *Server) AwaitKeptConns(ctx context.Context, grace time.Duration) {
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.Drain()
 	defer s.closeQueues()
-	return s.onAllListeners("shutdown", func(rt *router) error { return rt.shutdown(ctx) })
+	return s.onAllListeners("shutdown", func(rt *router) error { return rt.transport.Shutdown(ctx) })
 }
 
 func (s *Server) closeQueues() {
@@ -208,42 +204,13 @@ func (s *Server) onAllListeners(op string, f func(*router) error) error {
 			if err := f(rt); err != nil && !errors.Is(err, http.ErrServerClosed) {
 				errs[i] = fmt.Errorf("api: %s: %w", op, err)
 				for _, rt := range routers {
-					rt.close()
+					rt.transport.Close()
 				}
 			}
 		})
 	}
 	wg.Wait()
 	return cmp.Or(errs[:]...)
-}
-
-// serve serves both protocols until l is closed or fails.
-func (rt *router) serve(l *boundedListener) error {
-	rt.loopback.Store(isLoopback(l.Addr()))
-	rt.listener.Store(l)
-	var wg sync.WaitGroup
-	wg.Go(rt.http2.serve)
-	err := rt.http1.Serve(l)
-	rt.http2.stopAccepting()
-	wg.Wait()
-	return err
-}
-
-// shutdown stops the HTTP/1 server first, because it passes connections to the HTTP/2 server.
-func (rt *router) shutdown(ctx context.Context) error {
-	if l := rt.listener.Load(); l != nil {
-		// A stranger who sends slowly or does not take a response must not delay the shutdown.
-		defer time.AfterFunc(evictableAfter, l.evictor.evictAnonymous).Stop()
-	}
-	if err := rt.http1.Shutdown(ctx); err != nil {
-		return err
-	}
-	return rt.http2.shutdown(ctx)
-}
-
-func (rt *router) close() {
-	rt.http1.Close()
-	rt.http2.close()
 }
 
 // Reload rereads the API keys and the certificate and reopens the audit log. If a file is invalid,

@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/net/http2"
 
+	"holdfast/api/transport/transporttest"
 	"holdfast/internal/testkit/logtest"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
@@ -34,11 +35,11 @@ func signedBy(key, request string) string {
 }
 
 // statusAt sends one request on a new connection.
-func statusAt(t *testing.T, l *pipes, request string) int {
+func statusAt(t *testing.T, l *transporttest.Listener, request string) int {
 	t.Helper()
-	c := l.dial(t)
+	c := l.Dial(t)
 	go io.WriteString(c, request)
-	r, _ := reply(t, bufio.NewReader(c))
+	r, _ := transporttest.Reply(t, bufio.NewReader(c))
 	c.Close()
 	synctest.Wait()
 	return r.StatusCode
@@ -75,24 +76,24 @@ func TestStrangersCannotHoldAllConnections(t *testing.T) {
 		"unread responses": send(strings.Repeat(liveRequest, 100)),
 		"busy":             func(_ *testing.T, c net.Conn) { go keepBusy(c, liveRequest) },
 		"pipelined":        func(_ *testing.T, c net.Conn) { go keepBusy(c, liveRequest+liveRequest+"GET") },
-		"HTTP/2, unread":   func(t *testing.T, c net.Conn) { startHTTP2(t, c).open("GET /livez") },
+		"HTTP/2, unread":   func(t *testing.T, c net.Conn) { transporttest.StartHTTP2(t, c).Open("GET /livez") },
 		"HTTP/2, no body": func(t *testing.T, c net.Conn) {
-			f := startHTTP2(t, c, noWindow)
-			go f.readFrames()
-			f.open("POST /v1/queues/shoe/tickets", "content-type: application/json")
+			f := transporttest.StartHTTP2(t, c, transporttest.NoWindow)
+			go f.ReadFrames()
+			f.Open("POST /v1/queues/shoe/tickets", "content-type: application/json")
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			onWire(t, func(w *wire) {
-				for l, request := range map[*pipes]string{
+				for l, request := range map[*transporttest.Listener]string{
 					w.publicAt:      signedBy("shop", "GET /openapi.json HTTP/1.1\r\nHost: h\r\n\r\n"),
 					w.adminAt:       signedBy("ops", "GET /v1/cluster HTTP/1.1\r\nHost: h\r\n\r\n"),
 					w.waitingRoomAt: "GET /queue.js HTTP/1.1\r\nHost: h\r\n\r\n",
 				} {
 					var held []net.Conn
 					for range limit {
-						held = append(held, l.dial(t))
+						held = append(held, l.Dial(t))
 						occupy(t, held[len(held)-1])
 					}
 					<-time.After(limit * gracePerSlot)
@@ -111,32 +112,15 @@ func TestStrangersCannotHoldAllConnections(t *testing.T) {
 	}
 }
 
-// Connections that are blocked in a write do not close as soon as they are evicted.
-func TestFloodCannotUseUpTheEvictions(t *testing.T) {
-	onWire(t, func(w *wire) {
-		var held []net.Conn
-		for range 2 * maxEvictions {
-			c := w.publicAt.dial(t)
-			go io.WriteString(c, liveRequest)
-			held = append(held, c)
-			<-time.After(gracePerSlot)
-		}
-		if open, status := w.counter("connections"), statusAt(t, w.publicAt, liveRequest); status != 200 || open > 1+maxEvictions {
-			t.Errorf("status %d with %v connections", status, open)
-		}
-		closeAll(held)
-	}, func(c *Config) { c.MaxConns = 1 })
-}
-
 func TestUnfinishedHandshakesAreEvicted(t *testing.T) {
 	files := newCertFiles(t)
 	files.issue(t, 1, noon)
 	onWire(t, func(w *wire) {
-		stranger := w.publicAt.dial(t)
+		stranger := w.publicAt.Dial(t)
 		go stranger.Write([]byte{0x16, 3, 1, 2})
 		<-time.After(gracePerSlot)
 		w.expectOrderAccepted(t)
-		expectClose(t, stranger, 0)
+		transporttest.ExpectClose(t, stranger, 0)
 	}, files.load(t), func(c *Config) { c.MaxConns = 1 })
 }
 
@@ -145,7 +129,7 @@ func TestOneKeyCannotHoldAllConnections(t *testing.T) {
 	for name, occupy := range map[string]func(*wire) []net.Conn{
 		"HTTP/1": func(w *wire) (held []net.Conn) {
 			for range 2 * limit {
-				c := w.publicAt.dial(w.t.(*testing.T))
+				c := w.publicAt.Dial(w.t.(*testing.T))
 				go keepBusy(c, signedBy("hog", rawOrder("k")))
 				held = append(held, c)
 				<-time.After(evictableAfter / limit / 4)
@@ -183,7 +167,7 @@ func TestRevokedKeyLosesItsConnections(t *testing.T) {
 	const limit, share, request = 11, 9, "GET /openapi.json HTTP/1.1\r\nHost: h\r\n\r\n"
 	for name, hold := range map[string]func(*testing.T, *wire) net.Conn{
 		"HTTP/1": func(t *testing.T, w *wire) net.Conn {
-			c := w.publicAt.dial(t)
+			c := w.publicAt.Dial(t)
 			go func() {
 				_, _ = io.WriteString(c, signedBy("leaked", request))
 				keepBusy(c, liveRequest)
@@ -193,7 +177,7 @@ func TestRevokedKeyLosesItsConnections(t *testing.T) {
 		},
 		"HTTP/2": func(t *testing.T, w *wire) net.Conn {
 			f := dialHTTP2(t, w.publicAt)
-			f.result(f.open("GET /v1/orders/"+someID, "authorization: Bearer leaked"))
+			f.Result(f.Open("GET /v1/orders/"+someID, "authorization: Bearer leaked"))
 			return f
 		},
 	} {
@@ -207,7 +191,7 @@ func TestRevokedKeyLosesItsConnections(t *testing.T) {
 					held = append(held, hold(t, w))
 					synctest.Wait()
 				}
-				partner := w.publicAt.dial(t)
+				partner := w.publicAt.Dial(t)
 				go keepBusy(partner, signedBy("partner", "GET /v1/orders/"+someID+" HTTP/1.1\r\nHost: h\r\n\r\n"))
 				synctest.Wait()
 				writeKeys(t, path, entryOf("shop", "order", "new"), entryOf("partner", "order", "partner"))
@@ -216,7 +200,7 @@ func TestRevokedKeyLosesItsConnections(t *testing.T) {
 				}
 				for _, c := range held {
 					if f, ok := c.(*frameClient); ok {
-						f.open("GET /livez")
+						f.Open("GET /livez")
 					}
 				}
 				<-time.After(2 * time.Second)
@@ -235,7 +219,7 @@ func TestRevokedKeyLosesItsConnections(t *testing.T) {
 func TestKeyWithAnotherRoleEarnsNoTrust(t *testing.T) {
 	onWire(t, func(w *wire) {
 		const request = "GET /v1/cluster HTTP/1.1\r\nHost: h\r\n\r\n"
-		c := w.adminAt.dial(t)
+		c := w.adminAt.Dial(t)
 		go keepBusy(c, signedBy("shop", request))
 		<-time.After(evictableAfter)
 		if status := statusAt(t, w.adminAt, signedBy("ops", request)); status != 200 {
@@ -247,13 +231,13 @@ func TestKeyWithAnotherRoleEarnsNoTrust(t *testing.T) {
 
 func TestBodyThatNeverStartsIsEvicted(t *testing.T) {
 	onWire(t, func(w *wire) {
-		slow := w.publicAt.dial(t)
+		slow := w.publicAt.Dial(t)
 		go io.WriteString(slow, orderHead+"Content-Length: 27\r\n\r\n")
 		<-time.After(evictableAfter)
 		if status := statusAt(t, w.publicAt, liveRequest); status != 200 {
 			t.Errorf("the next client: %d", status)
 		}
-		if r, body := reply(t, bufio.NewReader(slow)); r.StatusCode != 408 {
+		if r, body := transporttest.Reply(t, bufio.NewReader(slow)); r.StatusCode != 408 {
 			t.Errorf("the slow client: %d %s", r.StatusCode, body)
 		}
 		slow.Close()
@@ -264,7 +248,7 @@ func TestOneKeyCannotHoldAllFeedWaits(t *testing.T) {
 	onWire(t, func(w *wire) {
 		f := dialHTTP2(t, w.adminAt)
 		for range 10 {
-			f.result(f.open("GET /v1/feed?wait_ms=60000", "authorization: Bearer hog"))
+			f.Result(f.Open("GET /v1/feed?wait_ms=60000", "authorization: Bearer hog"))
 		}
 		if got := w.counter("feed_waits"); got != 8 {
 			t.Errorf("one key has %v waits", got)
@@ -285,12 +269,12 @@ func TestOneKeyCannotRunAllExplains(t *testing.T) {
 		}
 		f, call := dialHTTP2(t, w.adminAt), "GET /v1/explain?order="+someID
 		for range maxExplains - 1 {
-			f.result(f.open(call, "authorization: Bearer hog"))
+			f.Result(f.Open(call, "authorization: Bearer hog"))
 		}
-		f.expect(f.open(call, "authorization: Bearer hog"), 503, `"bound":"explain"`)
-		other := f.open(call, "authorization: Bearer ops")
+		f.Expect(f.Open(call, "authorization: Bearer hog"), 503, `"bound":"explain"`)
+		other := f.Open(call, "authorization: Bearer ops")
 		<-time.After(time.Second)
-		f.expect(other, 200, "")
+		f.Expect(other, 200, "")
 		if used := w.server.explains.Used(); used != 0 {
 			t.Errorf("%d queries still count", used)
 		}
@@ -300,14 +284,14 @@ func TestOneKeyCannotRunAllExplains(t *testing.T) {
 func TestOneKeyCannotHoldAllBodyMemory(t *testing.T) {
 	const memory, size, head = 160 << 10, 8 << 10, "POST /v1/orders:batch HTTP/1.1\r\nHost: h\r\nContent-Type: application/json\r\n"
 	spaces := strings.Repeat(" ", size-1)
-	send := func(at func(*wire) *pipes, text string) func(*testing.T, *wire) net.Conn {
+	send := func(at func(*wire) *transporttest.Listener, text string) func(*testing.T, *wire) net.Conn {
 		return func(t *testing.T, w *wire) net.Conn {
-			c := at(w).dial(t)
+			c := at(w).Dial(t)
 			go io.WriteString(c, signedBy("hog", text))
 			return c
 		}
 	}
-	public, admin := func(w *wire) *pipes { return w.publicAt }, func(w *wire) *pipes { return w.adminAt }
+	public, admin := func(w *wire) *transporttest.Listener { return w.publicAt }, func(w *wire) *transporttest.Listener { return w.adminAt }
 	items := `{"orders":[` + strings.Repeat(`{"key":"k","sku":"s","user":"u"},`, 99) + `{"key":"k","sku":"s","user":"u"}]}`
 	for name, occupy := range map[string]func(*testing.T, *wire) net.Conn{
 		"unfinished bodies":      send(public, fmt.Sprintf("%sContent-Length: %d\r\n\r\n%s", head, size, spaces)),
@@ -316,8 +300,8 @@ func TestOneKeyCannotHoldAllBodyMemory(t *testing.T) {
 		"unread pages":           send(admin, "GET /v1/feed?cursor=start HTTP/1.1\r\nHost: h\r\n\r\n"),
 		"unfinished streams": func(t *testing.T, w *wire) net.Conn {
 			f := dialHTTP2(t, w.publicAt)
-			id := f.open(postBatch, "authorization: Bearer hog", "content-type: application/json")
-			f.must(f.framer.WriteData(id, false, []byte(spaces)))
+			id := f.Open(postBatch, "authorization: Bearer hog", "content-type: application/json")
+			f.Must(f.Framer.WriteData(id, false, []byte(spaces)))
 			return f
 		},
 	} {
@@ -483,14 +467,62 @@ func TestResetStreamIsNotAServerError(t *testing.T) {
 			return stock.Outcome{Code: stock.OutcomeUnknown}
 		}
 		f := dialHTTP2(t, w.publicAt)
-		batch := f.open(postBatch, "content-type: application/json")
-		f.must(f.framer.WriteData(batch, true, []byte(`{"orders":[{"key":"b","sku":"shoe","user":"ann"}]}`)))
+		batch := f.Open(postBatch, "content-type: application/json")
+		f.Must(f.Framer.WriteData(batch, true, []byte(`{"orders":[{"key":"b","sku":"shoe","user":"ann"}]}`)))
 		for _, id := range []uint32{f.order("k"), batch} {
-			f.must(f.framer.WriteRSTStream(id, http2.ErrCodeCancel))
+			f.Must(f.Framer.WriteRSTStream(id, http2.ErrCodeCancel))
 		}
 		synctest.Wait()
 		if got := j.Records(t, "request"); len(got) > 0 || w.counter("requests_total", "status", "499") != 2 || w.counter("problems_total") != 0 {
 			t.Errorf("%v problems, logged: %v", w.counter("problems_total"), got)
 		}
 	}, logging(&j, RequestLog{}))
+}
+
+func TestUntrustedConnectionsAreEvictedFirst(t *testing.T) {
+	const probe = "GET /livez HTTP/1.1\r\nHost: h\r\n\r\n"
+	key := func(request string) string {
+		return strings.Replace(request, "\r\n\r\n", "\r\nAuthorization: Bearer one\r\n\r\n", 1)
+	}
+	unfinished := orderHead + "Content-Length: 100\r\n\r\n{"
+	keys := withKeys(t, entryOf("shop", "order", "one"))
+	for name, c := range map[string]struct {
+		trusted, untrusted string
+		change             func(*Config)
+	}{
+		"silent":                  {rawOrder("k"), "", func(*Config) {}},
+		"half a body":             {rawOrder("k"), unfinished, func(*Config) {}},
+		"silent, with keys":       {key(rawOrder("k")), "", keys},
+		"only a probe":            {key(rawOrder("k")), probe, keys},
+		"half a body, with a key": {key(rawOrder("k")), key(unfinished), keys},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onWire(t, func(w *wire) {
+				w.core.Before = fixedOutcome(stock.Outcome{Code: stock.SoldOut})
+				trusted := w.publicAt.Dial(t)
+				from := bufio.NewReader(trusted)
+				go io.WriteString(trusted, c.trusted)
+				if r, body := transporttest.Reply(t, from); r.StatusCode != 409 {
+					t.Fatalf("%d %s", r.StatusCode, body)
+				}
+				<-time.After(evictableAfter)
+				untrusted := w.publicAt.Dial(t)
+				go io.WriteString(untrusted, c.untrusted)
+				go io.Copy(io.Discard, untrusted)
+				<-time.After(evictableAfter + time.Millisecond)
+				another := w.publicAt.Dial(t)
+				synctest.Wait()
+				if got := w.counter("connections_closed_total", "reason", "evicted"); got != 1 {
+					t.Errorf("%v evicted", got)
+				}
+				go io.WriteString(trusted, c.trusted)
+				if r, body := transporttest.Reply(t, from); r.StatusCode != 409 {
+					t.Errorf("%d %s", r.StatusCode, body)
+				}
+				for _, c := range []net.Conn{trusted, untrusted, another} {
+					c.Close()
+				}
+			}, func(c *Config) { c.MaxConns = 2 }, c.change)
+		})
+	}
 }

@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"holdfast/api/access"
+	"holdfast/api/transport/transporttest"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 )
@@ -69,7 +70,7 @@ func (f certFiles) load(t testing.TB) func(*Config) {
 // dialTLS skips certificate verification, which the process tests cover.
 func (w *wire) dialTLS(t *testing.T) *tls.Conn {
 	t.Helper()
-	return tls.Client(w.publicAt.dial(t), &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"http/1.1"}})
+	return tls.Client(w.publicAt.Dial(t), &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"http/1.1"}})
 }
 
 func orderOverTLS(t *testing.T, c *tls.Conn, from *bufio.Reader, key string, want int) {
@@ -79,7 +80,7 @@ func orderOverTLS(t *testing.T, c *tls.Conn, from *bufio.Reader, key string, wan
 			t.Error(err)
 		}
 	}()
-	if r, body := reply(t, from); r.StatusCode != want {
+	if r, body := transporttest.Reply(t, from); r.StatusCode != want {
 		t.Errorf("%d %s", r.StatusCode, body)
 	}
 }
@@ -88,12 +89,12 @@ func TestWaitingRoomUsesTLS(t *testing.T) {
 	files := newCertFiles(t)
 	files.issue(t, 1, noon)
 	onWire(t, func(w *wire) {
-		c := tls.Client(w.waitingRoomAt.dial(t), &tls.Config{InsecureSkipVerify: true})
+		c := tls.Client(w.waitingRoomAt.Dial(t), &tls.Config{InsecureSkipVerify: true})
 		defer c.NetConn().Close()
 		if _, err := io.WriteString(c, "GET /queue.js HTTP/1.1\r\nHost: h\r\n\r\n"); err != nil {
 			t.Fatal(err)
 		}
-		if r, body := reply(t, bufio.NewReader(c)); r.StatusCode != 200 || !strings.Contains(body, "function wait") {
+		if r, body := transporttest.Reply(t, bufio.NewReader(c)); r.StatusCode != 200 || !strings.Contains(body, "function wait") {
 			t.Errorf("%d %.200s", r.StatusCode, body)
 		}
 	}, files.load(t))
@@ -170,7 +171,7 @@ func TestSlowHandshakeTimesOut(t *testing.T) {
 	for name, sent := range map[string][]byte{"nothing": nil, "half a record": {0x16, 3, 1, 2}, "a hello, then nothing": hello} {
 		t.Run(name, func(t *testing.T) {
 			onWire(t, func(w *wire) {
-				c := w.publicAt.dial(t)
+				c := w.publicAt.Dial(t)
 				began := time.Now()
 				go c.Write(sent)
 				if _, err := io.ReadAll(c); err != nil {
@@ -194,7 +195,7 @@ func TestBlockedHandshakeWriteTimesOut(t *testing.T) {
 	f.issue(t, 1, noon)
 	hello := clientHello(t)
 	onWire(t, func(w *wire) {
-		c := w.publicAt.dial(t)
+		c := w.publicAt.Dial(t)
 		began := time.Now()
 		if _, err := c.Write(hello); err != nil {
 			t.Fatal(err)
@@ -250,7 +251,7 @@ func TestBadInputOverTLS(t *testing.T) {
 		} {
 			c := w.dialTLS(t)
 			go io.WriteString(c, row.text)
-			if r, body := reply(t, bufio.NewReader(c)); r.StatusCode != row.status || !r.Close {
+			if r, body := transporttest.Reply(t, bufio.NewReader(c)); r.StatusCode != row.status || !r.Close {
 				t.Errorf("%d %s", r.StatusCode, body)
 			}
 			c.Close()
@@ -275,7 +276,7 @@ func TestHandshakesRefused(t *testing.T) {
 			{InsecureSkipVerify: true, NextProtos: []string{"spdy/3"}},
 			{InsecureSkipVerify: true, MaxVersion: tls.VersionTLS12, CipherSuites: []uint16{tls.TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA}},
 		} {
-			c := tls.Client(w.publicAt.dial(t), config)
+			c := tls.Client(w.publicAt.Dial(t), config)
 			if err := c.Handshake(); err == nil {
 				t.Errorf("%+v", c.ConnectionState())
 			}
@@ -289,7 +290,7 @@ func TestHandshakesRefused(t *testing.T) {
 		if err := first.Handshake(); err != nil {
 			t.Fatal(err)
 		}
-		second := w.publicAt.dial(t)
+		second := w.publicAt.Dial(t)
 		if b, err := io.ReadAll(second); err != nil || len(b) > 0 || w.counter("connections_refused_total", "listener", "public") != 1 {
 			t.Errorf("%q %v", b, err)
 		}

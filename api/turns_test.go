@@ -11,6 +11,7 @@ import (
 
 	"holdfast/api/monitor/audit"
 	"holdfast/api/monitor/watch"
+	"holdfast/api/transport/transporttest"
 	"holdfast/cluster/feedreader"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
@@ -32,22 +33,22 @@ func (s *slowReads) block() {
 }
 
 func (s *slowReads) Gather() ([]*dto.MetricFamily, error) {
-	s.block()
+	s.Block()
 	return s.Registry.Gather()
 }
 
 func (s *slowReads) Watch(ctx context.Context, sku string, since int64) (*watch.View, error) {
-	s.block()
+	s.Block()
 	return s.Monitor.Watch(ctx, sku, since)
 }
 
 func (s *slowReads) Audit(ctx context.Context, from audit.Cursor, limit int) audit.Page {
-	s.block()
+	s.Block()
 	return s.Monitor.Audit(ctx, from, limit)
 }
 
 func (s *slowReads) Read(ctx context.Context, q feedreader.Query, visit feedreader.Visitor) (feedreader.Page, error) {
-	s.block()
+	s.Block()
 	return s.Feed.Read(ctx, q, visit)
 }
 
@@ -55,7 +56,7 @@ func (s *slowReads) Do(ctx context.Context, r ledger.Request) stock.Outcome {
 	if _, ok := r.(*ledger.GetDraw); !ok {
 		return s.Core.Do(ctx, r)
 	}
-	s.block()
+	s.Block()
 	return stock.Outcome{Code: stock.OK, Draw: &stock.Draw{State: stock.DrawEntering}}
 }
 
@@ -67,18 +68,18 @@ func TestOneKeyCannotOccupyAllProcessors(t *testing.T) {
 			onWire(t, func(w *wire) {
 				f, turns := dialHTTP2(t, w.adminAt), int64(halfOfProcessors())
 				for range turns {
-					f.result(f.open(call, "authorization: Bearer hog"))
+					f.Result(f.Open(call, "authorization: Bearer hog"))
 				}
-				patient := f.open(call, "authorization: Bearer hog")
-				hasty := f.open(call, "authorization: Bearer hog", "request-timeout-ms: 1000")
-				other := f.open(call, "authorization: Bearer ops")
+				patient := f.Open(call, "authorization: Bearer hog")
+				hasty := f.Open(call, "authorization: Bearer hog", "request-timeout-ms: 1000")
+				other := f.Open(call, "authorization: Bearer ops")
 				<-time.After(time.Second / 2)
-				f.expect(hasty, 503, `"bound":"admin-reads"`)
+				f.Expect(hasty, 503, `"bound":"admin-reads"`)
 				if got := reads.started.Load(); got != turns+1 {
 					t.Errorf("%d reads run, want %d of one key and 1 of the other", got, turns)
 				}
 				close(reads.done)
-				if a, b := f.result(patient).status, f.result(other).status; a != 200 || b != 200 {
+				if a, b := f.Result(patient).status, f.Result(other).status; a != 200 || b != 200 {
 					t.Errorf("the waiting read got %d, and the other key %d", a, b)
 				}
 				f.Close()
@@ -95,9 +96,9 @@ func TestOneKeyCannotOccupyAllProcessors(t *testing.T) {
 func TestUnreadMetricsKeepNoTurn(t *testing.T) {
 	const request = "GET /metrics HTTP/1.1\r\nHost: h\r\n\r\n"
 	onWire(t, func(w *wire) {
-		f := dialHTTP2(t, w.adminAt, noWindow)
+		f := dialHTTP2(t, w.adminAt, transporttest.NoWindow)
 		for range halfOfProcessors() {
-			f.result(f.open("GET /metrics", "authorization: Bearer ops"))
+			f.Result(f.Open("GET /metrics", "authorization: Bearer ops"))
 		}
 		if status := statusAt(t, w.adminAt, signedBy("ops", request)); status != 200 {
 			t.Error(status)

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"holdfast/api/transport/transporttest"
 	"holdfast/internal/testkit/badinputtest"
 )
 
@@ -114,13 +115,13 @@ func wireCase(id string, do func(t *testing.T, w *wire, r badinputtest.Row), cha
 func (w *wire) expectOrderAccepted(t *testing.T) {
 	t.Helper()
 	w.sku("shoe", `{"stock":5}`)
-	var c net.Conn = w.publicAt.dial(t)
+	var c net.Conn = w.publicAt.Dial(t)
 	if w.server.cfg.Certificate != nil {
 		c = tls.Client(c, &tls.Config{InsecureSkipVerify: true})
 	}
 	defer c.Close()
 	go io.WriteString(c, rawOrder("alive"))
-	if r, body := reply(t, bufio.NewReader(c)); r.StatusCode != 201 {
+	if r, body := transporttest.Reply(t, bufio.NewReader(c)); r.StatusCode != 201 {
 		t.Errorf("afterwards: %d %s", r.StatusCode, body)
 	}
 }
@@ -155,20 +156,6 @@ func raw(text string) func(*testing.T, *wire, badinputtest.Row) {
 	}
 }
 
-func expectClose(t *testing.T, c net.Conn, after time.Duration) string {
-	t.Helper()
-	began := time.Now()
-	b, err := io.ReadAll(c)
-	if err != nil {
-		t.Errorf("the server does not close the connection: %v", err)
-	}
-	if took := time.Since(began); took > after+time.Second {
-		t.Errorf("after %v", took)
-	}
-	c.Close()
-	return string(b)
-}
-
 // drip writes one byte per second until a write fails.
 func drip(c net.Conn, text string) {
 	for i := range len(text) {
@@ -180,13 +167,13 @@ func drip(c net.Conn, text string) {
 }
 
 func trickledHead(t *testing.T, w *wire, _ badinputtest.Row) {
-	c := w.publicAt.dial(t)
+	c := w.publicAt.Dial(t)
 	go drip(c, orderHead)
-	expectClose(t, c, headerTimeout)
+	transporttest.ExpectClose(t, c, headerTimeout)
 }
 
 func trickledBody(t *testing.T, w *wire, r badinputtest.Row) {
-	c := w.publicAt.dial(t)
+	c := w.publicAt.Dial(t)
 	written := make(chan struct{})
 	go func() {
 		defer close(written)
@@ -195,7 +182,7 @@ func trickledBody(t *testing.T, w *wire, r badinputtest.Row) {
 		}
 	}()
 	began := time.Now()
-	got, body := reply(t, bufio.NewReader(c))
+	got, body := transporttest.Reply(t, bufio.NewReader(c))
 	expectRow(t, r, got.StatusCode, got.Header.Get("Content-Type"), body)
 	if took := time.Since(began); took > DefaultBodyTimeout || !got.Close {
 		t.Errorf("after %v: %v", took, got.Header)
@@ -205,29 +192,29 @@ func trickledBody(t *testing.T, w *wire, r badinputtest.Row) {
 }
 
 func rejectedExpectation(t *testing.T, w *wire, r badinputtest.Row) {
-	c := w.publicAt.dial(t)
+	c := w.publicAt.Dial(t)
 	go io.WriteString(c, orderHead+"Expect: the-best\r\nContent-Length: 100\r\n\r\n")
-	if text := expectClose(t, c, discardTimeout); !strings.HasPrefix(text, fmt.Sprintf("HTTP/1.1 %d ", r.Status)) {
+	if text := transporttest.ExpectClose(t, c, discardTimeout); !strings.HasPrefix(text, fmt.Sprintf("HTTP/1.1 %d ", r.Status)) {
 		t.Errorf("%q", text)
 	}
 }
 
 func silent(t *testing.T, w *wire, _ badinputtest.Row) {
-	if text := expectClose(t, w.publicAt.dial(t), headerTimeout); text != "" {
+	if text := transporttest.ExpectClose(t, w.publicAt.Dial(t), headerTimeout); text != "" {
 		t.Errorf("an answer to nothing: %q", text)
 	}
 }
 
 func idleConnection(t *testing.T, w *wire, _ badinputtest.Row) {
-	c := w.publicAt.dial(t)
+	c := w.publicAt.Dial(t)
 	from := bufio.NewReader(c)
 	go io.WriteString(c, "GET /livez HTTP/1.1\r\nHost: h\r\n\r\n")
-	reply(t, from)
-	expectClose(t, c, DefaultIdleTimeout)
+	transporttest.Reply(t, from)
+	transporttest.ExpectClose(t, c, DefaultIdleTimeout)
 }
 
 func unreadResponses(t *testing.T, w *wire, _ badinputtest.Row) {
-	c := w.publicAt.dial(t)
+	c := w.publicAt.Dial(t)
 	began := time.Now()
 	go io.WriteString(c, strings.Repeat("GET /livez HTTP/1.1\r\nHost: h\r\n\r\n", 1000))
 	synctest.Wait()
@@ -242,7 +229,7 @@ func unreadResponses(t *testing.T, w *wire, _ badinputtest.Row) {
 
 // connectionLimit fills the listener with connections that are too new to evict.
 func connectionLimit(t *testing.T, w *wire, r badinputtest.Row) {
-	first, second := w.publicAt.dial(t), w.publicAt.dial(t)
+	first, second := w.publicAt.Dial(t), w.publicAt.Dial(t)
 	got, body := w.send(t, 0)
 	expectRow(t, r, got.StatusCode, got.Header.Get("Content-Type"), body)
 	if got.Header.Get("Retry-After") != "1" || got.Header.Get("Cache-Control") != "no-store" || !got.Close {
@@ -253,14 +240,14 @@ func connectionLimit(t *testing.T, w *wire, r badinputtest.Row) {
 }
 
 func evictIdle(t *testing.T, w *wire, _ badinputtest.Row) {
-	first := w.publicAt.dial(t)
+	first := w.publicAt.Dial(t)
 	<-time.After(time.Millisecond)
-	second := w.publicAt.dial(t)
+	second := w.publicAt.Dial(t)
 	<-time.After(2 * evictableAfter)
-	buyer := w.publicAt.dial(t)
-	expectClose(t, first, 0)
+	buyer := w.publicAt.Dial(t)
+	transporttest.ExpectClose(t, first, 0)
 	go io.WriteString(buyer, "GET /livez HTTP/1.1\r\nHost: h\r\n\r\n")
-	if r, body := reply(t, bufio.NewReader(buyer)); r.StatusCode != 200 {
+	if r, body := transporttest.Reply(t, bufio.NewReader(buyer)); r.StatusCode != 200 {
 		t.Errorf("%d %s", r.StatusCode, body)
 	}
 	buyer.Close()
@@ -268,7 +255,7 @@ func evictIdle(t *testing.T, w *wire, _ badinputtest.Row) {
 }
 
 func bodyMemoryLimit(t *testing.T, w *wire, r badinputtest.Row) {
-	slow := w.publicAt.dial(t)
+	slow := w.publicAt.Dial(t)
 	if _, err := io.WriteString(slow, orderHead+"Content-Length: 60000\r\n\r\n"+strings.Repeat(" ", 59_999)); err != nil {
 		t.Fatal(err)
 	}
@@ -297,14 +284,14 @@ func plainToTLS(t *testing.T, w *wire, r badinputtest.Row) {
 }
 
 func halfRecord(t *testing.T, w *wire, _ badinputtest.Row) {
-	c := w.publicAt.dial(t)
+	c := w.publicAt.Dial(t)
 	go c.Write([]byte{0x16, 3, 1, 2})
-	expectClose(t, c, headerTimeout)
+	transporttest.ExpectClose(t, c, headerTimeout)
 }
 
 func unsupportedHello(config *tls.Config) func(*testing.T, *wire, badinputtest.Row) {
 	return func(t *testing.T, w *wire, _ badinputtest.Row) {
-		c := tls.Client(w.publicAt.dial(t), config)
+		c := tls.Client(w.publicAt.Dial(t), config)
 		if err := c.Handshake(); err == nil {
 			t.Errorf("%+v", c.ConnectionState())
 		}

@@ -9,58 +9,35 @@ import (
 	"net"
 	"net/http"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"holdfast/api/apitest"
+	"holdfast/api/transport"
+	"holdfast/api/transport/transporttest"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 )
 
-// pipes is an in-memory listener.
-type pipes struct {
-	conns chan net.Conn
-	done  chan struct{}
-	once  sync.Once
-}
-
-func newPipes() *pipes { return &pipes{conns: make(chan net.Conn), done: make(chan struct{})} }
-
-func (l *pipes) Accept() (net.Conn, error) {
-	select {
-	case c := <-l.conns:
-		return c, nil
-	case <-l.done:
-		return nil, net.ErrClosed
-	}
-}
-
-func (l *pipes) Close() error {
-	l.once.Do(func() { close(l.done) })
-	return nil
-}
-
-func (l *pipes) Addr() net.Addr { return &net.UnixAddr{Name: "pipe", Net: "unix"} }
-
-func (l *pipes) dial(t *testing.T) net.Conn {
-	t.Helper()
-	near, far := net.Pipe()
-	select {
-	case l.conns <- far:
-		return near
-	case <-l.done:
-		t.Fatal("the listener is closed")
-		return nil
-	}
-}
+// The limits of package transport, as a client observes them.
+const (
+	maxHeaderBytes   = 20 << 10
+	maxUnreadBytes   = 64 << 10
+	maxStreams       = 100
+	fewStreams       = 8
+	headerTimeout    = 5 * time.Second
+	writeTimeout     = transport.WriteTimeout
+	rejectionTimeout = 50 * time.Millisecond
+	evictableAfter   = time.Second
+	gracePerSlot     = 100 * time.Microsecond
+)
 
 // wire is a fixture that serves on in-memory listeners.
 type wire struct {
 	*fixture
-	publicAt, adminAt, waitingRoomAt *pipes
+	publicAt, adminAt, waitingRoomAt *transporttest.Listener
 	served                           chan error
 	replied                          time.Time
 }
@@ -75,7 +52,10 @@ func onWire(t *testing.T, test func(w *wire), change ...func(*Config)) {
 		if core, ok := s.server.real.core.(*apitest.Core); ok {
 			s.core = core
 		}
-		w := &wire{fixture: s, publicAt: newPipes(), adminAt: newPipes(), waitingRoomAt: newPipes(), served: make(chan error, 1)}
+		w := &wire{
+			fixture: s, served: make(chan error, 1),
+			publicAt: transporttest.NewListener(), adminAt: transporttest.NewListener(), waitingRoomAt: transporttest.NewListener(),
+		}
 		go func() { w.served <- s.server.Serve(w.publicAt, w.adminAt, w.waitingRoomAt) }()
 		synctest.Wait()
 		test(w)
@@ -93,7 +73,7 @@ func onWire(t *testing.T, test func(w *wire), change ...func(*Config)) {
 // send writes parts with a pause between them, and reads the response concurrently.
 func (w *wire) send(t *testing.T, pause time.Duration, parts ...string) (*http.Response, string) {
 	t.Helper()
-	c := w.publicAt.dial(t)
+	c := w.publicAt.Dial(t)
 	written := make(chan struct{})
 	go func() {
 		defer close(written)
@@ -107,24 +87,11 @@ func (w *wire) send(t *testing.T, pause time.Duration, parts ...string) (*http.R
 			}
 		}
 	}()
-	r, body := reply(t, bufio.NewReader(c))
+	r, body := transporttest.Reply(t, bufio.NewReader(c))
 	w.replied = time.Now()
 	c.Close()
 	<-written
 	return r, body
-}
-
-func reply(t *testing.T, from *bufio.Reader) (*http.Response, string) {
-	t.Helper()
-	r, err := http.ReadResponse(from, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	body, err := io.ReadAll(r.Body)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return r, string(body)
 }
 
 const (
@@ -191,9 +158,9 @@ func TestUnneededBodyTimesOutEarly(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			onWire(t, func(w *wire) {
-				c := w.publicAt.dial(t)
+				c := w.publicAt.Dial(t)
 				go io.WriteString(c, head+"Content-Length: 100\r\n\r\n{")
-				expectClose(t, c, discardTimeout)
+				transporttest.ExpectClose(t, c, discardTimeout)
 			}, withKeys(t, entryOf("shop", "order", "a key")))
 		})
 	}
@@ -203,7 +170,7 @@ func TestContentLengthReservesNoMemory(t *testing.T) {
 	const batch, memory = 1 << 20, 2 << 20
 	onWire(t, func(w *wire) {
 		for range 4 {
-			c := w.publicAt.dial(t)
+			c := w.publicAt.Dial(t)
 			defer c.Close()
 			go io.WriteString(c, "POST /v1/orders:batch HTTP/1.1\r\nHost: h\r\nContent-Type: application/json\r\nContent-Length: 1048576\r\n\r\n{")
 		}
@@ -266,14 +233,14 @@ func (e *serverEnd) Read(b []byte) (int, error) {
 func (w *wire) stopped(t *testing.T, request string, why error) (_ net.Conn, stop func()) {
 	near, far := net.Pipe()
 	end := &serverEnd{Conn: far, stop: make(chan struct{}), why: why}
-	w.publicAt.conns <- end
+	w.publicAt.Offer(t, end)
 	if _, err := io.WriteString(near, request); err != nil {
 		t.Fatal(err)
 	}
 	synctest.Wait()
 	return near, func() {
 		close(end.stop)
-		if err := far.SetReadDeadline(past); err != nil {
+		if err := far.SetReadDeadline(time.Unix(1, 0)); err != nil {
 			t.Error(err)
 		}
 	}
@@ -323,7 +290,7 @@ func TestHalfClosedConnection(t *testing.T) {
 				}
 				c, halfClose := w.stopped(t, call.request, io.EOF)
 				halfClose()
-				if r, body := reply(t, bufio.NewReader(c)); r.StatusCode != call.status || strings.Contains(body, "problem") {
+				if r, body := transporttest.Reply(t, bufio.NewReader(c)); r.StatusCode != call.status || strings.Contains(body, "problem") {
 					t.Errorf("%d %s", r.StatusCode, body)
 				}
 				c.Close()
@@ -336,15 +303,15 @@ func TestHalfClosedConnection(t *testing.T) {
 func TestChunkedOrders(t *testing.T) {
 	onWire(t, func(w *wire) {
 		w.sku("shoe", `{"stock":5}`)
-		c := w.publicAt.dial(t)
+		c := w.publicAt.Dial(t)
 		from := bufio.NewReader(c)
 		go io.WriteString(c, chunkedOrder("k1")+rawOrder("k2")+chunkedOrder("k3")+rawCases()["chunked-and-a-length"]+rawOrder("k4"))
 		for range 3 {
-			if r, body := reply(t, from); r.StatusCode != 201 {
+			if r, body := transporttest.Reply(t, from); r.StatusCode != 201 {
 				t.Errorf("%d %s", r.StatusCode, body)
 			}
 		}
-		if r, body := reply(t, from); r.StatusCode != 400 || !r.Close {
+		if r, body := transporttest.Reply(t, from); r.StatusCode != 400 || !r.Close {
 			t.Errorf("two lengths: %d %s", r.StatusCode, body)
 		}
 		if rest, err := io.ReadAll(from); len(rest) > 0 || err != nil {
@@ -358,11 +325,11 @@ func TestChunkedOrders(t *testing.T) {
 func TestKeepAlive(t *testing.T) {
 	onWire(t, func(w *wire) {
 		w.admin("PUT /v1/skus/shoe", `{"stock":2}`)
-		c := w.publicAt.dial(t)
+		c := w.publicAt.Dial(t)
 		from := bufio.NewReader(c)
 		for i, want := range []int{201, 201, 409, 409} {
 			go io.WriteString(c, rawOrder(fmt.Sprint("k", i)))
-			if r, body := reply(t, from); r.StatusCode != want || r.Close {
+			if r, body := transporttest.Reply(t, from); r.StatusCode != want || r.Close {
 				t.Errorf("order %d: %d %s", i, r.StatusCode, body)
 			}
 		}
@@ -371,7 +338,7 @@ func TestKeepAlive(t *testing.T) {
 		if err != nil || r.StatusCode != 200 || r.ContentLength == 0 || r.Header.Get("Etag") == "" {
 			t.Errorf("HEAD: %v %v", r, err)
 		}
-		if r, body := reply(t, from); r.StatusCode != 200 || body != `{"live":true}` {
+		if r, body := transporttest.Reply(t, from); r.StatusCode != 200 || body != `{"live":true}` {
 			t.Errorf("after HEAD: %d %s", r.StatusCode, body)
 		}
 		c.Close()
@@ -380,7 +347,7 @@ func TestKeepAlive(t *testing.T) {
 
 func TestConnectionBound(t *testing.T) {
 	onWire(t, func(w *wire) {
-		first, second := w.publicAt.dial(t), w.publicAt.dial(t)
+		first, second := w.publicAt.Dial(t), w.publicAt.Dial(t)
 		r, body := w.send(t, 0)
 		if r.StatusCode != 503 || !strings.Contains(body, `"code":"overloaded"`) || !strings.Contains(body, `"bound":"max-conns"`) {
 			t.Errorf("%d %s", r.StatusCode, body)
@@ -400,7 +367,7 @@ func TestConnectionBound(t *testing.T) {
 
 func TestBodyMemoryBound(t *testing.T) {
 	onWire(t, func(w *wire) {
-		slow := w.publicAt.dial(t)
+		slow := w.publicAt.Dial(t)
 		if _, err := io.WriteString(slow, orderHead+"Content-Length: 60000\r\n\r\n"+strings.Repeat(" ", 59_999)); err != nil {
 			t.Fatal(err)
 		}
@@ -490,9 +457,12 @@ func TestShutdownDeadline(t *testing.T) {
 			<-ctx.Done()
 			return stock.Outcome{Code: stock.OutcomeUnknown}
 		}
-		w := &wire{fixture: s, publicAt: newPipes(), adminAt: newPipes(), served: make(chan error, 1)}
+		w := &wire{
+			fixture: s, served: make(chan error, 1),
+			publicAt: transporttest.NewListener(), adminAt: transporttest.NewListener(),
+		}
 		go func() { w.served <- s.server.Serve(w.publicAt, w.adminAt, nil) }()
-		c := w.publicAt.dial(t)
+		c := w.publicAt.Dial(t)
 		if _, err := io.WriteString(c, strings.Replace(rawOrder("k"), "\r\n\r\n", "\r\nRequest-Timeout-Ms: 60000\r\n\r\n", 1)); err != nil {
 			t.Fatal(err)
 		}
@@ -509,7 +479,7 @@ func TestShutdownDeadline(t *testing.T) {
 	})
 }
 
-type failing struct{ *pipes }
+type failing struct{ *transporttest.Listener }
 
 var errBroken = errors.New("broken")
 
@@ -517,7 +487,7 @@ func (failing) Accept() (net.Conn, error) { return nil, errBroken }
 
 func TestServeEndsWhenAListenerFails(t *testing.T) {
 	s := newFixture(t)
-	if err := s.server.Serve(newPipes(), failing{newPipes()}, nil); !errors.Is(err, errBroken) {
+	if err := s.server.Serve(transporttest.NewListener(), failing{transporttest.NewListener()}, nil); !errors.Is(err, errBroken) {
 		t.Errorf("serve: %v", err)
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"holdfast/api/access"
 	"holdfast/api/monitor"
 	"holdfast/api/tracing"
+	"holdfast/api/transport"
 	"holdfast/cluster/cart"
 	"holdfast/cluster/forward"
 	"holdfast/cluster/meta"
@@ -60,7 +61,7 @@ type Config struct {
 	Access Access
 	// Insecure allows non-loopback listeners without TLS and authentication.
 	Insecure bool
-	// TrustedProxies lists addresses and networks; see api.ParseProxies.
+	// TrustedProxies lists addresses and networks; see transport.ParseProxies.
 	TrustedProxies []string
 
 	// Shards and Retention apply only when the cluster is created.
@@ -289,7 +290,7 @@ func (c *Config) check() error {
 	if reason := meta.CheckNodeID(c.Zone); c.Zone != "" && reason != "" {
 		return configError("--zone %q: %s", c.Zone, reason)
 	}
-	if _, err := api.ParseProxies(c.TrustedProxies); err != nil {
+	if _, err := transport.ParseProxies(c.TrustedProxies); err != nil {
 		return configError("--trusted-proxies: %w", err)
 	}
 	if c.Tracing {

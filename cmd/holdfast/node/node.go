@@ -29,6 +29,7 @@ import (
 	"holdfast/api/monitor"
 	"holdfast/api/monitor/audit"
 	"holdfast/api/tracing"
+	"holdfast/api/transport"
 	"holdfast/cluster/backup"
 	"holdfast/cluster/cart"
 	"holdfast/cluster/feedreader"
@@ -354,7 +355,7 @@ func (n *Node) startAPI() (err error) {
 		}
 		tracer = n.tracing
 	}
-	proxies, _ := api.ParseProxies(c.TrustedProxies) // validated by check
+	proxies, _ := transport.ParseProxies(c.TrustedProxies) // validated by check
 	n.server, err = api.New(api.Config{
 		Core: core{n.carts, reads{n.forwarder}}, Cluster: n.members, Monitor: n.monitor, Backup: n.streamBackup, Ready: n.Ready,
 		PublicAddr: n.publicAddr, Voters: n.voterAddrs,

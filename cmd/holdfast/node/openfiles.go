@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"holdfast/api"
+	"holdfast/api/transport"
 	"holdfast/cluster/peer"
 	"holdfast/internal/vfs"
 )
@@ -43,7 +43,7 @@ func (c *Config) ownFiles(shards int) int64 {
 func (c *Config) neededFiles(shards int) int64 {
 	need := c.ownFiles(shards)
 	for _, l := range c.connLimits() {
-		need += int64(*l.conns + api.SpareFiles)
+		need += int64(*l.conns + transport.SpareFiles)
 	}
 	return need
 }
@@ -65,7 +65,7 @@ func (n *Node) budgetOpenFiles() error {
 	// ownFiles is the worst case of a large cluster with a full log. Reserving at most half keeps a
 	// node usable under a small limit, such as 1,024.
 	limits := c.connLimits()
-	left := int(have-min(c.ownFiles(n.id.Shards), have/2)) - len(limits)*api.SpareFiles
+	left := int(have-min(c.ownFiles(n.id.Shards), have/2)) - len(limits)*transport.SpareFiles
 	if left < len(limits) {
 		return configError("the open-file limit of %d leaves no room for connections: "+
 			"raise it to %d with LimitNOFILE or ulimit -n", have, need)

@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"testing"
 
-	"holdfast/api"
+	"holdfast/api/transport"
 	"holdfast/wal"
 )
 
@@ -26,7 +26,7 @@ func TestListenersLeaveDescriptorsForTheNode(t *testing.T) {
 		if err := n.budgetOpenFiles(); err != nil {
 			t.Fatal(err)
 		}
-		free := row.limit - int64(c.MaxConns+c.MaxAdminConns+c.MaxWaitingRoomConns+3*api.SpareFiles)
+		free := row.limit - int64(c.MaxConns+c.MaxAdminConns+c.MaxWaitingRoomConns+3*transport.SpareFiles)
 		if c.MaxConns != row.public || c.MaxAdminConns != row.admin || c.MaxWaitingRoomConns != row.room || free < reserve {
 			t.Errorf("%+v: %d, %d and %d connections leave %d", row, c.MaxConns, c.MaxAdminConns, c.MaxWaitingRoomConns, free)
 		}

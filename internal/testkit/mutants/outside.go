@@ -51,7 +51,7 @@ var storageAndAPI = []mutant{
 	{"idempotency-keys-unscoped", "two callers with the same idempotency key get each other's orders",
 		"api", "ledger.Meta{Caller: req.caller.Name}", "ledger.Meta{}", "api", "ScopeOfIdempotencyKeys"},
 	{"evicted-connection-executes", "an order executes on a connection that is closed before its response",
-		"api", "s.evicted || s.released || !e.claimShareLocked(name)", "!s.evicted && !e.claimShareLocked(name)", "api", "TestEvictedWhileAnswering"},
+		"api/transport", "s.evicted || s.released || !e.claimShareLocked(name)", "!s.evicted && !e.claimShareLocked(name)", "api/transport", "TestEvictedWhileAnswering"},
 	{"share-unlimited", "one key takes all connections, body memory and feed waits",
 		"internal/share", `party == "" ||`, "true ||", "api", "TestOneKeyCannotHold"},
 	{"retry-diverted", "a retry goes to the overflow cluster, so one idempotency key buys twice",

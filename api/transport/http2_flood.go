@@ -1,4 +1,4 @@
-package api
+package transport
 
 import (
 	"encoding/binary"
@@ -15,7 +15,7 @@ const (
 	streamIDMask     = 1<<31 - 1
 )
 
-var errStreamFlood = errors.New("api: too many HTTP/2 streams without a slot")
+var errStreamFlood = errors.New("transport: too many HTTP/2 streams without a slot")
 
 // floodGuard bounds the streams of a connection that hold no slot: they were refused at the limit,
 // or net/http answers them itself with 400 or 431. Each keeps a goroutine until its response is

@@ -1,4 +1,4 @@
-package api
+package transport
 
 import (
 	"errors"
@@ -21,17 +21,17 @@ func (h *http2Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	c := r.Context().Value(http2ConnKey{}).(*http2Conn)
 	l := c.listener
 	if c.evicted.Load() {
-		w.Header()["Connection"] = valueClose // net/http sends GOAWAY instead
+		w.Header().Set("Connection", "close") // net/http sends GOAWAY instead
 	}
 	s := &stream{
 		ResponseWriter: w, control: http.NewResponseController(w), listener: l,
-		writeTimeout: writeTimeout, responseTimeout: h.responseTimeout,
+		writeTimeout: WriteTimeout, responseTimeout: h.responseTimeout,
 	}
 	s.slot.holder = s
 	switch flaw := flawOf(r); {
 	case flaw != "":
 		l.metrics.malformed.Inc()
-		w.Header()["Cache-Control"] = cacheNever
+		w.Header().Set("Cache-Control", "no-store")
 		http.Error(w, "400 Bad Request: "+flaw, http.StatusBadRequest)
 		return
 	case c.slotInUse.CompareAndSwap(false, true):
@@ -79,8 +79,8 @@ func hasValidLength(r *http.Request) bool {
 
 func refuseStream(w http.ResponseWriter, l *boundedListener) {
 	l.metrics.streamsRefused.Inc()
-	w.Header()["Content-Type"] = contentProblem
-	w.Header()["Cache-Control"] = cacheNever
+	w.Header().Set("Content-Type", "application/problem+json")
+	w.Header().Set("Cache-Control", "no-store")
 	w.Header().Set("Retry-After", "1")
 	w.WriteHeader(http.StatusServiceUnavailable)
 	_, _ = w.Write(l.problem) // buffered, so it cannot fail
@@ -170,13 +170,13 @@ func (b *streamBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// discardStreamBody reads the body of an HTTP/2 query. All streams of a connection share one
+// DiscardStreamBody reads the body of an HTTP/2 query. All streams of a connection share one
 // flow-control window, so the unread body of a long poll would block their uploads.
-func (req *request) discardStreamBody() {
-	if _, err := io.CopyN(io.Discard, req.r.Body, maxUnreadBytes); err != nil {
+func DiscardStreamBody(w http.ResponseWriter, r *http.Request) {
+	if _, err := io.CopyN(io.Discard, r.Body, maxUnreadBytes); err != nil {
 		return // The body has ended, or its deadline has passed.
 	}
 	// After the deadline, the server drops new data itself, and only the buffered data remains.
-	_ = http.NewResponseController(req.w).SetReadDeadline(past) // never fails for HTTP/2
-	_, _ = io.Copy(io.Discard, req.r.Body)
+	_ = http.NewResponseController(w).SetReadDeadline(past) // never fails for HTTP/2
+	_, _ = io.Copy(io.Discard, r.Body)
 }

@@ -1,4 +1,4 @@
-package api
+package transport
 
 import (
 	"fmt"
@@ -34,11 +34,11 @@ func (p Proxies) contains(ip netip.Addr) bool {
 	return slices.ContainsFunc(p, func(network netip.Prefix) bool { return network.Contains(ip) })
 }
 
-// client returns the address of the first hop, counted from the node, that is not a trusted proxy.
+// Client returns the address of the first hop, counted from the node, that is not a trusted proxy.
 // peer is the other end of the connection. Each proxy appends its own peer to X-Forwarded-For, so
 // the entries further left come from the client and can be forged. A malformed entry ends the
 // search at the proxy that added it.
-func (p Proxies) client(peer string, forwardedFor []string) string {
+func (p Proxies) Client(peer string, forwardedFor []string) string {
 	client, ip := peer, parseHop(peer)
 	hops := strings.Join(forwardedFor, ",")
 	for p.contains(ip) {
@@ -63,12 +63,8 @@ func parseHop(text string) netip.Addr {
 	return ip.WithZone("").Unmap()
 }
 
-// remote returns the client's address. It has a port only if the client is connected directly.
-func (req *request) remote() string {
-	return req.server.cfg.TrustedProxies.client(req.r.RemoteAddr, req.r.Header["X-Forwarded-For"])
-}
-
-func withoutPort(address string) string {
+// WithoutPort removes the port, if any, from a result of Proxies.Client.
+func WithoutPort(address string) string {
 	if ip := parseHop(address); ip.IsValid() {
 		return ip.String()
 	}

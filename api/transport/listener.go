@@ -1,4 +1,4 @@
-package api
+package transport
 
 import (
 	"context"
@@ -22,15 +22,15 @@ import (
 // boundedListener limits the number of open connections and HTTP/2 streams; see slot. At the limit,
 // a newcomer evicts an anonymous, idle or slow client, or is rejected with 503.
 type boundedListener struct {
-	net.Listener
+	net.Listener // set by Server.Serve
+
 	slotless  atomic.Int64 // HTTP/2 streams without a slot; see floodGuard
 	evictor   evictor
 	proxies   Proxies
 	tls       *tls.Config // nil without TLS
-	bound     string      // the name of the limit
 	problem   []byte      // response body for a connection or stream over the limit
 	rejection []byte      // complete HTTP/1 response with that body
-	metrics   *listenerMetrics
+	metrics   *metrics
 	logger    *slog.Logger
 	acceptLog *lograte.Limiter
 }
@@ -38,17 +38,19 @@ type boundedListener struct {
 // past is a deadline that makes reads and writes fail immediately.
 var past = time.Unix(1, 0)
 
-func (s *Server) newListener(inner net.Listener, name string, limit int, bound string) *boundedListener {
+// Any client can make Accept fail, so the log has only samples. A metric counts all failures.
+const (
+	acceptLogBurst    = 10
+	acceptLogInterval = time.Minute
+)
+
+func newListener(cfg *Config, m *metrics) *boundedListener {
 	l := &boundedListener{
-		Listener: inner, evictor: evictor{limit: limit}, bound: bound, proxies: s.cfg.TrustedProxies,
-		metrics: s.metrics.listeners[name], logger: s.cfg.Logger, acceptLog: newAnonymousLogLimiter(),
+		evictor: evictor{limit: cfg.MaxConns}, proxies: cfg.TrustedProxies, tls: cfg.TLS, problem: cfg.Overloaded,
+		metrics: m, logger: cfg.Logger, acceptLog: lograte.New(acceptLogBurst, acceptLogInterval),
 	}
-	l.problem = appendProblem(nil, overloaded(bound), "")
 	l.rejection = fmt.Appendf(nil, "HTTP/1.1 503 Service Unavailable\r\nContent-Type: application/problem+json\r\n"+
 		"Cache-Control: no-store\r\nRetry-After: 1\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s", len(l.problem), l.problem)
-	if s.cfg.Certificate != nil {
-		l.tls = s.cfg.Certificate.ServerConfig()
-	}
 	return l
 }
 
@@ -110,7 +112,7 @@ type boundedConn struct {
 	listener *boundedListener
 	slot     slot
 	release  sync.Once
-	// keyReloads is the value of Server.keyReloads at which the slot's party was last verified.
+	// keyReloads is the argument of Conn.Recheck at which the slot's party was last verified.
 	keyReloads atomic.Int64
 
 	// Owned by the reading goroutine.
@@ -122,13 +124,6 @@ type boundedConn struct {
 	// Owned by the writing goroutine.
 	writeDeadline time.Time // for the whole response
 	writeTimedOut bool
-}
-
-// connKey is the context key of a request's connection.
-type connKey struct{}
-
-func withConn(ctx context.Context, c net.Conn) context.Context {
-	return context.WithValue(ctx, connKey{}, c)
 }
 
 // connState is the ConnState hook of HTTP/1. It keeps the evictor up to date.
@@ -254,9 +249,9 @@ func (c *boundedConn) SetWriteDeadline(t time.Time) error {
 	return c.Conn.SetWriteDeadline(t)
 }
 
-// Write blocks for at most writeTimeout, so a client that stops reading loses its connection.
+// Write blocks for at most WriteTimeout, so a client that stops reading loses its connection.
 func (c *boundedConn) Write(b []byte) (int, error) {
-	deadline := time.Now().Add(writeTimeout)
+	deadline := time.Now().Add(WriteTimeout)
 	if !c.writeDeadline.IsZero() && c.writeDeadline.Before(deadline) {
 		deadline = c.writeDeadline
 	}

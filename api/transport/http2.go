@@ -1,4 +1,4 @@
-package api
+package transport
 
 import (
 	"context"
@@ -14,11 +14,11 @@ const (
 	// maxStreams limits the concurrent requests of one connection. It is the minimum that RFC 9113
 	// recommends, and many clients assume it before they have read the server's settings.
 	maxStreams = 100
-	// fewStreams is enough for a browser. It replaces maxStreams on the waiting-room listener,
-	// whose callers are anonymous. floodGuard tolerates that many streams on any connection.
+	// fewStreams is enough for a browser. It replaces maxStreams if Config.ForBrowsers is set.
+	// floodGuard tolerates that many streams on any connection.
 	fewStreams = 8
 	// maxUnreadBytes limits the body data per connection that no handler has read yet, which
-	// Config.MaxBodyMemoryBytes does not count. It is the smallest window that net/http allows.
+	// --max-body-memory does not count. It is the smallest window that net/http allows.
 	maxUnreadBytes = 64 << 10
 	// maxFrameBytes sizes the read buffer of a connection. It is the smallest value that HTTP/2
 	// allows.
@@ -40,13 +40,13 @@ type http2Server struct {
 	handlers        handlerCount
 }
 
-func (s *Server) newHTTP2Server(handler http.Handler, listener string) *http2Server {
+func newHTTP2Server(cfg *Config, m *metrics) *http2Server {
 	h := &http2Server{
-		handler: handler, responseTimeout: s.responseTimeout(),
-		conns: &handoverListener{conns: make(chan net.Conn), closed: make(chan struct{})},
+		responseTimeout: cfg.responseTimeout(),
+		conns:           &handoverListener{conns: make(chan net.Conn), closed: make(chan struct{})},
 	}
 	streams := maxStreams
-	if listener == waitingRoomName {
+	if cfg.ForBrowsers {
 		streams = fewStreams
 	}
 	var protocols http.Protocols
@@ -59,17 +59,17 @@ func (s *Server) newHTTP2Server(handler http.Handler, listener string) *http2Ser
 			MaxReadFrameSize:              maxFrameBytes,
 			MaxReceiveBufferPerConnection: maxUnreadBytes,
 			MaxReceiveBufferPerStream:     maxUnreadBytes,
-			CountError:                    func(string) { s.metrics.listeners[listener].http2Errors.Inc() },
+			CountError:                    func(string) { m.http2Errors.Inc() },
 		},
 		// This ends the streams that hold no slot. All others extend their deadline.
 		WriteTimeout:                 headerTimeout,
-		IdleTimeout:                  s.cfg.IdleTimeout,
+		IdleTimeout:                  cfg.IdleTimeout,
 		MaxHeaderBytes:               maxHeaderBytes,
 		DisableGeneralOptionsHandler: true,
 		ConnState:                    h.connState,
 		ConnContext:                  withHTTP2Conn,
 		// Any client can cause these messages.
-		ErrorLog: slog.NewLogLogger(s.cfg.Logger.Handler(), slog.LevelDebug),
+		ErrorLog: slog.NewLogLogger(cfg.Logger.Handler(), slog.LevelDebug),
 	}
 	return h
 }
