@@ -54,6 +54,8 @@ var rules = []rule{
 	{"anchors", checkAnchors},
 	{"cited", checkCited},
 	{"cited-tests", checkCitedTests},
+	{"references", checkReferences},
+	{"index", checkIndex},
 	{"promises", checkPromises},
 	{"shared-resources", checkSharedResources},
 }
@@ -146,7 +148,8 @@ func skipDir(name string) bool {
 
 func isText(rel string) bool {
 	switch path.Ext(rel) {
-	case ".go", ".md", ".sh", ".yml", ".yaml", ".json", ".service", ".txt":
+	case ".go", ".md", ".sh", ".yml", ".yaml", ".json", ".service", ".txt",
+		".ts", ".js", ".mjs", ".py", ".toml", ".html", ".tpl", ".conf", ".ini", ".env":
 		return true
 	}
 	base := path.Base(rel)

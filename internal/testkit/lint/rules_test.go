@@ -259,6 +259,22 @@ func pageSamples() []sample {
 
 		{"cited-tests", "missing", page("Held by `TestNever`.\n"), []string{"docs/a.md:1: TestNever"}},
 		{"cited-tests", "there", page("Held by `TestSellsExactlyN`. Tests are Testing.\n"), nil},
+
+		{"references", "a page in a message", one("wal/a.go", "package wal\n\nconst hint = \"see docs/guides/gone.md\"\n"),
+			[]string{"wal/a.go:3: docs/guides/gone.md"}},
+		{"references", "a record across lines", map[string]string{
+			"docs/design/adr/0070-a.md": "", "sdk/a.ts": "\n// See ADR\n// 7.\n",
+		}, []string{"sdk/a.ts:2: record: 7"}},
+		{"references", "there", map[string]string{
+			"docs/design/adr/0070-a.md": "", "sdk/a.py": "# ADR 70 is docs/design/adr/0070-a.md.\n",
+		}, nil},
+
+		{"index", "linked only from another page", map[string]string{
+			"docs/README.md": "[a](a.md)", "docs/a.md": "[b](b.md)", "docs/b.md": "",
+		}, []string{"docs/b.md:0: index"}},
+		{"index", "complete", map[string]string{
+			"docs/README.md": "[a](design/adr/README.md)", "docs/design/adr/README.md": "[1](0001-a.md)", "docs/design/adr/0001-a.md": "",
+		}, nil},
 	}
 }
 
