@@ -22,8 +22,8 @@ const (
 	atOther    = "other" // a node without a replica
 )
 
-// Capacity measures what an order and a refusal cost, which is the basis of docs/operating/capacity.md. It
-// may return the finished trials together with an error.
+// Capacity measures what an order and a refusal cost, which is the basis of
+// docs/operating/capacity.md. It may return the finished trials together with an error.
 func Capacity(ctx context.Context, cfg StudyConfig) (*Study, error) {
 	roles := Part{Name: "roles", DurationS: 1}
 	for _, nodes := range []int{3, 5, 7} {

@@ -20,7 +20,8 @@ var ErrSignature = errors.New("client: invalid webhook signature")
 // body must be the raw body. secrets is the content of the relay's secret file, which has two
 // secrets during a rotation. With --single, the page has one event and no cursors.
 //
-// The relay repeats pages, so compare the page's Cursor with the stored cursor (docs/guides/webhooks.md).
+// The relay repeats pages, so compare the page's Cursor with the stored cursor
+// (docs/guides/webhooks.md).
 func VerifyWebhook(secrets string, header http.Header, body []byte) (FeedPage, error) {
 	if err := verifySignature(secrets, header, body); err != nil {
 		return FeedPage{}, err

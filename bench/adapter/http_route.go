@@ -18,8 +18,8 @@ type hints struct {
 	leader, voters []byte
 }
 
-// router follows the hints like package client; see docs/guides/ordering.md. A hint selects only among
-// the listeners of the target, so a target with one listener sends everything there.
+// router follows the hints like package client; see docs/guides/ordering.md. A hint selects only
+// among the listeners of the target, so a target with one listener sends everything there.
 type router struct {
 	pools    []*connPool
 	next     atomic.Uint64

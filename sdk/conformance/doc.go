@@ -1,5 +1,6 @@
 // Package conformance tests client libraries in any language against real nodes.
-// docs/design/conformance.md has the rules for a client, the driver protocol and the format of a scenario.
+// docs/design/conformance.md has the rules for a client, the driver protocol and the format of a
+// scenario.
 //
 // The package consists of tests. Read them in this order:
 //

@@ -126,8 +126,8 @@ func readDraw(in io.Reader) (client.Draw, error) {
 	return client.ParseDraw(data)
 }
 
-// verifyDraw prints what the program in docs/guides/allocation.md prints. That program does not read the
-// results, so the ranking also appears if they are wrong.
+// verifyDraw prints what the program in docs/guides/allocation.md prints. That program does not
+// read the results, so the ranking also appears if they are wrong.
 func (a *app) verifyDraw(d *client.Draw, commitment string) error {
 	ranking, fault := d.Verify(commitment)
 	if fault != nil && ranking == nil {

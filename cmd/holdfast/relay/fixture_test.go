@@ -239,7 +239,8 @@ func (f *fixture) receive(w http.ResponseWriter, r *http.Request) {
 	f.behave(w, d)
 }
 
-// commit follows the function apply in docs/guides/feed.md, and returns the status of docs/guides/webhooks.md.
+// commit follows the function apply in docs/guides/feed.md, and returns the status of
+// docs/guides/webhooks.md.
 func (d *delivery) commit() int {
 	f := d.f
 	f.mu.Lock()

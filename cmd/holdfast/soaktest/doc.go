@@ -1,6 +1,7 @@
 // Package soaktest sells with every feature at once on real processes, for a long time and under
 // faults. It finds what short tests cannot: leaks, and rare meetings of a feature with a fault.
-// Run it with "make soak"; docs/design/testing.md describes the flags and the rules. It needs Linux.
+// Run it with "make soak"; docs/design/testing.md describes the flags and the rules. It needs
+// Linux.
 //
 // A run is a sequence of rounds; start reading at TestSoak. A round creates a catalogue of SKUs,
 // sells it while faults follow one another, checks it, and measures the nodes. The next round

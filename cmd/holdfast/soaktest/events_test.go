@@ -130,7 +130,8 @@ func (s *soak) followEvents() {
 	s.t.Cleanup(s.killRelay)
 }
 
-// receiveWebhook is the receiver of docs/guides/webhooks.md. It sometimes fails after storing a page.
+// receiveWebhook is the receiver of docs/guides/webhooks.md. It sometimes fails after storing a
+// page.
 func (s *soak) receiveWebhook(w http.ResponseWriter, r *http.Request) {
 	body, err := io.ReadAll(r.Body)
 	if err != nil {

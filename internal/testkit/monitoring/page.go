@@ -1,6 +1,6 @@
-// Package monitoring parses the metric tables of docs/operating/monitoring.md. Its tests check that the
-// alerts and the dashboard in deploy use only documented metrics and labels. A test in package node
-// compares the tables with a running node.
+// Package monitoring parses the metric tables of docs/operating/monitoring.md. Its tests check that
+// the alerts and the dashboard in deploy use only documented metrics and labels. A test in package
+// node compares the tables with a running node.
 package monitoring
 
 import (
