@@ -92,10 +92,10 @@ func TestEveryFlippedBitIsRefused(t *testing.T) {
 		flipped := bytes.Clone(b)
 		flipped[i] ^= 1 << (i / *stride % 8)
 		// A flipped digit in the manifest can also look like a newer format or another cluster.
-		if c, err := Verify(bytes.NewReader(flipped)); c != nil || !errors.Is(err, ErrDamaged) && !errors.Is(err, ErrFormat) && !errors.Is(err, ErrUnsound) {
+		if c, err := Verify(bytes.NewReader(flipped)); c != nil || (!errors.Is(err, ErrDamaged) && !errors.Is(err, ErrFormat) && !errors.Is(err, ErrUnsound)) {
 			t.Errorf("bit %d of byte %d: %v", i / *stride % 8, i, err)
 		}
-		if _, files, err := Check(bytes.NewReader(flipped)); files != nil || !errors.Is(err, ErrDamaged) && !errors.Is(err, ErrFormat) {
+		if _, files, err := Check(bytes.NewReader(flipped)); files != nil || (!errors.Is(err, ErrDamaged) && !errors.Is(err, ErrFormat)) {
 			t.Errorf("bit %d of byte %d, checked: %v", i / *stride % 8, i, err)
 		}
 	}
@@ -159,8 +159,12 @@ func TestInconsistentArchiveIsRejected(t *testing.T) {
 		return all
 	}
 	m := good.Manifest
-	newer, epoch, shards := m, m, m
-	newer.Format, epoch.Epoch, shards.Shards = formatVersion+1, 4, 3
+	newer := m
+	epoch := m
+	shards := m
+	newer.Format = formatVersion + 1
+	epoch.Epoch = 4
+	shards.Shards = 3
 	zone := m
 	zone.TakenAt = m.TakenAt.In(time.FixedZone("elsewhere", 3600))
 	newMeta := bytes.Clone(w.states[0])
@@ -183,7 +187,7 @@ func TestInconsistentArchiveIsRejected(t *testing.T) {
 		"a shard too few":             {forge(t, shards, same, 80, 7), ErrUnsound},
 		"time in another zone":        {forge(t, zone, same, 80, 7), ErrDamaged},
 	} {
-		if _, err := Verify(bytes.NewReader(row.data)); !errors.Is(err, row.want) || err == nil && row.want != nil {
+		if _, err := Verify(bytes.NewReader(row.data)); !errors.Is(err, row.want) || (err == nil && row.want != nil) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

@@ -58,7 +58,7 @@ func TestLostChunkIsRetriedAndLostNodeFailsBackup(t *testing.T) {
 				return answer, err
 			}
 			calls++
-			if calls%3 == 2 || dead && calls > 4 {
+			if calls%3 == 2 || (dead && calls > 4) {
 				return nil, fmt.Errorf("%w: lost", stock.ErrUnknown)
 			}
 			if calls%3 == 0 {

@@ -73,7 +73,7 @@ func (s *shop) checkWhole() {
 	for _, o := range s.orders() {
 		for _, p := range o.Parts() {
 			row, found := rows[line{o.ID, p.SKU}]
-			if p.SKU == o.SKU || o.State == stock.StateCancelled || o.State == stock.StateExpired || o.State == stock.StateReturned && !found {
+			if p.SKU == o.SKU || o.State == stock.StateCancelled || o.State == stock.StateExpired || (o.State == stock.StateReturned && !found) {
 				continue
 			}
 			delete(rows, line{o.ID, p.SKU})
@@ -120,7 +120,9 @@ func (s *shop) checkCounters(l *ledger.Ledger) {
 func (s *shop) checkAgainst(old *shop, c cut) {
 	s.t.Helper()
 	from, to := slices.Min(c[:]), slices.Max(c[:])
-	saved, first, last := old.at(c), old.at(cut{from, from, from}), old.at(cut{to, to, to})
+	saved := old.at(c)
+	first := old.at(cut{from, from, from})
+	last := old.at(cut{to, to, to})
 	entries, _ := saved.repairs()
 	if again, _ := saved.repairs(); !reflect.DeepEqual(entries, again) {
 		s.t.Error("two restores of one backup write different entries")
@@ -131,7 +133,9 @@ func (s *shop) checkAgainst(old *shop, c cut) {
 		}
 	})
 	for _, was := range saved.orders() {
-		got, a, b := s.order(was.ID), first.order(was.ID), last.order(was.ID)
+		got := s.order(was.ID)
+		a := first.order(was.ID)
+		b := last.order(was.ID)
 		i := slices.IndexFunc(s.cancelled, func(p ledger.PartialOrder) bool { return p.ID == was.ID })
 		if i < 0 {
 			if got.State != was.State || got.PaymentID != was.PaymentID || !reflect.DeepEqual(got.Parts(), was.Parts()) {

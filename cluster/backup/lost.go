@@ -197,7 +197,8 @@ func (l *Loss) compareRefunds(old *ledger.Ledger, promoted *ledger.Book) {
 	for _, f := range old.Refunds() {
 		due, found := unpaid[key{f.Order, f.Owner, f.PaymentID}]
 		missing := !found && !evicted(promoted, f.Version)
-		if missing || due && f.RefundedAt != 0 {
+		dueAgain := due && f.RefundedAt != 0
+		if missing || dueAgain {
 			l.Refunds = append(l.Refunds, LostRefund{f, due})
 		}
 	}
@@ -217,7 +218,9 @@ func (l *Loss) compareSKUs(old, promoted map[string]*Counters) {
 	both := maps.Clone(old)
 	maps.Copy(both, promoted)
 	for _, name := range slices.Sorted(maps.Keys(both)) {
-		if a, b := old[name], promoted[name]; a == nil || b == nil || *a != *b {
+		a := old[name]
+		b := promoted[name]
+		if a == nil || b == nil || *a != *b {
 			l.SKUs = append(l.SKUs, LostSKU{name, a, b})
 		}
 	}

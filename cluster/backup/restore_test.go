@@ -189,7 +189,7 @@ func TestRestoreRejectsChangedArchive(t *testing.T) {
 		"a bit of it":     {flipped, nil},
 	} {
 		to, _ := target(t.TempDir())
-		if _, err := Restore(bytes.NewReader(row.data), c, to); err == nil || row.want != nil && !errors.Is(err, row.want) {
+		if _, err := Restore(bytes.NewReader(row.data), c, to); err == nil || (row.want != nil && !errors.Is(err, row.want)) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

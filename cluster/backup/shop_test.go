@@ -25,7 +25,11 @@ var (
 	shopTable = meta.Partitions(shopShards)
 	shopUsers = []string{"ann", "bob", "cy"}
 	// The SKUs a, b and c are on the shards 0, 1 and 2. d and the pool share a shard with a and b.
-	skuA, skuB, skuC, skuD, skuPool = shopSKU("a", 0), shopSKU("b", 1), shopSKU("c", 2), shopSKU("d", 0), shopSKU("p", 1)
+	skuA    = shopSKU("a", 0)
+	skuB    = shopSKU("b", 1)
+	skuC    = shopSKU("c", 2)
+	skuD    = shopSKU("d", 0)
+	skuPool = shopSKU("p", 1)
 )
 
 func shardOf(p stock.Partition) int { return int(shopTable[p]) - 1 }
@@ -380,7 +384,9 @@ func (s *shop) repair(e logged) {
 	b.RecordEvents()
 	out := s.apply(e)
 	err := stock.ReadEvents(b.TakeEvents(), stock.Position{}, 0, func(e *stock.Event) bool {
-		balance.Available, balance.Held, balance.Sold = e.Available, e.Held, e.Sold
+		balance.Available = e.Available
+		balance.Held = e.Held
+		balance.Sold = e.Sold
 		if state, ok := stateAfter[e.Type]; ok {
 			states[e.Order] = state
 		}

@@ -188,10 +188,12 @@ func bookOf(t testing.TB, id uint32, epoch uint16) *ledger.Book {
 	out := run(book, 1, 5_000,
 		&ledger.Init{Epoch: epoch, Issuer: stock.Issuer(epoch), Partitions: owned(id), Settings: stock.DefaultSettings()}, &ledger.OpenTerm{Term: 1},
 		&ledger.Create{Meta: ledger.Meta{Key: "c1"}, Spec: spec}, place(cup, "k1", 3))
-	spec.SKU, spec.Stock, spec.Mode = pot, 10, stock.ModeOnOrder
+	spec.SKU = pot
+	spec.Stock = 10
+	spec.Mode = stock.ModeOnOrder
 	out = append(out, run(book, 5, 6_000, &ledger.Create{Meta: ledger.Meta{Key: "c2"}, Spec: spec}, place(pot, "k2", 1))...)
 	for i, o := range out {
-		if o.Code == 0 || !o.Code.Executed() && o.Code != stock.OK {
+		if o.Code == 0 || (!o.Code.Executed() && o.Code != stock.OK) {
 			t.Fatalf("command %d: %+v", i, o)
 		}
 	}

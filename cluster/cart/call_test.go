@@ -402,7 +402,7 @@ func TestRandomFaults(t *testing.T) {
 				}
 			})
 			for i, out := range outcomes {
-				if n := orders[strconv.Itoa(i)]; n > 1 || out.Code != stock.OutcomeUnknown && (n == 1) != (out.Code == stock.OK) {
+				if n := orders[strconv.Itoa(i)]; n > 1 || (out.Code != stock.OutcomeUnknown && (n == 1) != (out.Code == stock.OK)) {
 					t.Errorf("seed %d: buyer %d got %s and has %d orders", seed, i, show(out), n)
 				}
 			}

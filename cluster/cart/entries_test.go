@@ -13,7 +13,9 @@ func closing(s *stock.Spec) { s.ClosesAt = stock.TimeOf(time.Now().Add(time.Hour
 
 func ranked(s *stock.Spec) {
 	closing(s)
-	s.Allocation, s.WindowMS, s.LimitPerUser = stock.AllocationRaffle, 1000, 10
+	s.Allocation = stock.AllocationRaffle
+	s.WindowMS = 1000
+	s.LimitPerUser = 10
 }
 
 func waved(s *stock.Spec) { s.Waves = stock.WavesOf(stock.Wave{Name: "all", Relative: true}) }

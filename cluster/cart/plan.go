@@ -15,7 +15,10 @@ import (
 	"holdfast/stock/ledger"
 )
 
-const fieldLines, fieldAmount = "lines", "amount"
+const (
+	fieldLines  = "lines"
+	fieldAmount = "amount"
+)
 
 func invalid(field, reason string) stock.Outcome {
 	return stock.Outcome{Code: stock.InvalidValue, Detail: &stock.Detail{Field: field, Reason: reason}}
@@ -67,7 +70,10 @@ type goal struct {
 }
 
 func (g *goal) baseOn(o *stock.Order) {
-	g.order, g.coordinator, g.owner, g.user = o, o.SKU, o.Caller, o.User
+	g.order = o
+	g.coordinator = o.SKU
+	g.owner = o.Caller
+	g.user = o.User
 }
 
 // changeable reports whether a plan could matter. Otherwise the coordinator decides without one.
@@ -166,7 +172,9 @@ func (p *planner) add(line ledger.Line, pool bool) *item {
 	it := &item{Line: line, pool: pool}
 	p.bySKU[line.SKU] = it
 	if part := p.partBefore(line.SKU); pool || !part.Pool {
-		it.held, it.heldAmount, it.number = part.Qty, part.Amount, part.Number
+		it.held = part.Qty
+		it.heldAmount = part.Amount
+		it.number = part.Number
 		for _, i := range part.Pools {
 			it.pools = append(it.pools, p.before[i].SKU)
 		}
@@ -218,10 +226,13 @@ func (p *planner) checks(items []*item) (checks []*ledger.Check) {
 // record adds the outcome of a Check.
 func (p *planner) record(check *ledger.Check, out stock.Outcome) {
 	it := p.bySKU[check.SKU]
-	it.asked, it.refusal = check.Qty, nil
+	it.asked = check.Qty
+	it.refusal = nil
 	switch {
 	case out.Code == stock.OK:
-		it.spec, it.number, it.pools = out.SKU, out.SKU.Number, out.SKU.Pools.Names()
+		it.spec = out.SKU
+		it.number = out.SKU.Number
+		it.pools = out.SKU.Pools.Names()
 	case out.Code == stock.InvalidValue: // It is the shop's mistake, so no optional line hides it.
 		if p.invalid.Code == 0 {
 			p.invalid = invalidPart(it.SKU, out)
@@ -260,7 +271,9 @@ func failedQuery(out stock.Outcome) stock.Outcome {
 
 // drop leaves out an optional line. A line that the order has keeps its quantity and its amount.
 func (it *item) drop(why *stock.Refusal) {
-	it.Qty, it.refusal, it.dropped = it.held, why, true
+	it.Qty = it.held
+	it.refusal = why
+	it.dropped = true
 	it.Amount = it.heldAmount
 }
 
@@ -394,7 +407,9 @@ func (p *planner) planOf(items []*item) (plan ledger.Plan) {
 	plan.Parts = make([]stock.Part, len(items))
 	for i, it := range items {
 		part := &plan.Parts[i]
-		part.Address, part.Qty, part.Pool = stock.Address{SKU: it.SKU, Number: it.number}, it.Qty, it.pool
+		part.Address = stock.Address{SKU: it.SKU, Number: it.number}
+		part.Qty = it.Qty
+		part.Pool = it.pool
 		part.Amount = it.Amount
 		for _, sku := range it.pools {
 			part.Pools = append(part.Pools, uint8(slices.Index(items, p.bySKU[sku])))
@@ -451,7 +466,8 @@ func refusalOf(refused []stock.Refusal) stock.Outcome {
 	if first.Detail != nil {
 		detail = *first.Detail
 	}
-	detail.SKU, detail.Refused = first.SKU, refused
+	detail.SKU = first.SKU
+	detail.Refused = refused
 	return stock.Outcome{Code: first.Code, Detail: &detail}
 }
 

@@ -131,8 +131,11 @@ func (r *Resolver) Report(term context.Context, order stock.OrderID, decision *s
 // lacksEntryNode reports whether the deadline queue made the decision: an expiry, or the abort of a
 // transaction that has just timed out. An extension at that moment is merely delivered twice.
 func lacksEntryNode(d *stock.Decision, now stock.Time) bool {
+	if d.State == stock.StateExpired {
+		return true
+	}
 	timedOut := d.Until <= now && now < d.Until.Add(resolveAfter.Milliseconds())
-	return d.State == stock.StateExpired || timedOut && (d.State == 0 || d.State == stock.StateHeld)
+	return timedOut && (d.State == 0 || d.State == stock.StateHeld)
 }
 
 func (r *Resolver) forgetLocked(order stock.OrderID) {
@@ -182,7 +185,8 @@ func (l *lane) add(order stock.OrderID) {
 	if l.queued[order] {
 		return
 	}
-	l.queue, l.queued[order] = append(l.queue, order), true
+	l.queue = append(l.queue, order)
+	l.queued[order] = true
 	select {
 	case l.wake <- struct{}{}:
 	default:

@@ -169,7 +169,9 @@ func TestResolverDropsWhatIsNoLongerItsJob(t *testing.T) {
 func TestDeadShardAndBrokenSKUDelayNoOther(t *testing.T) {
 	t.Parallel()
 	withResolver(t, func(t *testing.T, r *recipients) {
-		dead, broken, healthy := skuOnShard("dead", 2), skuOnShard("broken", 3), skuOnShard("healthy", 3)
+		dead := skuOnShard("dead", 2)
+		broken := skuOnShard("broken", 3)
+		healthy := skuOnShard("healthy", 3)
 		r.change(func() { r.dead, r.codes[broken] = 2, stock.Frozen })
 		const last = 2*maxResolves + 1
 		for i := uint64(1); i <= last; i++ {

@@ -112,12 +112,16 @@ func (c *cursor) advance(events []eventID) (others []eventID) {
 }
 
 func decodeCursor(text string) (c cursor, err error) {
-	const headBytes, sumBytes = 1 + len(c.cluster), 4
+	const (
+		headBytes = 1 + len(c.cluster)
+		sumBytes  = 4
+	)
 	b, err := base64.RawURLEncoding.DecodeString(text)
 	if err != nil || len(b) < headBytes+sumBytes {
 		return c, ErrCursor
 	}
-	c.cluster, b = ClusterTag(b[1:]), b[headBytes:len(b)-sumBytes]
+	c.cluster = ClusterTag(b[1:])
+	b = b[headBytes : len(b)-sumBytes]
 	next := func(limit uint64) uint64 {
 		n, size := binary.Uvarint(b)
 		if size <= 0 || n > limit {
@@ -199,7 +203,8 @@ func (r *Reader) edgeAmong(ctx context.Context, nodes []Node, oldest bool) ([]fe
 	positions := make([]feed.Position, r.cfg.Shards)
 	for i := range positions {
 		var found []feed.Position
-		shard, disabled := uint32(i+1), true
+		shard := uint32(i + 1)
+		disabled := true
 		for _, node := range replicasOf(nodes, shard, r.cfg.NodeID) {
 			response := responses[node.ID]
 			disabled = disabled && response.Disabled

@@ -138,7 +138,9 @@ func (r *Reader) Read(ctx context.Context, q Query, visit Visitor) (Page, error)
 		return Page{}, err
 	}
 	page := Page{Cursor: text, local: make(map[uint32]feed.Position)}
-	requested, nodes, left := slices.Clone(c.positions), r.cfg.Nodes(), q.Limit
+	requested := slices.Clone(c.positions)
+	nodes := r.cfg.Nodes()
+	left := q.Limit
 	var unavailable error
 	for step := 0; step < len(c.positions) && !page.More; step++ {
 		i := (c.turn + step) % len(c.positions)
@@ -150,7 +152,8 @@ func (r *Reader) Read(ctx context.Context, q Query, visit Visitor) (Page, error)
 		query := feed.Query{Shard: shard, From: c.positions[i], Limit: left, SKU: q.SKU, Types: q.Types}
 		part, source, err := r.readShard(ctx, nodes, query)
 		if gap, ok := errors.AsType[*feed.GapError](err); ok {
-			c.positions, requested[i] = requested, gap.Next
+			c.positions = requested
+			requested[i] = gap.Next
 			return Page{}, &ExpiredError{c.String()}
 		} else if errors.Is(err, ErrUnavailable) {
 			unavailable = err
@@ -161,7 +164,8 @@ func (r *Reader) Read(ctx context.Context, q Query, visit Visitor) (Page, error)
 		c.positions[i], page.More = consume(query, &part, visit)
 		left -= len(part.Events)
 		if page.More || left == 0 {
-			page.More, c.turn = true, (i+1)%len(c.positions)
+			page.More = true
+			c.turn = (i + 1) % len(c.positions)
 		}
 		if source == r.cfg.NodeID {
 			page.local[shard] = c.positions[i]
@@ -172,7 +176,8 @@ func (r *Reader) Read(ctx context.Context, q Query, visit Visitor) (Page, error)
 	if unavailable != nil && left == q.Limit && !page.More {
 		return Page{}, unavailable
 	}
-	page.Next, page.More = c.String(), page.More || unavailable != nil
+	page.Next = c.String()
+	page.More = page.More || unavailable != nil
 	return page, nil
 }
 
@@ -206,7 +211,9 @@ func (r *Reader) readShard(ctx context.Context, nodes []Node, q feed.Query) (_ f
 	var gap *feed.GapError
 	var unavailable error
 	var atEnd *Node // the first replica that has not passed the position yet
-	replicas, disabled, skipped := replicasOf(nodes, q.Shard, r.cfg.NodeID), 0, 0
+	replicas := replicasOf(nodes, q.Shard, r.cfg.NodeID)
+	disabled := 0
+	skipped := 0
 	for i, node := range replicas {
 		if applied := node.Applied[q.Shard]; atEnd != nil && (applied <= atEnd.Applied[q.Shard] || applied < q.From.Index) {
 			continue

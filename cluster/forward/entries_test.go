@@ -35,7 +35,7 @@ func (w *world) wantCode(when string, options *ledger.PlaceOptions, want stock.C
 	for i := range 20 {
 		for _, name := range []string{"n2", "n4"} {
 			out := w.nodes[name].do(time.Second, entry(fmt.Sprint(when, name, i), options))
-			if out.Code != want || want == stock.OK && out.Order.State != stock.StateEntered {
+			if out.Code != want || (want == stock.OK && out.Order.State != stock.StateEntered) {
 				w.t.Fatalf("%s, at %s: %v %+v, want %v", when, name, out.Code, out.Order, want)
 			}
 		}
@@ -73,7 +73,9 @@ func TestLargestDrawPageTravelsBetweenNodes(t *testing.T) {
 	soldOutWorld(t, func(t *testing.T, w *world) {
 		options := &ledger.PlaceOptions{Score: math.MinInt32, Wave: strings.Repeat("w", stock.MaxWaveNameBytes)}
 		spec := w.raffle(func(s *stock.Spec) {
-			s.Allocation, s.OpensAt, s.PublicSource = stock.AllocationScore, 0, "dice"
+			s.Allocation = stock.AllocationScore
+			s.OpensAt = 0
+			s.PublicSource = "dice"
 			s.Waves = stock.WavesOf(stock.Wave{Name: options.Wave, Relative: true})
 		})
 		for i := range stock.MaxDrawPage + 1 {

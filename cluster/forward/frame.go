@@ -226,7 +226,8 @@ func (f *Forwarder) respond(q *requests, resp *response, requestBytes int) ([]by
 	body, err := resp.append(make([]byte, 0, requestBytes+len(resp.outcomes)*typicalOutcomeBytes))
 	// The outcome of a cart can have 100 KiB, and any order may turn out to be a cart.
 	for err == nil && len(body) > f.cfg.maxResponseBytes && len(resp.outcomes) > 1 {
-		resp.verdict, resp.outcomes = verdictTruncated, resp.outcomes[:len(resp.outcomes)/2]
+		resp.verdict = verdictTruncated
+		resp.outcomes = resp.outcomes[:len(resp.outcomes)/2]
 		body, err = resp.append(body[:0])
 	}
 	if len(q.list) > 0 {

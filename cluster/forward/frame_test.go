@@ -98,7 +98,9 @@ func TestGoldenFrames(t *testing.T) {
 
 func TestFramesThatAreRefused(t *testing.T) {
 	q, a, l, _ := goldenFrames()
-	request, said, listed := q.encoded(t), must(t)(a.append(nil)), l.append(nil)
+	request := q.encoded(t)
+	said := must(t)(a.append(nil))
+	listed := l.append(nil)
 	other := bytes.Clone(request)
 	other[1]++
 	for name, b := range map[string][]byte{

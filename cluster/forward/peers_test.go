@@ -116,7 +116,9 @@ func TestInvalidFramesAreNotExecuted(t *testing.T) {
 	w.lead(id, "n2")
 	good := order("k", 1)
 	good.Deadline = stock.TimeOf(time.Now().Add(time.Minute))
-	unkeyed, undated, query := *good, *good, &ledger.GetOutcome{SKU: "shoe", Caller: "other", Key: "k"}
+	unkeyed := *good
+	undated := *good
+	query := &ledger.GetOutcome{SKU: "shoe", Caller: "other", Key: "k"}
 	unkeyed.Key, undated.Deadline = "", 0
 	ctx := waittest.Context(t)
 	send := func(kind peer.Kind, by string, body []byte) ([]byte, error) {

@@ -106,7 +106,8 @@ func (f *Forwarder) listShards(ctx context.Context, l listRequest) (skus []stock
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
-				failed, reason = append(failed, shards...), err
+				failed = append(failed, shards...)
+				reason = err
 			}
 			skus = append(skus, part...)
 		})

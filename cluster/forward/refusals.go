@@ -54,7 +54,10 @@ type spreading struct {
 // idle reports whether all crowds have expired. Their elements may remain in the table.
 func (t *spreadTable) idle() bool {
 	last := t.last.Load()
-	return last == nil || !time.Now().Before(*last) && t.last.CompareAndSwap(last, nil)
+	if last == nil {
+		return true
+	}
+	return !time.Now().Before(*last) && t.last.CompareAndSwap(last, nil)
 }
 
 // voters returns nil unless the crowd is being spread.
@@ -160,7 +163,9 @@ func (f *Forwarder) refuse(ctx context.Context, rs []ledger.Request) []stock.Out
 // chooseFollowers returns the indexes of the undecided requests that go to a follower, by lane. A
 // call uses one random voter of each shard. If that is the leader, its requests take the usual way.
 func (f *Forwarder) chooseFollowers(rs []ledger.Request, outs []stock.Outcome) map[laneKey][]int {
-	lanes, now, choice := make(map[laneKey][]int), time.Now(), rand.Int()
+	lanes := make(map[laneKey][]int)
+	now := time.Now()
+	choice := rand.Int()
 	for i, r := range rs {
 		if outs[i].Code != 0 || !ledger.FollowerMayRefuse(r) {
 			continue
@@ -169,7 +174,8 @@ func (f *Forwarder) chooseFollowers(rs []ledger.Request, outs []stock.Outcome) m
 		if len(voters) == 0 {
 			continue
 		}
-		node, shard := voters[choice%len(voters)], f.cfg.Gateway.ShardOf(r.Target().Partition())
+		node := voters[choice%len(voters)]
+		shard := f.cfg.Gateway.ShardOf(r.Target().Partition())
 		if node == f.route(shard).node {
 			continue
 		}

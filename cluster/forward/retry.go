@@ -45,7 +45,10 @@ func newRequest(req ledger.Request, out *stock.Outcome) request {
 	r := request{req: req, out: out, query: true, lastCode: stock.DeadlineExceeded}
 	if c, ok := req.(ledger.Command); ok {
 		m := c.Head()
-		r.query, r.callerRetry, r.key, r.deadline = false, m.Retry, m.Key, m.Deadline
+		r.query = false
+		r.callerRetry = m.Retry
+		r.key = m.Key
+		r.deadline = m.Deadline
 	}
 	switch {
 	case out.Code == stock.OutcomeUnknown && !r.query:
@@ -135,7 +138,9 @@ func (c *shardCall) run() {
 // sendReady starts attempts for all requests that may go to this leader. An attempt has one caller.
 func (c *shardCall) sendReady(to route) {
 	if to != c.tried {
-		c.tried, c.backoff, c.retryAt = to, 0, time.Time{}
+		c.tried = to
+		c.backoff = 0
+		c.retryAt = time.Time{}
 	}
 	var ready []*request
 	for i, r := range c.requests {
@@ -145,7 +150,8 @@ func (c *shardCall) sendReady(to route) {
 		}
 	}
 	for len(ready) > 0 && len(c.inFlight) < maxAttemptsInFlight {
-		n, by := 1, callerOf(ready[0].req)
+		n := 1
+		by := callerOf(ready[0].req)
 		for n < min(len(ready), c.f.cfg.maxFrameRequests) && callerOf(ready[n].req) == by {
 			n++
 		}
@@ -162,7 +168,9 @@ func (c *shardCall) send(to route, part []*request) {
 	for i, r := range part {
 		copies[i] = c.nextCopy(r, deadline)
 		r.unresolved++
-		r.newest, r.minTerm, r.busy = a, to.term+1, false
+		r.newest = a
+		r.minTerm = to.term + 1
+		r.busy = false
 	}
 	if to.node != c.f.cfg.NodeID {
 		c.sendRemote(to, a, copies)
@@ -195,7 +203,9 @@ func (c *shardCall) nextCopy(r *request, deadline stock.Time) ledger.Request {
 	}
 	next := ledger.Clone(r.req) // An actor may still read the previous copy.
 	m := next.(ledger.Command).Head()
-	m.Key, m.Deadline, m.Retry = r.key, r.deadline, r.callerRetry || r.unresolved > 0
+	m.Key = r.key
+	m.Deadline = r.deadline
+	m.Retry = r.callerRetry || r.unresolved > 0
 	return next
 }
 
@@ -333,7 +343,8 @@ func (c *shardCall) maybeExecuted(r *request, a *attempt, sameLeader bool) {
 
 // retry allows another attempt: at a new leader at once, or at the same leader after a backoff.
 func (c *shardCall) retry(r *request, a *attempt) {
-	r.newest, r.minTerm = nil, 0
+	r.newest = nil
+	r.minTerm = 0
 	if r.unresolved > 0 {
 		r.minTerm = a.term
 	}
@@ -379,7 +390,8 @@ func (c *shardCall) finish(r *request, out stock.Outcome) {
 	// After these outcomes, the entry node sends further commands for the same request.
 	continues := out.Transaction != nil || out.Code == stock.HasPools || out.Code == stock.Outdated
 	out.Resent = continues && r.unresolved > 1
-	*r.out, r.done = out, true
+	*r.out = out
+	r.done = true
 	c.open--
 }
 

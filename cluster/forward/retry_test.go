@@ -325,7 +325,7 @@ func TestWaitingForALeader(t *testing.T) {
 		w.create("shoe", 5)
 		n := w.nodes["n1"]
 		began := time.Now()
-		if out := n.do(time.Second, order("a", 1)); out.Code != stock.DeadlineExceeded && out.Code != stock.NoLeader || time.Since(began) != time.Second {
+		if out := n.do(time.Second, order("a", 1)); (out.Code != stock.DeadlineExceeded && out.Code != stock.NoLeader) || time.Since(began) != time.Second {
 			t.Errorf("%v after %v", out.Code, time.Since(began))
 		}
 		answer := make(chan stock.Outcome, 1)

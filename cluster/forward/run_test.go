@@ -59,7 +59,9 @@ func (h *history) verdicts(w *world) (wrong []string) {
 		if once && len(did) > 1 {
 			complain("%s: %d effects", key, len(did))
 		}
-		allRefused, allUntouched, anyOK := true, true, false
+		allRefused := true
+		allUntouched := true
+		anyOK := false
 		for _, c := range calls {
 			anyOK = anyOK || c.out.Code.Executed()
 			allRefused = allRefused && !c.out.Code.Executed() && !unknownCode(c.out.Code)

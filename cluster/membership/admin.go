@@ -66,7 +66,10 @@ func (r *remoteRejection) Error() string { return r.Message }
 
 // Is matches stock.ErrNotExecuted, and the cause unless only a later release defines it.
 func (r *remoteRejection) Is(target error) bool {
-	return target == stock.ErrNotExecuted || int(r.Rejection) < len(rejections) && target == rejections[r.Rejection]
+	if target == stock.ErrNotExecuted {
+		return true
+	}
+	return int(r.Rejection) < len(rejections) && target == rejections[r.Rejection]
 }
 
 // admin runs a request on a node. Errors wrap stock.ErrNotExecuted or stock.ErrUnknown.
@@ -105,7 +108,10 @@ func (r adminResponse) result() (meta.SnapshotResult, error) {
 
 func (m *Manager) runAdmin(ctx context.Context, r adminRequest) (result meta.SnapshotResult, err error) {
 	g := m.group(r.Shard)
-	if g == nil || r.Op != opSnapshot && !g.Leads(g.Term()) {
+	if g == nil {
+		return result, errNoLeader
+	}
+	if r.Op != opSnapshot && !g.Leads(g.Term()) {
 		return result, errNoLeader
 	}
 	switch r.Op {
@@ -213,7 +219,8 @@ func (m *Manager) transfer(ctx context.Context, shard uint32, to string) (leader
 		case leader == old.node && failed != nil:
 			// No retry: Raft may reject everything after two failed transfers (raft#696).
 			return failed
-		case leader == old.node || to != "" && leader != to:
+		case leader == old.node,
+			to != "" && leader != to:
 			return errNoLeader // The wrong node won the election.
 		}
 		return nil

@@ -133,7 +133,9 @@ func TestJoinIsRefused(t *testing.T) {
 			return err
 		}
 		if err := try(func(c *JoinConfig) {
-			c.Request.Node, c.Request.Incarnation, c.Request.Peer = "n2", w.node("n2").inc, "n2:1"
+			c.Request.Node = "n2"
+			c.Request.Incarnation = w.node("n2").inc
+			c.Request.Peer = "n2:1"
 		}); err != nil {
 			t.Errorf("the same node again: %v", err)
 		}

@@ -145,7 +145,8 @@ func (m *Manager) runExchanges(node string, p *peerState) {
 func (m *Manager) expirePeers() (expired bool) {
 	var removed []NodeReport
 	m.mu.Lock()
-	table, now := m.Table(), m.cfg.Now()
+	table := m.Table()
+	now := m.cfg.Now()
 	for node, p := range m.peers {
 		if age := now.Sub(p.report.Heard); age >= 0 && age <= nodeTimeout {
 			continue
@@ -212,7 +213,7 @@ func (m *Manager) exchange(ctx context.Context, node, address string) error {
 	m.mu.Lock()
 	lagging := m.peerLocked(node).newerTable.track(newer) >= idleExchange
 	m.mu.Unlock()
-	if lagging || newer && m.machine.Load() == nil {
+	if lagging || (newer && m.machine.Load() == nil) {
 		m.fetchTable(ctx, node, address)
 	}
 	return nil
@@ -237,7 +238,8 @@ func (m *Manager) record(from string, status statusMessage, sample *clockSample)
 	switch member := table.Node(from); {
 	case status.Version != statusVersion || status.Node != from || len(status.Replicas) > meta.MaxShards+1:
 		return notExecuted(fmt.Errorf("%w: status version %d of %q from %q", meta.ErrMalformed, status.Version, status.Node, from))
-	case from == m.cfg.NodeID || member == nil && table.Created():
+	case from == m.cfg.NodeID,
+		member == nil && table.Created():
 		return nil
 	case member != nil && member.Incarnation != status.Incarnation:
 		m.log.Warn("ignoring a node that uses a member's id with another data directory", "node", from)

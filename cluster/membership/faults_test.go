@@ -231,7 +231,9 @@ func TestRemoveIsRefused(t *testing.T) {
 func (w *world) unbalance(transfer func() error) {
 	w.set(func() {
 		for _, g := range []*fakeGroup{w.groups[1], w.groups[2]} {
-			g.leader, g.term, g.failing = "n1", g.term+1, transfer
+			g.leader = "n1"
+			g.term++
+			g.failing = transfer
 		}
 	})
 	if plan, err := w.node("n2").manager.Balance(w.t.Context(), false); err != nil || len(plan.Plan) != 1 {

@@ -70,8 +70,10 @@ func (m *Manager) votersOf(shard uint32) []string {
 
 func (m *Manager) compareClocks(nodes []string, skew time.Duration) (agree int, details string, unknown []string) {
 	for _, node := range nodes {
-		r, now := m.lastReport(node), m.cfg.Now()
-		age, offset := now.Sub(r.ClockAt), r.Clock-clockJump(r.ClockAt, now)
+		r := m.lastReport(node)
+		now := m.cfg.Now()
+		age := now.Sub(r.ClockAt)
+		offset := r.Clock - clockJump(r.ClockAt, now)
 		switch {
 		case node == m.cfg.NodeID:
 			agree++
@@ -114,7 +116,9 @@ func (p *peerState) addSample(sample clockSample) {
 	})
 	p.samples = slices.Insert(recent[:min(len(recent), maxSamples-1)], 0, sample)
 	best := slices.MinFunc(p.samples, func(a, b clockSample) int { return cmp.Compare(a.uncertainty, b.uncertainty) })
-	p.report.Clock, p.report.ClockError, p.report.ClockAt = best.offset, best.uncertainty, sample.at
+	p.report.Clock = best.offset
+	p.report.ClockError = best.uncertainty
+	p.report.ClockAt = sample.at
 }
 
 func (m *Manager) updateGauges() {

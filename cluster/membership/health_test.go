@@ -82,7 +82,7 @@ func TestClocks(t *testing.T) {
 			skew   time.Duration
 			agrees bool
 		}{{"n1", time.Second, true}, {"n2", 100 * time.Millisecond, true}, {"n3", time.Second, false}, {"n3", 3 * time.Second, true}} {
-			if err := w.node(c.node).manager.ClocksAgree(t.Context(), 1, c.skew); (err == nil) != c.agrees || err != nil && !errors.Is(err, ErrClocks) {
+			if err := w.node(c.node).manager.ClocksAgree(t.Context(), 1, c.skew); (err == nil) != c.agrees || (err != nil && !errors.Is(err, ErrClocks)) {
 				t.Errorf("%s within %v: %v", c.node, c.skew, err)
 			}
 		}

@@ -167,7 +167,7 @@ func TestReasonsAgainstCreation(t *testing.T) {
 				r.empty["c:1"] = c.c
 			}
 			err := r.mayCreate(&self)
-			if c.creates != (err == nil) || err != nil && !strings.Contains(err.Error(), c.message) {
+			if c.creates != (err == nil) || (err != nil && !strings.Contains(err.Error(), c.message)) {
 				t.Errorf("%v", err)
 			}
 		})
@@ -257,7 +257,7 @@ func TestWildcardPeerAddressIsRejected(t *testing.T) {
 	} {
 		table := &meta.Table{}
 		table.Nodes = append(table.Nodes, meta.Node{ID: "n1", Addresses: meta.Addresses{Peer: address}})
-		if got := checkAdvertised(table); (got != nil) != want || want && !strings.Contains(got.Error(), address) {
+		if got := checkAdvertised(table); (got != nil) != want || (want && !strings.Contains(got.Error(), address)) {
 			t.Errorf("%s: %v", address, got)
 		}
 	}

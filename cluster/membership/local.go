@@ -23,7 +23,8 @@ type Replicas interface {
 func (m *Manager) runReplicas() {
 	reported := make(map[replicaID]bool)
 	m.repeat(func() {
-		table, observe := m.Table(), sync.OnceValue(m.observe)
+		table := m.Table()
+		observe := sync.OnceValue(m.observe)
 		if r := m.replicaToOpen(table, observe, reported); r != nil {
 			m.replicaChanged(r, "opened", m.cfg.Replicas.OpenReplica(r.shard, r.number))
 		} else if r := m.replicaToRemove(table, observe); r != nil {
@@ -72,7 +73,7 @@ func (m *Manager) replicaToRemove(table *meta.Table, observe func() *view) (last
 		// A table that is older than the replica does not list it yet.
 		p := table.Shard(shard)
 		unwanted := p != nil && id.number < table.NextReplica && p.RoleOf(id.node, id.number) == 0
-		if m.removed.Load() || unwanted && observe().excludes(id, g) {
+		if m.removed.Load() || (unwanted && observe().excludes(id, g)) {
 			last = &id
 		}
 	}
@@ -134,7 +135,8 @@ func (m *Manager) register(cmd meta.Command) meta.Code {
 func (m *Manager) Admits(ctx context.Context, node string) error {
 	var removed bool
 	err := m.await(ctx, func() bool {
-		table, group := m.Table(), m.group(0)
+		table := m.Table()
+		group := m.group(0)
 		removed = slices.Contains(table.Retired, node)
 		return removed || !table.Created() || table.Node(node) != nil || group == nil || group.Leader() == ""
 	})
@@ -150,5 +152,8 @@ func (m *Manager) Admits(ctx context.Context, node string) error {
 // Removed reports whether the table or a member indicates that this node was removed.
 func (m *Manager) Removed() bool {
 	table := m.Table()
-	return m.removed.Load() || table.Created() && table.Node(m.cfg.NodeID) == nil
+	if m.removed.Load() {
+		return true
+	}
+	return table.Created() && table.Node(m.cfg.NodeID) == nil
 }

@@ -124,7 +124,8 @@ func (m *Manager) serveCommand(ctx context.Context, r peer.Request) ([]byte, err
 
 // propose commits a command if this node leads the meta group in an open term.
 func (m *Manager) propose(ctx context.Context, cmd meta.Command) (meta.Outcome, error) {
-	group, clock := m.group(0), m.clock.Load()
+	group := m.group(0)
+	clock := m.clock.Load()
 	if group == nil || clock == nil || !group.Leads(clock.term) {
 		return meta.Outcome{}, errNoLeader
 	}
@@ -272,7 +273,8 @@ func (sm *machine) Apply(index, term uint64, data []byte) error {
 		sm.manager.publish(sm.state.Table())
 		sm.manager.deliver(cmd.Head(), out)
 	}
-	sm.index, sm.term = index, term
+	sm.index = index
+	sm.term = term
 	return nil
 }
 
@@ -289,7 +291,9 @@ func (sm *machine) Restore(r io.Reader) error {
 	}
 	sm.mu.Lock()
 	defer sm.mu.Unlock()
-	sm.state, sm.index, sm.term = state, index, term
+	sm.state = state
+	sm.index = index
+	sm.term = term
 	sm.manager.publish(state.Table())
 	return nil
 }

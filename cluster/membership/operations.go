@@ -56,7 +56,9 @@ func (m *Manager) Rebuild(ctx context.Context, shard uint32, node string, dryRun
 }
 
 func (m *Manager) checkDataShard(shard uint32) error {
-	if table := m.Table(); shard == 0 || table.Created() && table.Shard(shard) == nil {
+	table := m.Table()
+	missing := table.Created() && table.Shard(shard) == nil
+	if shard == 0 || missing {
 		return meta.Refusef(meta.UnknownShard, "there is no shard %d", shard)
 	}
 	return nil
@@ -87,7 +89,8 @@ func (m *Manager) changeWith(ctx context.Context, goal meta.Goal, dryRun bool, p
 			return runningPlan(c), nil
 		}
 		begin, out := plan(table, v)
-		if dryRun || begin != nil && len(begin.Steps) == 0 && reflect.DeepEqual(begin.Shards, table.Shards) {
+		nothingToDo := begin != nil && len(begin.Steps) == 0 && reflect.DeepEqual(begin.Shards, table.Shards)
+		if dryRun || nothingToDo {
 			return planResult(begin, out)
 		}
 		if begin != nil {
@@ -289,7 +292,8 @@ func (m *Manager) RotateTicketKey(ctx context.Context, revoke bool) (meta.Rotati
 	m.fetchLeaderTable(ctx)
 	err = m.await(ctx, func() bool {
 		keys := m.Table().TicketKeys
-		return keys.Current == rotate.TicketKey || out.Replayed && !revoke && keys.RotatedAt != 0
+		rotatedEarlier := out.Replayed && !revoke && keys.RotatedAt != 0
+		return keys.Current == rotate.TicketKey || rotatedEarlier
 	})
 	if err != nil {
 		return meta.Rotation{}, unknownOutcome(err)

@@ -280,7 +280,7 @@ func (f *fleet) settled() bool {
 				return false
 			}
 			want, here := table.Shards[shard].On(n.id), n.cluster.Group(uint32(shard))
-			if (want == nil) != (here == nil) || want != nil && want.Number != here.Number() {
+			if (want == nil) != (here == nil) || (want != nil && want.Number != here.Number()) {
 				return false
 			}
 		}

@@ -112,7 +112,8 @@ func (r *reconciler) reconcile() {
 		r.change = change.ID
 		clear(r.retries)
 	}
-	inFlight, retries := maps.Clone(r.inFlight), maps.Clone(r.retries)
+	inFlight := maps.Clone(r.inFlight)
+	retries := maps.Clone(r.retries)
 	r.mu.Unlock()
 
 	v := r.m.observe()
@@ -120,7 +121,8 @@ func (r *reconciler) reconcile() {
 	overdue := change != nil && r.clock.now() > change.Began.Add(changeDeadline.Milliseconds())
 	work.Steps = slices.DeleteFunc(work.Steps, func(s meta.PendingStep) bool {
 		retry, attempted := retries[s.Step]
-		return s.Optional && (retry.failures >= maxFailures || attempted && overdue)
+		outOfTime := attempted && overdue
+		return s.Optional && (retry.failures >= maxFailures || outOfTime)
 	})
 	r.remaining.Store(int64(len(work.Steps)))
 	for _, s := range work.Next() {
@@ -204,7 +206,8 @@ func (r *reconciler) beginIfNeeded(table *meta.Table, v *view, repairs []meta.Go
 	repairs = slices.DeleteFunc(slices.Clone(repairs), func(g meta.Goal) bool {
 		return g.Kind == meta.Rebuilding && (!v.committed(g.Shard) || !v.Reaches(g.Node))
 	})
-	joiningFor, damagedFor := r.joining.track(len(joining) > 0), r.damaged.track(len(repairs) > 0)
+	joiningFor := r.joining.track(len(joining) > 0)
+	damagedFor := r.damaged.track(len(repairs) > 0)
 
 	var goal meta.Goal
 	switch {
@@ -220,7 +223,8 @@ func (r *reconciler) beginIfNeeded(table *meta.Table, v *view, repairs []meta.Go
 	r.nextPlan = time.Now().Add(time.Second)
 	begin, out := meta.NewPlan(table, v.View, goal)
 	if err := out.Err(); err == nil {
-		r.planRefusal, r.damaged = meta.Outcome{}, stopwatch{}
+		r.planRefusal = meta.Outcome{}
+		r.damaged = stopwatch{}
 		r.propose(begin, slog.LevelInfo, "membership change started", goal)
 	} else if out != r.planRefusal {
 		r.planRefusal = out
@@ -243,7 +247,8 @@ func (r *reconciler) isStuck(change *meta.Change, work *meta.Work) bool {
 
 func (r *reconciler) abort(table *meta.Table, v *view) {
 	r.stuck = stopwatch{}
-	change, reason := table.ActiveChange(), truncate("a replica was lost and the change is blocked: "+r.blockedBy)
+	change := table.ActiveChange()
+	reason := truncate("a replica was lost and the change is blocked: " + r.blockedBy)
 	if abort, out := meta.NewAbort(table, v.View, change.ID, reason); out.Code == meta.OK {
 		r.propose(abort, slog.LevelWarn, "membership change aborted: a replica was lost", change.Goal)
 	}

@@ -33,7 +33,9 @@ func (m *Manager) Switch(ctx context.Context, r meta.SwitchRequest, dryRun bool)
 
 // syncProblem completes the sentence "the replica ..." if it is not ready to vote, or returns "".
 func syncProblem(nodes []NodeReport, shard uint32, replica meta.Replica) string {
-	switch r, head := reportOf(nodes, replica.Node).Replica(shard), headOf(nodes, shard); {
+	r := reportOf(nodes, replica.Node).Replica(shard)
+	head := headOf(nodes, shard)
+	switch {
 	case r == nil || r.Number != replica.Number:
 		return "is not open yet"
 	case r.Down != "" || r.Fault != "":
@@ -54,7 +56,8 @@ func headOf(nodes []NodeReport, shard uint32) *ReplicaReport {
 	head := &ReplicaReport{}
 	for _, n := range nodes {
 		if r := n.Replica(shard); r != nil {
-			head.Commit, head.LogTime = max(head.Commit, r.Commit), max(head.LogTime, r.LogTime)
+			head.Commit = max(head.Commit, r.Commit)
+			head.LogTime = max(head.LogTime, r.LogTime)
 		}
 	}
 	return head

@@ -11,7 +11,8 @@ import (
 
 // Overview describes the cluster from this node's table and the latest status reports.
 func (m *Manager) Overview(ctx context.Context) (meta.Overview, error) {
-	table, nodes := m.Table(), m.Nodes()
+	table := m.Table()
+	nodes := m.Nodes()
 	o := meta.Overview{
 		ClusterID: fmt.Sprintf("%x", m.cfg.ClusterID), Node: m.cfg.NodeID,
 		Epoch: table.Epoch, Level: table.Level, Settings: table.Settings, PrimarySite: table.PrimarySite,
@@ -31,7 +32,9 @@ func (m *Manager) Overview(ctx context.Context) (meta.Overview, error) {
 			State: meta.StatusUnreachable, ShardsLed: led[n.ID], Duplicate: m.cfg.Duplicate(n.ID),
 		}
 		if r.Reachable {
-			s.State, s.MemoryUsedBytes, s.MemoryLimitBytes = meta.StatusAlive, r.Used, r.Limit
+			s.State = meta.StatusAlive
+			s.MemoryUsedBytes = r.Used
+			s.MemoryLimitBytes = r.Limit
 		}
 		if r.Reachable && !r.ClockAt.IsZero() {
 			s.ClockOffsetMS = new(r.Clock.Milliseconds())
@@ -69,7 +72,8 @@ func changeStatus(c *meta.Change) meta.ChangeStatus {
 
 // progress describes the running change. A planned step is done when it no longer remains.
 func (m *Manager) progress(ctx context.Context, table *meta.Table) meta.ChangeStatus {
-	change, work := table.ActiveChange(), meta.Remaining(table, m.observe().View)
+	change := table.ActiveChange()
+	work := meta.Remaining(table, m.observe().View)
 	remains := make(map[meta.Step]bool)
 	for _, pending := range work.Steps {
 		remains[pending.Step] = true
@@ -155,8 +159,10 @@ func (m *Manager) shardStatus(shard uint32, nodes []NodeReport) meta.ShardStatus
 		n := reportOf(nodes, member.Node)
 		replica := meta.ReplicaStatus{Node: member.Node, Role: member.Role, Down: "not reported by its node"}
 		if r := n.Replica(shard); r != nil && r.Number == member.Number {
-			replica.AppliedIndex, replica.Trailing = r.Applied, s.CommitIndex-min(s.CommitIndex, r.Applied)
-			replica.Down, replica.Diverged = cmp.Or(r.Down, r.Fault), r.Diverged
+			replica.AppliedIndex = r.Applied
+			replica.Trailing = s.CommitIndex - min(s.CommitIndex, r.Applied)
+			replica.Down = cmp.Or(r.Down, r.Fault)
+			replica.Diverged = r.Diverged
 			if !n.Reachable {
 				replica.Down = cmp.Or(replica.Down, "its node is unreachable")
 			}
@@ -165,7 +171,8 @@ func (m *Manager) shardStatus(shard uint32, nodes []NodeReport) meta.ShardStatus
 				replica.Down = cmp.Or(replica.Down, "it is still being copied")
 			}
 			if r.HashIndex > 0 {
-				replica.HashIndex, replica.StateHash = r.HashIndex, fmt.Sprintf("%016x", r.Hash)
+				replica.HashIndex = r.HashIndex
+				replica.StateHash = fmt.Sprintf("%016x", r.Hash)
 			}
 			if r.Sink != "" {
 				s.Flush = append(s.Flush, meta.FlushStatus{

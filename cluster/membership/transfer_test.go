@@ -83,7 +83,7 @@ func TestTransferWaitsForLateSuccessor(t *testing.T) {
 			w.mu.Unlock()
 			to := map[string]string{"n1": "n2", "n2": "n3", "n3": "n1"}[was]
 			led, err := w.node(to).manager.transfer(t.Context(), 1, to)
-			if !errors.Is(err, row.want) || err == nil && (led != to || w.leader(1) != to) {
+			if !errors.Is(err, row.want) || (err == nil && (led != to || w.leader(1) != to)) {
 				t.Errorf("elected after %v: %q %v, and %s leads", row.late, led, err, w.leader(1))
 			}
 		}

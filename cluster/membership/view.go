@@ -94,8 +94,15 @@ type ReplicaProgress struct {
 }
 
 func (n *NodeReport) update(s statusMessage, now time.Time) {
-	n.Incarnation, n.Addresses, n.Binary, n.TableVersion = s.Incarnation, s.Addresses, s.Binary, s.TableVersion
-	n.Process, n.Heard, n.Reachable, n.Memory, n.Replicas = s.Process, now, true, s.Memory, s.Replicas
+	n.Incarnation = s.Incarnation
+	n.Addresses = s.Addresses
+	n.Binary = s.Binary
+	n.TableVersion = s.TableVersion
+	n.Process = s.Process
+	n.Heard = now
+	n.Reachable = true
+	n.Memory = s.Memory
+	n.Replicas = s.Replicas
 }
 
 // Replica returns the node's replica of a shard, or nil.
@@ -151,7 +158,9 @@ func (m *Manager) Nodes() []NodeReport {
 			r.ClockAt = m.cfg.Now()
 			r.update(m.ownStatus(), r.ClockAt)
 		} else if r.Heard.IsZero() {
-			r.Incarnation, r.Addresses, r.Binary = n.Incarnation, n.Addresses, n.Binary
+			r.Incarnation = n.Incarnation
+			r.Addresses = n.Addresses
+			r.Binary = n.Binary
 		}
 		r.Standby = m.Table().IsStandby(n.ID)
 		reports = append(reports, r)
@@ -182,7 +191,8 @@ func (m *Manager) ownReplicas() []ReplicaReport {
 			r.ReplicaProgress = progress[i]
 		}
 		if c, ok := g.Configuration(); ok {
-			r.Config, r.Members = c.Index, c.Members
+			r.Config = c.Index
+			r.Members = c.Members
 		}
 		if err := g.Fault(); err != nil {
 			r.Fault = truncate(err.Error())
@@ -240,7 +250,8 @@ func (m *Manager) Leader(shard uint32) (node, address string, term uint64) {
 	}
 	routes := m.routes.Load()
 	if reported := routes.leaders[shard]; reported.term > term {
-		node, term = reported.node, reported.term
+		node = reported.node
+		term = reported.term
 	}
 	return node, routes.addresses[node], term
 }

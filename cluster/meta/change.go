@@ -122,7 +122,8 @@ func (c *Begin) apply(t *Table, now stock.Time) Outcome {
 		t.Node(c.Node).State = Leaving
 	}
 	t.PrimarySite = t.primaryAfter(c.Goal)
-	t.Shards, t.NextReplica = c.Shards, next
+	t.Shards = c.Shards
+	t.NextReplica = next
 	t.Changes = append(t.Changes, change)
 	t.NextChange++
 	return Outcome{Code: OK, Change: change.ID}
@@ -233,7 +234,8 @@ func (c *Abort) apply(t *Table, now stock.Time) Outcome {
 	if checked != accepted {
 		return checked
 	}
-	t.Shards, change.Reason = c.Shards, c.Reason
+	t.Shards = c.Shards
+	change.Reason = c.Reason
 	if !t.votesAt(t.PrimarySite) { // A switch ends before its first promotion.
 		t.PrimarySite = t.anyStandby().Site
 	}
@@ -252,7 +254,9 @@ func (t *Table) end(change *Change, state ChangeState, now stock.Time) {
 			change.Plan[i].Result = StepDone
 		}
 	}
-	change.State, change.Ended, change.Before = state, now, nil
+	change.State = state
+	change.Ended = now
+	change.Before = nil
 	t.Changes = t.Changes[max(0, len(t.Changes)-keptChanges):]
 }
 

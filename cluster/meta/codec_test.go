@@ -35,7 +35,9 @@ func everyCommand() []Command {
 	id := [16]byte{0xfe, 0xed, 15: 1}
 	at := Addresses{Peer: "10.0.0.1:8082", HTTP: "10.0.0.1:8080", Admin: "[fe80::1]:8081"}
 	binary := Binary{Version: "0.1.0", Level: 1}
-	ttl, open, nodes := int64(86_400_000), int64(1<<40), int64(9)
+	ttl := int64(86_400_000)
+	open := int64(1 << 40)
+	nodes := int64(9)
 	shards := []Placement{
 		{ID: 0, Replicas: []Replica{{"n1", 1, Voter}, {"n2", 2, Learner}}},
 		{ID: 1, Replicas: []Replica{{"n1", 1, Voter}, {"n2", 1 << 40, Voter}}},
@@ -171,22 +173,40 @@ func drawCommand(t *rapid.T) Command {
 	node, born := drawName(t, "node", MaxNodeIDBytes), rapid.Uint64().Draw(t, "incarnation")
 	switch c := c.(type) {
 	case *Create:
-		c.ClusterID, c.Node, c.Incarnation, c.Addresses, c.Binary = [16]byte{byte(born)}, node, born, at, of
+		c.ClusterID = [16]byte{byte(born)}
+		c.Node = node
+		c.Incarnation = born
+		c.Addresses = at
+		c.Binary = of
 		c.Shards, c.Settings = uint32(born), Settings{int64(born), -1, 1 << 40, int64(born % 2)}
 		c.Partitions = rapid.SliceOfN(rapid.Uint32(), 0, 40).Draw(t, "partitions")
 	case *AddNode:
-		c.ClusterID, c.Node, c.Incarnation, c.Addresses, c.Binary = [16]byte{15: byte(born)}, node, born, at, of
+		c.ClusterID = [16]byte{15: byte(born)}
+		c.Node = node
+		c.Incarnation = born
+		c.Addresses = at
+		c.Binary = of
 	case *UpdateAddresses:
-		c.Node, c.Incarnation, c.Addresses = node, born, at
+		c.Node = node
+		c.Incarnation = born
+		c.Addresses = at
 	case *UpdateBinary:
-		c.Node, c.Incarnation, c.Binary = node, born, of
+		c.Node = node
+		c.Incarnation = born
+		c.Binary = of
 	case *Begin:
-		c.Kind, c.Node, c.Shard, c.Base, c.Shards = ChangeKind(born), node, uint32(born), born, drawShards(t)
+		c.Kind = ChangeKind(born)
+		c.Node = node
+		c.Shard = uint32(born)
+		c.Base = born
+		c.Shards = drawShards(t)
 		c.Steps = rapid.SliceOfN(rapid.Custom(drawStep), 0, 5).Draw(t, "steps")
 	case *Finish:
 		c.Change = ChangeID(born)
 	case *Abort:
-		c.Change, c.Reason, c.Shards = ChangeID(born), drawName(t, "reason", stock.MaxReasonBytes), drawShards(t)
+		c.Change = ChangeID(born)
+		c.Reason = drawName(t, "reason", stock.MaxReasonBytes)
+		c.Shards = drawShards(t)
 	case *SetSettings:
 		number := rapid.Ptr(rapid.Int64(), true)
 		c.Patch = SettingsPatch{number.Draw(t, "retention"), number.Draw(t, "open"), number.Draw(t, "nodes"), number.Draw(t, "sold")}

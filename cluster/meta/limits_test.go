@@ -98,7 +98,10 @@ func TestFirstTicketKeyStaysAndIsSecret(t *testing.T) {
 }
 
 func TestRotationKeepsTicketsAndRevocationDoesNot(t *testing.T) {
-	a, b, c, d := TicketKey{1}, TicketKey{2}, TicketKey{3}, TicketKey{4}
+	a := TicketKey{1}
+	b := TicketKey{2}
+	c := TicketKey{3}
+	d := TicketKey{4}
 	const later = 5 + minRotationIntervalMS
 	table := &Table{}
 	for i, step := range []struct {

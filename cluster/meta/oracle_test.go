@@ -139,7 +139,12 @@ func (o *oracle) create(c *Create) Outcome {
 	if c.Shards == 0 || c.Shards > MaxShards || c.ClusterID == [16]byte{} {
 		return Outcome{Code: InvalidValue}
 	}
-	o.id, o.epoch, o.level, o.settings, o.nextReplica, o.shardCount = c.ClusterID, c.Epoch, c.Level, c.Settings, 2, c.Shards
+	o.id = c.ClusterID
+	o.epoch = c.Epoch
+	o.level = c.Level
+	o.settings = c.Settings
+	o.nextReplica = 2
+	o.shardCount = c.Shards
 	o.nodes[c.Node] = Node{c.Node, c.Incarnation, c.Addresses, c.Binary, Active, c.Site, c.Zone}
 	o.shards = map[uint32]map[string]Replica{}
 	for s := uint32(0); s <= c.Shards; s++ {
@@ -283,7 +288,9 @@ func (o *oracle) begin(c *Begin) Outcome {
 		n.State = Leaving
 		o.nodes[c.Node] = n
 	}
-	o.before, o.shards, o.nextReplica = o.shards, asMap(c.Shards), next
+	o.before = o.shards
+	o.shards = asMap(c.Shards)
+	o.nextReplica = next
 	id := ChangeID(1)
 	if n := len(o.changes); n > 0 {
 		id = o.changes[n-1].ID + 1

@@ -26,7 +26,8 @@ func Partitions(shards int) []uint32 {
 	for i := range names {
 		names[i] = string(binary.LittleEndian.AppendUint32(nil, uint32(i+1)))
 	}
-	owners, load := make([]uint32, stock.Partitions), make(map[string]int)
+	owners := make([]uint32, stock.Partitions)
+	load := make(map[string]int)
 	for p := range owners {
 		best := slices.MinFunc(names, byWeight(uint32(p)))
 		load[best]++
@@ -84,7 +85,8 @@ func (l layout) shards() []uint32 { return slices.Sorted(maps.Keys(l)) }
 // refill keeps the replicas on the staying nodes and puts missing replicas on the least loaded
 // candidates of the least used zones. A shard gets fewer replicas if there are too few candidates.
 func refill(current layout, staying, candidates []string, replicas int, z zones) layout {
-	out, load := make(layout), make(map[string]int)
+	out := make(layout)
+	load := make(map[string]int)
 	for shard, nodes := range current {
 		for _, node := range nodes {
 			if slices.Contains(staying, node) {
@@ -118,7 +120,8 @@ func spreadReplicas(current layout, nodes []string, replicas int, z zones) layou
 
 // spreadLeaders picks one leader per shard among its candidates, with the fewest transfers.
 func spreadLeaders(candidates layout, current map[uint32]string) map[uint32]string {
-	before, leaders := make(layout), make(map[uint32]string)
+	before := make(layout)
+	leaders := make(map[uint32]string)
 	for shard, node := range current {
 		before[shard] = []string{node}
 	}
@@ -145,7 +148,11 @@ func spread(candidates, current layout, count int, z zones) layout {
 	moveCost := units * int64(len(nodes)+1)
 	loadCost := units * moveCost
 
-	const source, sink, firstShard = 0, 1, 2
+	const (
+		source     = 0
+		sink       = 1
+		firstShard = 2
+	)
 	firstNode := firstShard + len(shards)
 	net := make(network, firstNode+len(nodes))
 	names := z.names()
@@ -196,7 +203,8 @@ type edge struct {
 func (n network) connect(from, to, capacity int, cost int64) *edge {
 	e := &edge{to: to, capacity: capacity, cost: cost}
 	e.reverse = &edge{to: from, cost: -cost, reverse: e}
-	n[from], n[to] = append(n[from], e), append(n[to], e.reverse)
+	n[from] = append(n[from], e)
+	n[to] = append(n[to], e.reverse)
 	return e
 }
 
@@ -219,7 +227,8 @@ func (n *network) split(from int, names []string, units int) map[string]int {
 // calls produce a maximum flow of minimum cost (Busacker and Gowen, 1960).
 func (n network) augment(source, sink int) bool {
 	distance := slices.Repeat([]int64{1 << 62}, len(n))
-	via, listed := make([]*edge, len(n)), make([]bool, len(n))
+	via := make([]*edge, len(n))
+	listed := make([]bool, len(n))
 	distance[source] = 0
 	for worklist := []int{source}; len(worklist) > 0; worklist = worklist[1:] {
 		v := worklist[0]
@@ -228,7 +237,8 @@ func (n network) augment(source, sink int) bool {
 			if e.capacity == 0 || distance[v]+e.cost >= distance[e.to] {
 				continue
 			}
-			distance[e.to], via[e.to] = distance[v]+e.cost, e
+			distance[e.to] = distance[v] + e.cost
+			via[e.to] = e
 			if !listed[e.to] {
 				listed[e.to] = true
 				worklist = append(worklist, e.to)

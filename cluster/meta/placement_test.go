@@ -254,7 +254,7 @@ func mostEven(table layout, shards int, present map[uint32]string) (squares, cha
 			for _, n := range load {
 				sum += n * n
 			}
-			if sum < squares || sum == squares && changed < changes {
+			if sum < squares || (sum == squares && changed < changes) {
 				squares, changes = sum, changed
 			}
 			return
@@ -286,7 +286,9 @@ func TestLeadersAreTheMostEvenWithTheFewestTransfers(t *testing.T) {
 			}
 		}
 		leaders := spreadLeaders(table, present)
-		load, squares, changes := make(map[string]int), 0, 0
+		load := make(map[string]int)
+		squares := 0
+		changes := 0
 		for s, at := range table {
 			if !slices.Contains(at, leaders[s]) {
 				t.Fatalf("shard %d on %v is led by %q", s, at, leaders[s])
@@ -367,7 +369,7 @@ func TestRefillKeepsExistingReplicas(t *testing.T) {
 			short := len(at) < 3
 			for i, n := range at {
 				load[n]++
-				if !slices.Contains(was, n) && !slices.Contains(fresh, n) || n == gone || slices.Contains(at[:i], n) {
+				if (!slices.Contains(was, n) && !slices.Contains(fresh, n)) || n == gone || slices.Contains(at[:i], n) {
 					t.Fatalf("shard %d: %v -> %v, %s gone, %v fresh", s, was, at, gone, fresh)
 				}
 			}

@@ -26,7 +26,8 @@ func NewPlan(t *Table, v View, goal Goal) (*Begin, Outcome) {
 	}
 
 	after := *t
-	after.Shards, after.PrimarySite = shards, t.primaryAfter(goal)
+	after.Shards = shards
+	after.PrimarySite = t.primaryAfter(goal)
 	after.Changes = []Change{{Goal: goal, State: Running, Before: t.Shards}}
 	work := Remaining(&after, v)
 	if len(work.Unseen) > 0 {
@@ -70,7 +71,8 @@ func (t *Table) place(v *View, goal Goal) ([]Placement, Outcome) {
 	if goal.Kind == Rebuilding {
 		shards[goal.Shard].On(goal.Node).Number = 0
 	} else {
-		target, standby := t.layoutOn(v, nodes, goal), t.layoutOn(v, standbys, goal)
+		target := t.layoutOn(v, nodes, goal)
+		standby := t.layoutOn(v, standbys, goal)
 		for _, p := range t.Shards[1:] {
 			if len(target[p.ID]) == 0 { // Every node is unreachable.
 				return nil, refuse(Unreachable, Detail{Node: nodes[0]})
@@ -124,7 +126,8 @@ func (t *Table) layout() layout {
 // layoutOn spreads the data shards evenly over the nodes of one site. It only replaces the missing
 // replicas in a switch, or if it would otherwise put a new replica on an unreachable node.
 func (t *Table) layoutOn(v *View, nodes []string, goal Goal) layout {
-	current, z := t.layout(), t.zonesOf(nodes)
+	current := t.layout()
+	z := t.zonesOf(nodes)
 	refilled := refill(current, nodes, v.reachableOf(nodes), ReplicationFactor, z)
 	if goal.Kind == Switching {
 		return refilled
@@ -163,7 +166,8 @@ func (p *Placement) pickVoters(v *View, z zones, nodes []string, maxVoters int) 
 // primary nodes vote. New replicas have number 0.
 func (p *Placement) movedTo(v *View, z zones, primary, standby []string, maxVoters int) Placement {
 	voters := p.pickVoters(v, z, primary, maxVoters)
-	out, group := Placement{ID: p.ID}, v.Group(p.ID)
+	out := Placement{ID: p.ID}
+	group := v.Group(p.ID)
 	for _, node := range slices.Sorted(slices.Values(slices.Concat(primary, standby))) {
 		r := Replica{Node: node, Role: Learner}
 		if slices.Contains(voters, node) {
@@ -202,7 +206,8 @@ func NewAbort(t *Table, v View, id ChangeID, reason string) (*Abort, Outcome) {
 		}
 		kept := Placement{ID: g.Shard}
 		for _, m := range g.Members {
-			before, after := change.Before[g.Shard].RoleOf(m.Node, m.Number), desired.RoleOf(m.Node, m.Number)
+			before := change.Before[g.Shard].RoleOf(m.Node, m.Number)
+			after := desired.RoleOf(m.Node, m.Number)
 			known := before != 0 || after != 0
 			if known && (m.Role == Voter || g.Shard == 0 || before == Learner || after == Learner) {
 				kept.Replicas = append(kept.Replicas, Replica{m.Node, m.Number, m.Role})

@@ -14,7 +14,9 @@ func (w *world) settle() int {
 	for looks := 1; ; looks++ {
 		w.heal()
 		v := w.view()
-		d.cluster, d.events, d.moved = w.state.Table(), w.events, w.moved
+		d.cluster = w.state.Table()
+		d.events = w.events
+		d.moved = w.moved
 		d.left = Remaining(d.cluster, v)
 		d.todo = d.left.Next()
 		if d.cluster.ActiveChange() == nil && d.left.Done() {
@@ -75,7 +77,7 @@ func (w *world) checkSettled(spread bool) {
 		for _, m := range g.Members {
 			replicas[m.Node]++
 		}
-		if n, v := len(g.Members), len(g.Voters()); n != min(ReplicationFactor, len(c.Nodes)) || n == 3 && v != 3 {
+		if n, v := len(g.Members), len(g.Voters()); n != min(ReplicationFactor, len(c.Nodes)) || (n == 3 && v != 3) {
 			w.t.Fatalf("shard %d has %+v on %d nodes", g.Shard, g.Members, len(c.Nodes))
 		}
 	}

@@ -190,7 +190,9 @@ func sequence(t *rapid.T, n int) (entries [][]byte, commands []Command, clocks [
 			t.Fatalf("%+v: %v", c, err)
 		}
 		w.sent = append(w.sent, c)
-		entries, commands, clocks = append(entries, data), append(commands, c), append(clocks, w.clock)
+		entries = append(entries, data)
+		commands = append(commands, c)
+		clocks = append(clocks, w.clock)
 	}
 	return entries, commands, clocks
 }
@@ -205,7 +207,7 @@ func compareWithOracle(t *rapid.T, s *State, o *oracle) {
 		t.Fatalf("nodes %v, %v; oracle %v, %v", c.Nodes, c.Retired, o.nodes, o.retired)
 	}
 	for i, n := range c.Nodes {
-		if o.nodes[n.ID] != n || i > 0 && c.Nodes[i-1].ID >= n.ID || n.Level < c.Level {
+		if o.nodes[n.ID] != n || (i > 0 && c.Nodes[i-1].ID >= n.ID) || n.Level < c.Level {
 			t.Fatalf("node %+v, oracle %+v", n, o.nodes[n.ID])
 		}
 	}
@@ -228,7 +230,9 @@ func compareWithOracle(t *rapid.T, s *State, o *oracle) {
 	}
 	for i := range kept {
 		a, b := c.Changes[i], kept[i]
-		a.Began, a.Ended, a.Before = 0, 0, nil
+		a.Began = 0
+		a.Ended = 0
+		a.Before = nil
 		if !reflect.DeepEqual(a, b) {
 			t.Fatalf("change %+v\noracle %+v", a, b)
 		}
@@ -307,7 +311,7 @@ func TestDuplicatesChangeNothing(t *testing.T) {
 			switch again.Code {
 			case KeyReused, DeadlineExceeded, Overloaded:
 			default:
-				if remembers := s.recall(commands[i].Head()) != nil; remembers && again != first || err != nil {
+				if remembers := s.recall(commands[i].Head()) != nil; (remembers && again != first) || err != nil {
 					t.Fatalf("entry %d at %d: %+v, then %+v, %v", i, clocks[i], first, again, err)
 				}
 			}

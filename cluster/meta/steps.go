@@ -27,7 +27,8 @@ func Remaining(t *Table, v View) Work {
 		if steps, after := p.simulate(g, &want); want.ID == 0 {
 			metaSteps = steps
 		} else {
-			dataSteps, final = append(dataSteps, steps...), append(final, after)
+			dataSteps = append(dataSteps, steps...)
+			final = append(final, after)
 		}
 	}
 
@@ -157,10 +158,9 @@ func (p *planner) nextStep(g *Configuration, want *Placement) Step {
 		}
 	}
 	// All learners catch up before the first promotion, so a group does not stay at two voters.
-	// A change never waits for a standby, because it would block repairs meanwhile.
 	for _, r := range want.Replicas {
 		behind := slices.Contains(g.Members, Member{Node: r.Node, Number: r.Number, Role: Learner, CaughtUp: false})
-		if behind && (r.Role == Voter || p.isNew(g.Shard, r) && !p.table.IsStandby(r.Node)) {
+		if behind && p.awaitsCatchUp(g.Shard, r) {
 			return Step{CatchUp, g.Shard, r.Node, r.Number}
 		}
 	}
@@ -184,6 +184,15 @@ func (p *planner) nextStep(g *Configuration, want *Placement) Step {
 // a group: every other Raft ID has been used before (R22).
 func (p *planner) isNew(shard uint32, r Replica) bool {
 	return p.change != nil && p.change.Before[shard].RoleOf(r.Node, r.Number) == 0
+}
+
+// awaitsCatchUp reports whether the plan waits until r has caught up. A change never waits for a
+// standby, because it would block repairs meanwhile.
+func (p *planner) awaitsCatchUp(shard uint32, r Replica) bool {
+	if r.Role == Voter {
+		return true
+	}
+	return p.isNew(shard, r) && !p.table.IsStandby(r.Node)
 }
 
 func (p *planner) removalCost(g *Configuration, m Member) int {
@@ -216,7 +225,8 @@ func (p *planner) shrink(g *Configuration, want *Placement, m Member) Step {
 }
 
 func (p *planner) wait(g *Configuration, s Step) Wait {
-	reachable, after := p.view.Reaches(s.Node), g.after(s)
+	reachable := p.view.Reaches(s.Node)
+	after := g.after(s)
 	addsStandby := s.Kind == AddLearner && p.table.IsStandby(s.Node)
 	switch {
 	case s.Kind == CatchUp && reachable:
@@ -259,10 +269,12 @@ func (p *planner) repairs(g *Configuration, want *Placement) []Goal {
 }
 
 func (p *planner) finalLeaders() map[uint32]string {
-	candidates, current := make(layout), make(map[uint32]string)
+	candidates := make(layout)
+	current := make(map[uint32]string)
 	for _, want := range p.table.Shards {
 		if g := p.view.Group(want.ID); g != nil && want.ID != 0 {
-			candidates[want.ID], current[want.ID] = p.view.reachableOf(want.Nodes(Voter)), g.Leader
+			candidates[want.ID] = p.view.reachableOf(want.Nodes(Voter))
+			current[want.ID] = g.Leader
 		}
 	}
 	return spreadLeaders(candidates, current)
@@ -270,10 +282,12 @@ func (p *planner) finalLeaders() map[uint32]string {
 
 // balanceLeaders returns the transfers that spread the leaders over the reachable voters.
 func (p *planner) balanceLeaders(groups []*Configuration) []PendingStep {
-	candidates, current := make(layout), make(map[uint32]string)
+	candidates := make(layout)
+	current := make(map[uint32]string)
 	for _, g := range groups {
 		if g.Leader != "" {
-			candidates[g.Shard], current[g.Shard] = p.view.reachableOf(g.Voters()), g.Leader
+			candidates[g.Shard] = p.view.reachableOf(g.Voters())
+			current[g.Shard] = g.Leader
 		}
 	}
 	leaders := spreadLeaders(candidates, current)

@@ -316,7 +316,9 @@ type Settings struct {
 
 // ForShard returns a shard's settings with the cluster's values.
 func (s Settings) ForShard(shard stock.Settings) stock.Settings {
-	shard.RetentionMS, shard.SoldRetentionMS, shard.MaxOpenOrders = s.RetentionMS, s.SoldRetentionMS, s.MaxOpenOrders
+	shard.RetentionMS = s.RetentionMS
+	shard.SoldRetentionMS = s.SoldRetentionMS
+	shard.MaxOpenOrders = s.MaxOpenOrders
 	return shard
 }
 

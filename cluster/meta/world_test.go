@@ -229,7 +229,9 @@ func (d *reconciler) observe(w *world) {
 		// unseen groups
 		v.Groups = slices.Delete(v.Groups, 0, 1+w.roll(len(v.Groups)-1))
 	}
-	d.cluster, d.events, d.moved = w.state.Table(), w.events, w.moved
+	d.cluster = w.state.Table()
+	d.events = w.events
+	d.moved = w.moved
 	d.left = Remaining(d.cluster, v)
 	d.todo = d.left.Next()
 	seen := map[uint32]bool{}

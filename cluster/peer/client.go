@@ -194,7 +194,8 @@ func (c *client) acquire(ctx context.Context) (*clientConn, error) {
 	defer c.mu.Unlock()
 	for c.closed == nil {
 		conn, load := c.leastLoadedLocked()
-		needed := conn == nil || 2*load >= cfg.maxInFlight && len(c.conns) < cfg.maxClientConns
+		shouldGrow := 2*load >= cfg.maxInFlight && len(c.conns) < cfg.maxClientConns
+		needed := conn == nil || shouldGrow
 		if needed && c.dialing == nil && !time.Now().Before(c.nextDial) {
 			if !c.port.spawn(c.connect) {
 				return nil, ErrClosed
@@ -231,7 +232,8 @@ func (c *client) leastLoadedLocked() (best *clientConn, load int) {
 	c.conns = slices.DeleteFunc(c.conns, func(conn *clientConn) bool {
 		n, dead := conn.load()
 		if !dead && (best == nil || n < load) {
-			best, load = conn, n
+			best = conn
+			load = n
 		}
 		return dead
 	})
@@ -253,7 +255,8 @@ func (c *client) connect() {
 		_ = raw.Close()
 		return
 	}
-	conn, start := newClientConn(raw), time.Now()
+	conn := newClientConn(raw)
+	start := time.Now()
 	c.conns = append(c.conns, conn)
 	c.mu.Unlock()
 	conn.run()
@@ -269,7 +272,8 @@ func (c *client) connect() {
 
 func (c *client) backOffLocked(cause error) {
 	c.backoff = min(max(2*c.backoff, minRedialDelay), maxRedialDelay)
-	c.dialErr, c.nextDial = cause, time.Now().Add(c.backoff)
+	c.dialErr = cause
+	c.nextDial = time.Now().Add(c.backoff)
 	c.port.metrics.dialsFailed.Inc()
 }
 

@@ -85,11 +85,15 @@ func TestRequestCarriesSenderCallerAndTimeout(t *testing.T) {
 	})
 }
 
+func smallLimits(c *Config) {
+	c.maxFrameBytes = 64 << 10
+	c.maxServingBytes = 1 << 20
+	c.maxInFlight = 2
+	c.maxClientConns = 1
+}
+
 // Rule R18 depends on the difference between not executed and unknown.
 func TestCallErrorsSeparateNotExecutedFromUnknown(t *testing.T) {
-	small := func(c *Config) {
-		c.maxFrameBytes, c.maxServingBytes, c.maxInFlight, c.maxClientConns = 64<<10, 1<<20, 2, 1
-	}
 	for _, row := range []struct {
 		name     string
 		callPeer func(t *testing.T, a, b *Port) error
@@ -142,7 +146,7 @@ func TestCallErrorsSeparateNotExecutedFromUnknown(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				a, b, _ := pairOfPeers(t, small)
+				a, b, _ := pairOfPeers(t, smallLimits)
 				serveAll(b)
 				err := row.callPeer(t, a, b)
 				if !errors.Is(err, row.want) || !strings.Contains(err.Error(), row.text) {
@@ -218,7 +222,7 @@ func TestPartialWriteReportsUnsentRequests(t *testing.T) {
 			for i, call := range calls {
 				<-call.done
 				_, executed := seen.Load(fmt.Sprint(i))
-				if begun := at > i*encoded; errors.Is(call.err, ErrNotSent) == begun || call.err != nil && errors.Is(call.err, ErrMaybeSent) != begun {
+				if begun := at > i*encoded; errors.Is(call.err, ErrNotSent) == begun || (call.err != nil && errors.Is(call.err, ErrMaybeSent) != begun) {
 					t.Errorf("cut at %d, request %d: %v", at, i, call.err)
 				}
 				if executed && errors.Is(call.err, ErrNotSent) {
@@ -435,7 +439,11 @@ func TestServerEnforcesRequestLimits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := peertest.NewNetwork()
 		a := testPort(t, n, "a", func(c *Config) { c.maxClientConns = 1 })
-		b := testPort(t, n, "b", func(c *Config) { c.maxInFlight, c.maxFrameBytes, c.maxServingBytes = 8, 1<<10, 2<<10 })
+		b := testPort(t, n, "b", func(c *Config) {
+			c.maxInFlight = 8
+			c.maxFrameBytes = 1 << 10
+			c.maxServingBytes = 2 << 10
+		})
 		hold, held := serveAll(b)
 		results := make(chan error, 20)
 		begin := func(count, size int) {

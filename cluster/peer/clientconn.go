@@ -100,7 +100,8 @@ func (c *clientConn) wakeWriter() {
 // finishLocked completes a pending call.
 func (c *clientConn) finishLocked(call *rpcCall, body []byte, err error) {
 	delete(c.pending, call.id)
-	call.body, call.err = body, err
+	call.body = body
+	call.err = err
 	close(call.done)
 	if c.retired && len(c.pending) == 0 {
 		c.killLocked(errMoved)
@@ -147,7 +148,8 @@ func (c *clientConn) killLocked(cause error) {
 	for _, call := range c.pending {
 		c.failLocked(call, cause)
 	}
-	c.unsent, c.cancels = nil, nil
+	c.unsent = nil
+	c.cancels = nil
 }
 
 func (c *clientConn) retire() {
@@ -205,7 +207,8 @@ func (c *clientConn) appendBatch(buf []byte) (_ []byte, batch []*rpcCall) {
 	c.cancels = c.cancels[:0]
 	for len(c.unsent) > 0 && len(buf) < writeBatchBytes {
 		call := c.unsent[0]
-		c.unsent[0], c.unsent = nil, c.unsent[1:]
+		c.unsent[0] = nil
+		c.unsent = c.unsent[1:]
 		if c.pending[call.id] == nil {
 			continue // abandoned
 		}
@@ -217,7 +220,8 @@ func (c *clientConn) appendBatch(buf []byte) (_ []byte, batch []*rpcCall) {
 			c.failLocked(call, context.DeadlineExceeded)
 			continue
 		}
-		call.sent, call.offset = true, len(buf)
+		call.sent = true
+		call.offset = len(buf)
 		batch = append(batch, call)
 		r := call.request
 		buf = (&frame{

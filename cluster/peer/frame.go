@@ -110,7 +110,8 @@ func (r *frameReader) readHeader() (f frame, size int, err error) {
 		timeout: time.Duration(binary.LittleEndian.Uint32(r.head[20:])) * time.Microsecond,
 	}
 	attempt := binary.LittleEndian.Uint16(r.head[24:])
-	f.attempt, f.admin = attempt&maxAttempt, attempt&adminBit != 0
+	f.attempt = attempt & maxAttempt
+	f.admin = attempt&adminBit != 0
 	return f, int(length) - minFrameLength, nil
 }
 
@@ -138,7 +139,8 @@ func (r *frameReader) readBody(f *frame, size int) error {
 	case callerLen > maxCallerBytes || callerLen > len(b):
 		return fmt.Errorf("%w: a caller of %d bytes", errFrame, callerLen)
 	}
-	f.caller, f.body = string(b[:callerLen]), b[callerLen:]
+	f.caller = string(b[:callerLen])
+	f.body = b[callerLen:]
 	return nil
 }
 

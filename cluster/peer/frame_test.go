@@ -60,7 +60,7 @@ func TestEveryFlippedBitOfAFrameIsNoticed(t *testing.T) {
 		}
 	}
 	for n := range len(good) {
-		if frames, err := readFrames(good[:n], 1<<20); len(frames) != 0 || err == nil || err == io.EOF && n > 0 && n >= frameHeaderBytes {
+		if frames, err := readFrames(good[:n], 1<<20); len(frames) != 0 || err == nil || (err == io.EOF && n > 0 && n >= frameHeaderBytes) {
 			t.Errorf("%d bytes: %+v, %v", n, frames, err)
 		}
 	}

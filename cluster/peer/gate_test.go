@@ -46,7 +46,7 @@ func TestRaftGetsOnlyConnectionsThatPassBothGates(t *testing.T) {
 			to := testStream(t, testPort(t, n, "b", withGate(c.acceptor)), 1)
 			_, err := from.Dial("b", time.Second)
 			pass(2 * handshakeTimeout)
-			if len(to.incoming) != c.want || c.acceptor != "original" && !errors.Is(err, ErrNotReady) {
+			if len(to.incoming) != c.want || (c.acceptor != "original" && !errors.Is(err, ErrNotReady)) {
 				t.Errorf("%.10s to %s: Raft got %d connections, want %d; dial: %v", c.dialer, c.acceptor, len(to.incoming), c.want, err)
 			}
 		})

@@ -239,7 +239,8 @@ func (p *Port) handshake(raw net.Conn) {
 	}
 	if v <= lastSent {
 		if _, writeErr := conn.Write(appendReply(nil, v, p.cfg.NodeID)); writeErr != nil {
-			v, err = verdictIncomplete, writeErr
+			v = verdictIncomplete
+			err = writeErr
 		}
 	}
 	if p.endHandshake(raw) {
@@ -321,7 +322,8 @@ func (c *Config) sendHello(raw net.Conn, want string, key streamKey) (conn net.C
 		if err := secure.Handshake(); err != nil {
 			return nil, "", err
 		}
-		conn, leaf = secure, secure.ConnectionState().PeerCertificates[0]
+		conn = secure
+		leaf = secure.ConnectionState().PeerCertificates[0]
 	}
 	// Read while writing: a TLS 1.3 server may send an alert now and never read the hello.
 	written := make(chan error, 1)
@@ -364,14 +366,24 @@ var (
 
 // Is matches ErrRefused and, depending on the reason, ErrRemoved or ErrNotReady.
 func (e *dialRefused) Is(target error) bool {
-	return target == ErrRefused || target == ErrRemoved && e.verdict == verdictRemoved ||
-		target == ErrNotReady && (e.verdict == verdictStream || e.verdict == verdictNotMember)
+	switch target {
+	case ErrRefused:
+		return true
+	case ErrRemoved:
+		return e.verdict == verdictRemoved
+	case ErrNotReady:
+		return e.verdict == verdictStream || e.verdict == verdictNotMember
+	}
+	return false
 }
 
 // drain briefly reads from a rejected client. Closing with unread data would reset the connection,
 // and the client could miss the TLS alert.
 func drain(conn net.Conn) {
-	const timeout, maxBytes = 200 * time.Millisecond, 16 << 10
+	const (
+		timeout  = 200 * time.Millisecond
+		maxBytes = 16 << 10
+	)
 	_ = conn.SetDeadline(time.Now().Add(timeout))
 	if half, ok := conn.(*net.TCPConn); ok {
 		_ = half.CloseWrite()

@@ -367,7 +367,9 @@ func TestExpiredCertificateIsExplainedOverTCP(t *testing.T) {
 	}
 	n, log := peertest.NewNetwork(), &logBuffer{}
 	b := testPort(t, n, "b", func(c *Config) {
-		c.Listener, c.Identity, c.Logger = listener, ids[1], slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelWarn}))
+		c.Listener = listener
+		c.Identity = ids[1]
+		c.Logger = slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	})
 	testStream(t, b, 1)
 	a := testPort(t, n, "a", func(c *Config) { c.Dial, c.Identity = nil, ids[0] })

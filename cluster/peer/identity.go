@@ -169,7 +169,8 @@ func deriveCA(token []byte) (tls.Certificate, error) {
 	}
 	key := ed25519.NewKeyFromSeed(seed)
 	fingerprint := sha256.Sum256(key.Public().(ed25519.PublicKey))
-	from, until := time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC), time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC)
+	from := time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)
+	until := time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC)
 	return issue(caTemplate(fmt.Sprintf("holdfast join token %x", fingerprint[:4]), from, until), key, nil)
 }
 
@@ -177,7 +178,8 @@ func deriveCA(token []byte) (tls.Certificate, error) {
 func (id *Identity) ServerConfig() *tls.Config {
 	c := id.current.Load()
 	cfg := c.tlsConfig(x509.ExtKeyUsageClientAuth, "")
-	cfg.ClientAuth, cfg.ClientCAs = tls.RequireAnyClientCert, c.roots
+	cfg.ClientAuth = tls.RequireAnyClientCert
+	cfg.ClientCAs = c.roots
 	cfg.Certificates = []tls.Certificate{c.pair}
 	return cfg
 }
@@ -201,7 +203,9 @@ func (c *credentials) tlsConfig(usage x509.ExtKeyUsage, want string) *tls.Config
 			if err := verify(s.PeerCertificates, c.roots, usage); err != nil {
 				return err
 			}
-			if leaf := s.PeerCertificates[0]; len(certNodes(leaf)) == 0 || want != "" && !certNames(leaf, want) {
+			leaf := s.PeerCertificates[0]
+			otherNode := want != "" && !certNames(leaf, want)
+			if len(certNodes(leaf)) == 0 || otherNode {
 				return fmt.Errorf("%w: expected %s, got a certificate %s",
 					ErrWrongNode, cmp.Or(want, "any node"), describeCert(leaf))
 			}
@@ -219,7 +223,8 @@ func verify(chain []*x509.Certificate, roots *x509.CertPool, usage x509.ExtKeyUs
 	for _, c := range chain[1:] {
 		opts.Intermediates.AddCert(c)
 	}
-	leaf, hint := chain[0], ""
+	leaf := chain[0]
+	hint := ""
 	_, err := leaf.Verify(opts)
 	switch {
 	case err == nil:

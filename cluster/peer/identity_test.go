@@ -89,7 +89,7 @@ func TestOnlyNodesOfSameCAConnect(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			serverErr, clientErr := tlsHandshake(row.server.ServerConfig(), row.client.ClientConfig(row.want))
 			for who, got := range map[string]error{row.serverText: serverErr, row.clientText: clientErr} {
-				if (got == nil) != (who == "") || got != nil && !strings.Contains(got.Error(), who) && !errors.Is(got, io.ErrClosedPipe) {
+				if (got == nil) != (who == "") || (got != nil && !strings.Contains(got.Error(), who) && !errors.Is(got, io.ErrClosedPipe)) {
 					t.Errorf("server: %v; client: %v", serverErr, clientErr)
 				}
 			}
@@ -299,7 +299,10 @@ func TestJoinTokensAuthenticateAndRotate(t *testing.T) {
 	trusts := func(a, b *Identity) bool {
 		return verify([]*x509.Certificate{b.current.Load().pair.Leaf}, a.current.Load().roots, x509.ExtKeyUsageClientAuth) == nil
 	}
-	a, b, both, other := identity("a", old), identity("b", old+"\n"), identity("c", next+"\n"+old+"\n"), identity("d", next)
+	a := identity("a", old)
+	b := identity("b", old+"\n")
+	both := identity("c", next+"\n"+old+"\n")
+	other := identity("d", next)
 	for name, ok := range map[string]bool{
 		"one token":              trusts(a, b) && trusts(b, a),
 		"another token":          !trusts(a, other) && !trusts(other, a),

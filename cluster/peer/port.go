@@ -194,7 +194,8 @@ func (p *Port) startHandshake(conn net.Conn) {
 // firstOfBusiestHost returns the index of the first connection among those whose remote host has
 // the most connections.
 func firstOfBusiestHost(conns []net.Conn) int {
-	hosts, counts := make([]netip.Addr, len(conns)), make(map[netip.Addr]int)
+	hosts := make([]netip.Addr, len(conns))
+	counts := make(map[netip.Addr]int)
 	for i, conn := range conns {
 		remote, _ := conn.RemoteAddr().(*net.TCPAddr)
 		hosts[i] = remote.AddrPort().Addr()
@@ -328,7 +329,8 @@ func (p *Port) reportIdentity() {
 	if id == nil {
 		return
 	}
-	expiry, logger := id.NotAfter().UTC(), p.cfg.Logger.With("file", id.Path())
+	expiry := id.NotAfter().UTC()
+	logger := p.cfg.Logger.With("file", id.Path())
 	p.metrics.certExpiry.Set(float64(expiry.Unix()))
 	logger.Info("peer certificate loaded", "node", id.node, "not_after", expiry)
 	if id.Exposed() {

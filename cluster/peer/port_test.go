@@ -68,7 +68,9 @@ func TestStreamsReachTheShardTheyName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := peertest.NewNetwork()
 		a, b := testPort(t, n, "a"), testPort(t, n, "b")
-		from, to, other := testStream(t, a, 7), testStream(t, b, 7), testStream(t, b, 8)
+		from := testStream(t, a, 7)
+		to := testStream(t, b, 7)
+		other := testStream(t, b, 8)
 		conn, err := from.Dial("b", time.Second)
 		if err != nil {
 			t.Fatal(err)
@@ -110,7 +112,10 @@ func TestInvalidHandshakesAreDroppedAndCounted(t *testing.T) {
 	garbage[0] = 'X'
 	good := hello{key: streamKey{kind: streamRaft, shard: 1}, cluster: testCluster, node: "a"}
 	with := func(change func(b []byte) []byte) []byte { return change(good.append(nil)) }
-	foreign, unknown, rpc, nameless := good, good, good, good
+	foreign := good
+	unknown := good
+	rpc := good
+	nameless := good
 	foreign.cluster[0]++
 	unknown.key.shard = 99
 	rpc.key = streamKey{kind: 9}

@@ -30,7 +30,9 @@ func replacedByDialedNode(t *testing.T) {
 			cfg.Identity, cfg.Replaces = c.server, func(id [16]byte) bool { return id == [16]byte{7} }
 		})
 		old := testPort(t, n, "old", func(cfg *Config) {
-			cfg.Identity, cfg.ClusterID, cfg.OnReplaced = c.client, [16]byte{c.cluster}, func(by string) { got = by }
+			cfg.Identity = c.client
+			cfg.ClusterID = [16]byte{c.cluster}
+			cfg.OnReplaced = func(by string) { got = by }
 		})
 		_, err := old.Call(t.Context(), c.dials, "new", Request{Kind: kindEcho})
 		if !isNotExecuted(err) || got != c.want {

@@ -39,16 +39,19 @@ func (p *Port) invoke(ctx context.Context, h Handler, from string, f *frame) (st
 		if v := recover(); v != nil {
 			p.cfg.Logger.Error("peer request handler panicked",
 				"kind", f.kind, "from", from, "panic", fmt.Sprint(v), "stack", string(debug.Stack()))
-			status, body = statusFailed, []byte("the handler panicked")
+			status = statusFailed
+			body = []byte("the handler panicked")
 		}
 	}()
 	body, err := h(ctx, Request{
 		Kind: Kind(f.kind), From: from, Caller: f.caller, Admin: f.admin, Attempt: f.attempt, Body: f.body,
 	})
 	if errors.Is(err, stock.ErrNotExecuted) {
-		status, body = statusNotExecuted, []byte(err.Error())
+		status = statusNotExecuted
+		body = []byte(err.Error())
 	} else if err != nil {
-		status, body = statusFailed, []byte(err.Error())
+		status = statusFailed
+		body = []byte(err.Error())
 	}
 	if size := int64(minFrameLength + len(body)); size > p.cfg.maxFrameBytes {
 		p.metrics.limited.WithLabelValues("rpc_frame_bytes").Inc()
@@ -127,7 +130,8 @@ func (s *serverConn) readFrame(frames *frameReader) error {
 
 // readRequest reserves memory for a request, reads it, and starts its handler or rejects it.
 func (s *serverConn) readRequest(frames *frameReader, f *frame, size int) error {
-	p, reserved := s.port, int64(frameHeaderBytes+size)
+	p := s.port
+	reserved := int64(frameHeaderBytes + size)
 	if p.servingBytes.Add(reserved) > p.cfg.maxServingBytes {
 		p.servingBytes.Add(-reserved)
 		p.metrics.limited.WithLabelValues("rpc_bytes").Inc()
@@ -339,7 +343,8 @@ func OpenBootstrap(cfg Config) (*Port, error) {
 	if !ok {
 		return nil, fmt.Errorf("%w: %T has no SetDeadline", ErrConfig, cfg.Listener)
 	}
-	cfg.Listener, cfg.Registerer = borrowedListener{l}, nil
+	cfg.Listener = borrowedListener{l}
+	cfg.Registerer = nil
 	p := newPort(cfg)
 	p.wg.Go(p.accept)
 	return p, nil

@@ -54,7 +54,8 @@ func (t *ackTracker) record(member raft.ServerID, term, sequence, matched uint64
 		a.accepted = accepted
 	}
 	if sequence > a.sequence {
-		a.sequence, a.at = sequence, time.Now()
+		a.sequence = sequence
+		a.at = time.Now()
 		close(t.changed)
 		t.changed = make(chan struct{})
 	}

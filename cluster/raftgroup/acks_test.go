@@ -80,7 +80,7 @@ func (c *heldConn) pump() {
 func (c *heldConn) Read(b []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for *c.held || len(c.buf) == 0 && c.err == nil {
+	for *c.held || (len(c.buf) == 0 && c.err == nil) {
 		c.cond.Wait()
 	}
 	n := copy(b, c.buf)

@@ -87,7 +87,9 @@ func (f *fleet) start(name, address string, change ...func(*options)) *Host {
 	f.at[address] = name
 	f.mu.Unlock()
 	n.openQuietly(append([]func(*options){func(c *options) {
-		c.NodeID, c.Listener, c.Registerer = name, f.net.Listen(address), prometheus.NewRegistry()
+		c.NodeID = name
+		c.Listener = f.net.Listen(address)
+		c.Registerer = prometheus.NewRegistry()
 		c.Dial = func(_ context.Context, to string, timeout time.Duration) (net.Conn, error) {
 			return f.dial(name, to, timeout)
 		}

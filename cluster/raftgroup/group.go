@@ -191,7 +191,8 @@ func (g *Group) supervise() {
 			delay = rebuildDelay << min(failures, 6)
 			failures++
 		} else {
-			failedIndex, failures = f.index, 0
+			failedIndex = f.index
+			failures = 0
 		}
 		if err := g.rebuild(f.err, repeated, delay); err != nil {
 			g.report("replica stays down", g.setDown(err))

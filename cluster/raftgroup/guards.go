@@ -93,7 +93,9 @@ func (p *prefixTrimmer) trim(req *raft.AppendEntriesRequest) {
 	for len(req.Entries) > 0 && req.Entries[0].Index <= index {
 		req.Entries = req.Entries[1:]
 	}
-	req.PrevLogEntry, req.PrevLogTerm = 0, 0 // skips Raft's check
+	// Without a previous entry, Raft skips its own check.
+	req.PrevLogEntry = 0
+	req.PrevLogTerm = 0
 	// Local entries after this request are not known to match the leader's.
 	req.LeaderCommitIndex = min(req.LeaderCommitIndex, index+uint64(len(req.Entries)))
 }
@@ -113,11 +115,14 @@ const maxInstalls = 3
 
 // countInstall counts an installed or late snapshot.
 func (r *replica) countInstall(index uint64) {
-	c, delivered := &r.installs, r.fsm.delivered.Load()
+	c := &r.installs
+	delivered := r.fsm.delivered.Load()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if index > c.index || delivered != c.delivered {
-		c.index, c.delivered, c.count = max(index, c.index), delivered, 0
+		c.index = max(index, c.index)
+		c.delivered = delivered
+		c.count = 0
 	}
 	c.count++
 	if c.count == maxInstalls {
@@ -157,7 +162,8 @@ func (l *termLimiter) checkRequest(command any) (err error) {
 	if err != nil {
 		return err
 	}
-	if plausible(l.cached, term) || l.cached == 0 && term <= maxFirstTerm {
+	firstTerm := l.cached == 0 && term <= maxFirstTerm
+	if plausible(l.cached, term) || firstTerm {
 		return nil
 	}
 	return l.reject(l.cached, term)

@@ -58,7 +58,7 @@ func TestOnlyLateSnapshotsAreDropped(t *testing.T) {
 				var resp raft.InstallSnapshotResponse
 				state := make([]byte, 300<<10)
 				err := client.InstallSnapshot("b", "b", snapshotRequestAt(row.index, row.term, row.from, len(state)), &resp, bytes.NewReader(state))
-				if err != nil || resp.Success != row.success || row.late && resp.Term != 5 {
+				if err != nil || resp.Success != row.success || (row.late && resp.Term != 5) {
 					t.Errorf("%+v, %v", resp, err)
 				}
 				synctest.Wait()
@@ -164,7 +164,9 @@ func (f *follower) append(term, prev, commit uint64, entries ...*raft.Log) bool 
 func (f *follower) install(term, index uint64, state []byte) bool {
 	f.t.Helper()
 	req := snapshotRequestAt(index, 1, term, len(state))
-	req.RPCHeader, req.Configuration, req.ConfigurationIndex = f.head, raft.EncodeConfiguration(f.members), 1
+	req.RPCHeader = f.head
+	req.Configuration = raft.EncodeConfiguration(f.members)
+	req.ConfigurationIndex = 1
 	var resp raft.InstallSnapshotResponse
 	if err := f.client.InstallSnapshot("b#1", "b", req, &resp, bytes.NewReader(state)); err != nil {
 		f.t.Fatal(err)

@@ -382,7 +382,9 @@ func (o options) openPort(t testing.TB) Config {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = port.Close() })
-	o.Port, o.Config.Shards, o.Config.Registerer = port, o.Shards, o.Registerer
+	o.Port = port
+	o.Config.Shards = o.Shards
+	o.Config.Registerer = o.Registerer
 	return o.Config
 }
 
@@ -400,7 +402,10 @@ type testNode struct {
 func testPort(t *testing.T, n *peertest.Network, name string, change ...func(*options)) *testNode {
 	t.Helper()
 	o, registry := newRig(t).config(), prometheus.NewRegistry()
-	o.NodeID, o.Listener, o.Dial, o.portConfig.Registerer = name, n.Listen(name), n.Dial, registry
+	o.NodeID = name
+	o.Listener = n.Listen(name)
+	o.Dial = n.Dial
+	o.portConfig.Registerer = registry
 	for _, f := range change {
 		f(&o)
 	}

@@ -53,7 +53,11 @@ func TestOnlyVoterIsElectedWithoutTimeout(t *testing.T) {
 	}
 	start := time.Now()
 	g.open(func(c *options) {
-		c.Shards, c.Listener, c.FS, c.Dir, c.Dial = 4, listener, nil, t.TempDir()+"/a/b", nil
+		c.Shards = 4
+		c.Listener = listener
+		c.FS = nil
+		c.Dir = t.TempDir() + "/a/b"
+		c.Dial = nil
 		c.HeartbeatTimeout = time.Minute // The election must not wait for this.
 	})
 	t.Logf("open to four leaders: %v", time.Since(start))
@@ -71,7 +75,11 @@ func ids(shards []*Group) (list []uint32) {
 func TestReplicasAreOpenedAndRemovedAtRuntime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t)
-		c := g.open(func(c *options) { c.Shards, c.Bootstrap, c.Replicas = 3, true, map[uint32]uint64{0: 1, 2: 1} })
+		c := g.open(func(c *options) {
+			c.Shards = 3
+			c.Bootstrap = true
+			c.Replicas = map[uint32]uint64{0: 1, 2: 1}
+		})
 		defer g.close()
 		if got := ids(c.Groups()); !slices.Equal(got, []uint32{2}) || c.Group(0) == nil || c.Group(0).Number() != 1 || c.Group(1) != nil {
 			t.Fatalf("open: %v", got)
@@ -209,7 +217,11 @@ func TestACrashInAnOpeningLeavesAReplicaThatOpens(t *testing.T) {
 
 func crashInOpening(t *testing.T, step int, keep bool) (done bool) {
 	g := newRig(t)
-	usual := func(c *options) { c.FS, c.Bootstrap, c.Replicas = g.fs, true, map[uint32]uint64{0: 1} }
+	usual := func(c *options) {
+		c.FS = g.fs
+		c.Bootstrap = true
+		c.Replicas = map[uint32]uint64{0: 1}
+	}
 	c := g.openQuietly(usual)
 	g.fs.mu.Lock()
 	g.fs.failAt = g.fs.steps + step
@@ -399,7 +411,11 @@ func TestRemovalResetsRealLog(t *testing.T) {
 		t.Fatal(err)
 	}
 	c = g.openQuietly(func(c *options) {
-		c.Shards, c.Listener, c.Dial, c.FS, c.Dir = 4, listener, nil, nil, filepath.Join(g.dir, "snapshots")
+		c.Shards = 4
+		c.Listener = listener
+		c.Dial = nil
+		c.FS = nil
+		c.Dir = filepath.Join(g.dir, "snapshots")
 		c.Log, c.Replicas = func(shard uint32) Log { return log.Group(shard) }, map[uint32]uint64{0: 2, 3: 2}
 	})
 	defer g.close()

@@ -84,7 +84,8 @@ func (w *watcher) poll() {
 	w.checkTransfer()
 	w.checkStalls()
 
-	term, leader := w.raft.CurrentTerm(), w.group.Leader()
+	term := w.raft.CurrentTerm()
+	leader := w.group.Leader()
 	w.metrics.leads.Set(float64(min(w.leading, 1)))
 	w.metrics.term.Set(float64(term))
 	w.metrics.commitIndex.Set(float64(w.raft.CommitIndex()))
@@ -93,7 +94,8 @@ func (w *watcher) poll() {
 		w.metrics.leaders.Inc()
 	}
 	if (term != w.term || leader != w.leader) && w.cfg.OnLeader != nil {
-		w.term, w.leader = term, leader
+		w.term = term
+		w.leader = leader
 		w.cfg.OnLeader(w.group.id)
 	}
 }
@@ -119,7 +121,8 @@ func (w *watcher) checkStalls() {
 	}
 	w.nextStallCheck = now.Add(time.Second)
 	last := w.raft.LastIndex()
-	lagging, stalled := make(map[raft.ServerID]progress), 0
+	lagging := make(map[raft.ServerID]progress)
+	stalled := 0
 	for _, member := range w.members.newest().members {
 		a, recent := w.recentAck(member.ID)
 		if !recent || a.matched >= last || a.installing > 0 {
@@ -190,7 +193,8 @@ func (r *replica) transfer(to *raft.Server) error {
 
 // awaitSuccessor waits for up to an election timeout, because a new leader has no acks yet.
 func (r *replica) awaitSuccessor(ctx context.Context, to string) (*raft.Server, error) {
-	timeout, none := time.After(r.cfg.HeartbeatTimeout), fmt.Errorf("%w: %q", ErrNoSuccessor, to)
+	timeout := time.After(r.cfg.HeartbeatTimeout)
+	none := fmt.Errorf("%w: %q", ErrNoSuccessor, to)
 	for {
 		acked := r.group.acks.next()
 		switch best, eligible := r.successor(to); {
@@ -218,12 +222,16 @@ func (r *replica) awaitSuccessor(ctx context.Context, to string) (*raft.Server, 
 func (r *replica) successor(to string) (best *raft.Server, eligible bool) {
 	var longest uint64
 	for _, voter := range r.members.newest().voters() {
-		if voter.ID == r.self || to != "" && nodeOf(voter.ID) != to {
+		if voter.ID == r.self {
+			continue
+		}
+		if to != "" && nodeOf(voter.ID) != to {
 			continue
 		}
 		eligible = true
 		if a, recent := r.recentAck(voter.ID); recent && (best == nil || a.matched > longest) {
-			best, longest = &voter, a.matched
+			best = &voter
+			longest = a.matched
 		}
 	}
 	return best, eligible
@@ -254,7 +262,8 @@ type transferProbe struct {
 }
 
 func (w *watcher) checkTransfer() {
-	p, now := &w.probe, time.Now()
+	p := &w.probe
+	now := time.Now()
 	if w.leading == 0 || !p.suspect.Load() {
 		p.rejectedSince.Store(nil)
 		return

@@ -121,7 +121,10 @@ func TestTransferWaitsForFirstAcks(t *testing.T) {
 			if err := s.Transfer(t.Context(), to); err != nil {
 				t.Errorf("right after an election, to %q: %v", to, err)
 			}
-			waittest.Until(t, "another leads", func() bool { leader := f.leader(1, abc...).Leader(); return leader == to || to == "" && leader != "b" })
+			waittest.Until(t, "another leads", func() bool {
+				leader := f.leader(1, abc...).Leader()
+				return leader == to || (to == "" && leader != "b")
+			})
 		}
 	})
 }
@@ -228,7 +231,7 @@ func checkTransferred(t *testing.T, f *fleet, outcomes map[string]error) {
 			counts[data]++
 		}
 	}
-	done, refused, unknown := 0, 0, 0
+	var done, refused, unknown int
 	for data, err := range outcomes {
 		switch {
 		case err == nil:
@@ -330,7 +333,9 @@ func TestRepeatedSnapshotRebuildsReplica(t *testing.T) {
 		send := func(index uint64, state ...string) error {
 			cut := cutOf(index, state...)
 			req := snapshotRequestAt(index, 1, 1, len(cut))
-			req.RPCHeader, req.Configuration, req.ConfigurationIndex = head, raft.EncodeConfiguration(members), 1
+			req.RPCHeader = head
+			req.Configuration = raft.EncodeConfiguration(members)
+			req.ConfigurationIndex = 1
 			var resp raft.InstallSnapshotResponse
 			err := leader.InstallSnapshot("n1#2", "n1", req, &resp, bytes.NewReader(cut))
 			if err == nil && !resp.Success {

@@ -283,7 +283,11 @@ func (g *walRig) start(tb testing.TB, change ...func(*options)) *Host {
 		tb.Fatal(err)
 	}
 	return g.open(append([]func(*options){func(c *options) {
-		c.Shards, c.Listener, c.Dial, c.FS, c.Dir = 4, listener, nil, nil, filepath.Join(g.dir, "snapshots")
+		c.Shards = 4
+		c.Listener = listener
+		c.Dial = nil
+		c.FS = nil
+		c.Dir = filepath.Join(g.dir, "snapshots")
 		c.Log = func(shard uint32) Log { return g.log.Group(shard) }
 	}}, change...)...)
 }

@@ -14,7 +14,10 @@ type Position struct{ Term, Last uint64 }
 
 // Covers reports whether a replica at p can have been at earlier before.
 func (p Position) Covers(earlier Position) bool {
-	return p.Term > earlier.Term || p.Term == earlier.Term && p.Last >= earlier.Last
+	if p.Term != earlier.Term {
+		return p.Term > earlier.Term
+	}
+	return p.Last >= earlier.Last
 }
 
 // positionTracker records how far the messages of other replicas prove them to be. A replica stores

@@ -31,7 +31,9 @@ type proposal struct{ done func(error) }
 // entry was committed and passed to the machine, which may only have queued it (R13),
 // stock.ErrNotExecuted if it never entered a log, and stock.ErrUnknown otherwise.
 func (g *Group) Propose(data []byte, done func(err error)) {
-	r, p, err := g.replica.Load(), &proposal{done}, ErrDown
+	r := g.replica.Load()
+	p := &proposal{done}
+	err := ErrDown
 	if r != nil {
 		err = r.admit(p, len(data))
 	}

@@ -32,7 +32,7 @@ func (g *Group) LeadsWith(term uint64, member string) bool {
 
 // isMajority reports whether this replica and the members that agree are a majority of the voters.
 func (r *replica) isMajority(agrees func(raft.ServerID) bool) bool {
-	voters, agreed := 0, 0
+	var voters, agreed int
 	for _, member := range r.raft.GetConfiguration().Configuration().Servers {
 		if member.Suffrage != raft.Voter {
 			continue
@@ -61,7 +61,9 @@ func (g *Group) Commit(term, index uint64) {
 		return
 	}
 	req := *sender
-	req.PrevLogEntry, req.PrevLogTerm, req.LeaderCommitIndex = index, term, index
+	req.PrevLogEntry = index
+	req.PrevLogTerm = term
+	req.LeaderCommitIndex = index
 	select {
 	case r.transport.rpcs <- raft.RPC{Command: &req, RespChan: make(chan raft.RPCResponse, 1)}:
 	default:

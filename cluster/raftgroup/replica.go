@@ -122,7 +122,8 @@ func (r *replica) openState() (err error) {
 
 // start connects the guards and starts Raft.
 func (r *replica) start(machine Machine, stream *peer.Stream) (err error) {
-	g, logger := r.group, newRaftLogger(r.group.logger)
+	g := r.group
+	logger := newRaftLogger(r.group.logger)
 	r.members = &configTracker{store: r.store}
 	r.fsm = &fsm{machine: machine, fail: g.Fail, persisted: r.setTrailingLogs}
 	r.fsm.restored = func() { r.countInstall(r.store.index()) }
@@ -132,7 +133,9 @@ func (r *replica) start(machine Machine, stream *peer.Stream) (err error) {
 	}
 
 	r.transport = newTransport(stream, r.cfg, logger)
-	r.transport.acks, r.transport.positions, r.transport.members = g.acks, &g.positions, r.members
+	r.transport.acks = g.acks
+	r.transport.positions = &g.positions
+	r.transport.members = r.members
 	r.transport.prefix = &prefixTrimmer{snapshot: r.store.position, log: r.log}
 	r.transport.extender = newAppendExtender(r.log, r.cfg.HeartbeatTimeout)
 	r.transport.terms = &termLimiter{

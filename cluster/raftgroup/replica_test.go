@@ -102,7 +102,9 @@ func TestManyCommittedEntriesDoNotBlockTheStart(t *testing.T) {
 // Barrier, AppliedIndex and VerifyLeader promise less than their names suggest (R9, R13).
 // Production code may use them only in two reviewed places.
 func TestMisleadingCallsOfRaftAreNotUsed(t *testing.T) {
-	files, calls, prompts := token.NewFileSet(), 0, 0
+	files := token.NewFileSet()
+	calls := 0
+	prompts := 0
 	names, err := filepath.Glob("*.go")
 	if err != nil {
 		t.Fatal(err)

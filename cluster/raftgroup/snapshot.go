@@ -114,8 +114,10 @@ func (l *lull) snapshotPays(behind int64, newest *snapshot) bool {
 func (r *replica) snapshotLoop() {
 	ticker := time.NewTicker(snapshotPoll)
 	defer ticker.Stop()
-	last, retryAt := time.Now(), time.Time{}
-	replayEnd, applied := r.raft.LastIndex(), uint64(0)
+	last := time.Now()
+	retryAt := time.Time{}
+	replayEnd := r.raft.LastIndex()
+	applied := uint64(0)
 	sale := lull{minBytes: r.cfg.lullSnapshotBytes}
 	for {
 		select {
@@ -138,7 +140,8 @@ func (r *replica) snapshotLoop() {
 				last = now
 			}
 		case done := <-r.snapshotRequests:
-			now, err := time.Now(), r.takeSnapshot()
+			now := time.Now()
+			err := r.takeSnapshot()
 			if err == nil {
 				last = now
 			}
@@ -180,7 +183,8 @@ func (r *replica) setTrailingLogs() {
 	if err != nil || state.last == 0 {
 		return // Raft handles a failed or empty log.
 	}
-	keep, entries := r.store.trailing.Load(), int(state.last-state.first+1)
+	keep := r.store.trailing.Load()
+	entries := int(state.last - state.first + 1)
 	removable := sort.Search(entries, func(i int) bool { return r.log.BytesSince(state.first+uint64(i)) < keep })
 	cfg := r.raft.ReloadableConfig()
 	cfg.TrailingLogs = uint64(entries - removable)

@@ -171,7 +171,9 @@ func TestMissingAndExchangedBlocksAreNoticed(t *testing.T) {
 	if err := put(s, 7, 2, strings.Repeat("a", snapBlockBytes)+strings.Repeat("b", snapBlockBytes)+"c"); err != nil {
 		t.Fatal(err)
 	}
-	path, at, n := filepath.Join(s.dir, snapName(7, 2)), s.latest().blocksAt, int64(snapBlockHeader+snapBlockBytes)
+	path := filepath.Join(s.dir, snapName(7, 2))
+	at := s.latest().blocksAt
+	n := int64(snapBlockHeader + snapBlockBytes)
 	whole := bytes.Clone(fsys.entries[path].content)
 	for what, content := range map[string][]byte{
 		"last gone": append(bytes.Clone(whole[:at+2*n]), whole[len(whole)-snapTrailerBytes:]...),

@@ -99,7 +99,8 @@ func (t *transport) AppendEntries(id raft.ServerID, at raft.ServerAddress,
 	if extends {
 		t.extender.extend(id, req)
 	}
-	sequence, sentAt := t.acks.sent.Add(1), time.Now()
+	sequence := t.acks.sent.Add(1)
+	sentAt := time.Now()
 	err := t.pool.AppendEntries(id, t.useTarget(id, at), req, resp)
 	err = t.checkTerm(checkResponder(err, id, resp), req.Term, &resp.Term)
 	if extends {
@@ -142,7 +143,8 @@ func (t *transport) deferHeartbeat(id raft.ServerID, term uint64) {
 // awaitHeartbeat delays a failed append until the follower responds again. Raft doubles its backoff
 // per failure, up to 10 s, and would leave a returning follower without entries for that long.
 func (t *transport) awaitHeartbeat(id raft.ServerID, term uint64) {
-	mark, timeout := t.acks.sent.Load(), time.After(30*time.Second)
+	mark := t.acks.sent.Load()
+	timeout := time.After(30 * time.Second)
 	for acked := t.acks.next(); !t.acks.ackedAfter(mark, term, id); acked = t.acks.next() {
 		select {
 		case <-acked:

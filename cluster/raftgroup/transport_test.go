@@ -85,7 +85,7 @@ func TestHeartbeatsGoThroughTheConsumer(t *testing.T) {
 				t.Fatal(err)
 			}
 			synctest.Wait()
-			if guarded && (len(fast) != 0 || len(seen) != 1) || !guarded && (len(fast) != 1 || len(seen) != 0) {
+			if (guarded && (len(fast) != 0 || len(seen) != 1)) || (!guarded && (len(fast) != 1 || len(seen) != 0)) {
 				t.Errorf("guarded %v: %d on the fast path, %d through the consumer", guarded, len(fast), len(seen))
 			}
 		})
@@ -166,7 +166,11 @@ func TestRaftMessagesReachOnlyIntendedNode(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		all = append(all, startMember(t, n, name, newMemLog(), newMemFS(), func(c *options) { c.Listener, c.Dial, c.Identity = listener, nil, ids[i] }))
+		all = append(all, startMember(t, n, name, newMemLog(), newMemFS(), func(c *options) {
+			c.Listener = listener
+			c.Dial = nil
+			c.Identity = ids[i]
+		}))
 		address := listener.Addr().String()
 		if name == "c" {
 			address = string(members.Servers[1].Address)

@@ -40,12 +40,17 @@ func HealthyCluster() (meta.Overview, []meta.ShardStatus) {
 // AddStandby adds the node d1 at the site west, with a learner of every shard.
 func AddStandby(o *meta.Overview, shards []meta.ShardStatus) {
 	n := o.Nodes[0]
-	n.ID, n.Site, n.ShardsLed = "d1", "west", 0
-	n.Peer, n.HTTP, n.Admin = "10.1.0.1:8082", "10.1.0.1:8080", "10.1.0.1:8081"
+	n.ID = "d1"
+	n.Site = "west"
+	n.ShardsLed = 0
+	n.Peer = "10.1.0.1:8082"
+	n.HTTP = "10.1.0.1:8080"
+	n.Admin = "10.1.0.1:8081"
 	o.Nodes = append([]meta.NodeStatus{n}, o.Nodes...) // sorted by ID
 	for i, s := range shards {
 		r := s.Replicas[0]
-		r.Node, r.Role = n.ID, meta.Learner
+		r.Node = n.ID
+		r.Role = meta.Learner
 		shards[i].Replicas = append([]meta.ReplicaStatus{r}, s.Replicas...)
 	}
 }
