@@ -19,7 +19,9 @@ func after(d time.Duration) stock.Time { return stock.TimeOf(time.Now().Add(d)) 
 // raffle returns a SKU that is drawn in a minute, and closes in an hour.
 func raffle(sku string, units int64, hot bool) *ledger.Create {
 	c := spec(sku, units, hot)
-	c.Spec.Allocation, c.Spec.LimitPerUser, c.Seed = stock.AllocationRaffle, 1, stock.Hash{1}
+	c.Spec.Allocation = stock.AllocationRaffle
+	c.Spec.LimitPerUser = 1
+	c.Seed = stock.Hash{1}
 	c.Spec.DrawAt, c.Spec.ClosesAt = after(time.Minute), after(time.Hour)
 	return c
 }

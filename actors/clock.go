@@ -66,7 +66,8 @@ func (a *alarmClock) set(c *clock, at stock.Time, ok bool, box *mailbox) {
 	a.stop()
 	if ok {
 		after := time.Duration(at-c.now()) * time.Millisecond
-		a.at, a.timer = at, time.AfterFunc(max(after, time.Millisecond), func() { box.PostUserMessage(&wake{}) })
+		a.at = at
+		a.timer = time.AfterFunc(max(after, time.Millisecond), func() { box.PostUserMessage(&wake{}) })
 	}
 }
 
@@ -116,7 +117,8 @@ func (g *termGate) lead(term uint64) {
 
 func (g *termGate) beginLocked(term uint64) {
 	g.cancel()
-	g.term, g.agreed = term, 0
+	g.term = term
+	g.agreed = 0
 	notify(g.wake)
 }
 
@@ -238,7 +240,10 @@ func (g *termGate) checkClocks(ctx context.Context, term uint64) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.term == term {
-		g.term, g.agreed, g.at, g.wall = 0, term, at, at.Round(0)
+		g.term = 0
+		g.agreed = term
+		g.at = at
+		g.wall = at.Round(0)
 		g.r.send(&clocksAgreed{term})
 	}
 	return nil

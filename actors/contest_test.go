@@ -98,7 +98,9 @@ func (g *contest) elect(m *member) {
 func (g *contest) notifyDeposed(m *member) {
 	g.mu.Lock()
 	was, stuck := m.believes, m.stuck
-	m.believes, m.stuck, m.cut = 0, nil, false
+	m.believes = 0
+	m.stuck = nil
+	m.cut = false
 	g.mu.Unlock()
 	if was != 0 {
 		m.replica.Follow(was)
@@ -392,7 +394,10 @@ func TestDeposedLeaderReturnsNoStaleReply(t *testing.T) {
 			if len(b.wrong) > 0 {
 				t.Errorf("seed %d: %q", *from+i, b.wrong)
 			}
-			asked, withdrawn, refused, read = asked+b.asked, withdrawn+b.withdrawn, refused+b.refused, read+b.read
+			asked += b.asked
+			withdrawn += b.withdrawn
+			refused += b.refused
+			read += b.read
 			if lied := history(t, *from+i, hot, true); len(lied.wrong) > 0 {
 				caught++
 			}

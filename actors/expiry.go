@@ -26,10 +26,12 @@ func (s *shardActor) expire() {
 	}
 	at, ok := s.book.NextDue()
 	if s.retryExpiryAt != 0 && (!ok || s.retryExpiryAt < at) {
-		at, ok = s.retryExpiryAt, true
+		at = s.retryExpiryAt
+		ok = true
 	}
 	if next, serving := s.serveQueues(now); serving && (!ok || next < at) {
-		at, ok = next, true
+		at = next
+		ok = true
 	}
 	s.alarm.set(&s.r.clock, at, ok, s.box)
 }

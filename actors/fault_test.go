@@ -250,7 +250,9 @@ func TestIdleTimeIsNotDowntime(t *testing.T) {
 func restart(t *testing.T, from *node, now func() time.Time, accept bool) *node {
 	t.Helper()
 	n := &node{t: t, faults: make(chan fault, 16), cfg: from.cfg, log: newTestLog()}
-	n.log.entries, n.log.terms, n.log.term = from.log.entries, from.log.terms, from.log.term+1
+	n.log.entries = from.log.entries
+	n.log.terms = from.log.terms
+	n.log.term = from.log.term + 1
 	n.cfg.Log, n.cfg.AcceptClock = n.log, accept
 	n.cfg.OnFault = func(index uint64, err error) { n.faults <- fault{index, err} }
 	n.gateway = newGateway(Config{Now: now})

@@ -92,7 +92,7 @@ func (g *Gateway) followerShares(reqs []ledger.Request) (shares []share) {
 	}
 	for i, req := range reqs {
 		expected := guess.expectsRefusal(req)
-		if expected || guess.replica != nil && ledger.TraitsOf(req).Forecast {
+		if expected || (guess.replica != nil && ledger.TraitsOf(req).Forecast) {
 			shares = addToShare(shares, guess.replica, i, req)
 		}
 	}
@@ -112,7 +112,8 @@ type guesser struct {
 
 func (u *guesser) expectsRefusal(req ledger.Request) bool {
 	if !ledger.FollowerMayRefuse(req) {
-		u.sku, u.replica = "", nil
+		u.sku = ""
+		u.replica = nil
 		return false
 	}
 	if sku := req.Target().SKU; sku != u.sku {
@@ -122,7 +123,8 @@ func (u *guesser) expectsRefusal(req ledger.Request) bool {
 }
 
 func (u *guesser) lookUp(sku string) {
-	u.sku, u.replica = sku, nil
+	u.sku = sku
+	u.replica = nil
 	r := u.g.healthyReplica(sku)
 	if r == nil || r.Term() != 0 || r.cfg.ReadIndex == nil || r.indexer.paused.Load() {
 		return
@@ -140,7 +142,8 @@ func (u *guesser) lookUp(sku string) {
 // A follower can also be ahead of the leader's actors. It must not show such a state, because a
 // later read at the leader would go back in time.
 func (h *skuHandler) decideAtFollower(p *pending, at *ReadIndex) {
-	out, decided := stock.Outcome{}, false
+	out := stock.Outcome{}
+	decided := false
 	if max(h.ledger.ChangedAt(), h.r.changedAllAt.Load()) <= at.Applied {
 		out, decided = h.ledger.DecideAtFollower(p.flight.Req, at.Clock)
 	}
@@ -227,7 +230,9 @@ func (x *readIndexer) expect(served int) {
 func (x *readIndexer) take(stop bool) (groups []*requestGroup) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	groups, x.waiting, x.stopped = x.waiting, nil, stop
+	groups = x.waiting
+	x.waiting = nil
+	x.stopped = stop
 	return groups
 }
 

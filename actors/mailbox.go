@@ -75,7 +75,8 @@ func (m *mailbox) PostSystemMessage(message any) {
 
 // RegisterHandlers implements actor.Mailbox.
 func (m *mailbox) RegisterHandlers(invoker actor.MessageInvoker, dispatcher actor.Dispatcher) {
-	m.invoker, m.dispatcher = invoker, dispatcher
+	m.invoker = invoker
+	m.dispatcher = dispatcher
 }
 
 // Start implements actor.Mailbox.
@@ -176,8 +177,10 @@ func (m *mailbox) close() (priority []any, requests []*pending) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.closed = true
-	priority, requests = m.priority, m.requests
-	m.priority, m.requests = nil, nil
+	priority = m.priority
+	requests = m.requests
+	m.priority = nil
+	m.requests = nil
 	m.spare = messageBatch{} // References to the mailbox can outlive its actor.
 	return priority, requests
 }

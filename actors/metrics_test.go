@@ -84,7 +84,10 @@ func TestEntriesAndSealedDrawsAreCounted(t *testing.T) {
 				}
 			}
 			c, now := holdSpec("shoe", 1, time.Hour, hot), stock.TimeOf(time.Now())
-			c.Spec.Allocation, c.Spec.LimitPerUser, c.Spec.PublicSource, c.Seed = stock.AllocationRaffle, 1, "the lottery", stock.Hash{1}
+			c.Spec.Allocation = stock.AllocationRaffle
+			c.Spec.LimitPerUser = 1
+			c.Spec.PublicSource = "the lottery"
+			c.Seed = stock.Hash{1}
 			c.Spec.DrawAt, c.Spec.ClosesAt = now.Add(1000), now.Add(10_000)
 			n.must(c)
 			for _, user := range []string{"ada", "bob", "cy"} {

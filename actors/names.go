@@ -81,9 +81,11 @@ func (s *sortedNames) takeChanged() (c *namesCopy, changed []string, fresh bool)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.copy == nil {
-		s.copy, fresh = &namesCopy{maxChanged: minChanged}, true
+		s.copy = &namesCopy{maxChanged: minChanged}
+		fresh = true
 	}
-	changed, s.copy.changed = s.copy.changed, nil
+	changed = s.copy.changed
+	s.copy.changed = nil
 	return s.copy, changed, fresh
 }
 

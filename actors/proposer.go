@@ -166,7 +166,8 @@ func (p *proposer) lead(term uint64) {
 }
 
 func (p *proposer) close() {
-	p.term, p.lastSize = 0, 0
+	p.term = 0
+	p.lastSize = 0
 	p.r.fail(p.backlog, stock.Outcome{Code: stock.NoLeader})
 	p.backlog = nil
 }
@@ -216,7 +217,8 @@ func (p *proposer) fill() (*batch, []byte) {
 	}
 	b := &batch{sequence: p.sequence, term: p.term, items: make([]item, 0, min(limit, typicalMaxItems))}
 	var left []item
-	opening, queued := false, p.backlog
+	opening := false
+	queued := p.backlog
 	for len(p.backlog) > 0 {
 		it := p.backlog[0]
 		_, opening = it.cmd.(*ledger.OpenTerm)

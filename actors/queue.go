@@ -67,7 +67,8 @@ func (s *shardActor) watchQueue(l *ledger.Ledger) {
 		return
 	}
 	if _, watched := s.queues[l.Number()]; !watched {
-		s.queues[l.Number()], s.serveAt = l.Name(), 0
+		s.queues[l.Number()] = l.Name()
+		s.serveAt = 0
 	}
 }
 

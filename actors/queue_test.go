@@ -14,7 +14,9 @@ import (
 // crowd creates a SKU with a queue that opens in a second, and reports 1,000 users.
 func (n *node) crowd(units int64, hot bool) (id uint64) {
 	c := spec("shoe", units, hot)
-	c.Spec.Queue, c.Spec.LimitPerUser, c.Spec.OpensAt = true, 1, n.replica.clock.now().Add(1010)
+	c.Spec.Queue = true
+	c.Spec.LimitPerUser = 1
+	c.Spec.OpensAt = n.replica.clock.now().Add(1010)
 	n.must(c)
 	join := &ledger.SyncQueue{SKU: "shoe", Queue: n.queue().ID}
 	for i := range uint64(1000) {

@@ -146,7 +146,8 @@ func (r *Replica) Changes(ctx context.Context, since uint64, limit int) (stock.C
 			part := l.Changes(span(applied))
 			mu.Lock()
 			defer mu.Unlock()
-			all.UpTo, all.More = min(all.UpTo, part.UpTo), all.More || part.More
+			all.UpTo = min(all.UpTo, part.UpTo)
+			all.More = all.More || part.More
 			if len(all.Orders) == 0 { // Avoids a copy: one part usually has most rows.
 				all.Orders = part.Orders
 			} else {

@@ -34,7 +34,8 @@ func (s *shardActor) open(ctx actor.Context, term uint64) {
 		return
 	}
 	s.r.clock.open(s.book.Now())
-	s.awaitingClocks, s.term = 0, term
+	s.awaitingClocks = 0
+	s.term = term
 	s.openedAt = s.index
 	s.r.beforeFirstTerm.CompareAndSwap(nil, &logHistory{flushMark: s.book.Flushed(), index: s.book.Index()})
 	s.book.ResetDue()
