@@ -109,7 +109,10 @@ func (req *request) closeIfKeyIsGone() {
 // isAnonymous reports whether anyone could have sent the request although the listener needs keys
 // or is meant for browsers.
 func (req *request) isAnonymous() bool {
-	return req.router.waitingRoom || req.server.cfg.Keys != nil && req.caller.Name == ""
+	if req.router.waitingRoom {
+		return true
+	}
+	return req.server.cfg.Keys != nil && req.caller.Name == ""
 }
 
 func (req *request) isAdmin() bool {

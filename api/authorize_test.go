@@ -437,7 +437,9 @@ func TestHostRuleFollowsListenAddress(t *testing.T) {
 		}
 		return l
 	}
-	public, admin, served := at(), at(), make(chan error, 1)
+	public := at()
+	admin := at()
+	served := make(chan error, 1)
 	go func() { served <- s.server.Serve(public, admin, nil) }()
 	for _, l := range []net.Listener{public, admin} {
 		for host, want := range map[string]int{"shop.example": 403, "localhost": 404, l.Addr().String(): 404} {

@@ -20,7 +20,7 @@ func (r *refParser) autoFreeze() (a stock.AutoFreeze, v *refError) {
 		if v != nil {
 			return v
 		}
-		if !n.IsInt64() || n.Int64() < 1 || n.Int64() > 1e9 || name == "max_abandoned_percent" && n.Int64() > 99 {
+		if !n.IsInt64() || n.Int64() < 1 || n.Int64() > 1e9 || (name == "max_abandoned_percent" && n.Int64() > 99) {
 			bad = first(bad, refInvalid(name))
 		}
 		*numbers[name] = int32(n.Int64())
@@ -32,7 +32,7 @@ func (r *refParser) autoFreeze() (a stock.AutoFreeze, v *refError) {
 		}
 		return a, v
 	}
-	if seen["max_abandoned_percent"] && !seen["min_orders"] || seen["min_orders"] && len(seen) == 1 {
+	if (seen["max_abandoned_percent"] && !seen["min_orders"]) || (seen["min_orders"] && len(seen) == 1) {
 		return a, refInvalid("auto_freeze")
 	}
 	return a, nil

@@ -37,7 +37,9 @@ func TestBadInput(t *testing.T) {
 
 func (s *fixture) expectRejected(t *testing.T, c badCase, r badinputtest.Row, send func(call, body string, headers ...string) response) {
 	t.Helper()
-	calls, hash, index := s.core.Calls(), s.core.Hash(), s.core.Index()
+	calls := s.core.Calls()
+	hash := s.core.Hash()
+	index := s.core.Index()
 	problems, requests := s.counter("problems_total", "code", r.Code()), s.counter("requests_total")
 	headers := c.headers
 	if c.body == "" && r.Code() == "malformed_json" {
@@ -291,7 +293,11 @@ func methodCases() []badCase {
 }
 
 func callCases() []badCase {
-	const confirm, giveBack, adjust = "POST /v1/orders/" + someID + "/confirm", "POST /v1/orders/" + someID + "/return", "POST /v1/skus/shoe/adjustments"
+	const (
+		confirm  = "POST /v1/orders/" + someID + "/confirm"
+		giveBack = "POST /v1/orders/" + someID + "/return"
+		adjust   = "POST /v1/skus/shoe/adjustments"
+	)
 	return []badCase{
 		publicCase("confirm-without-a-body", confirm, ""),
 		publicCase("confirm-without-a-payment", confirm, "{}"),

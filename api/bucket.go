@@ -123,7 +123,8 @@ func (b *fairBucket) drain(amount float64) {
 		for i := range b.levels {
 			l := &b.levels[i]
 			amount += max(0, each-l.all)
-			l.all, l.fresh = max(0, l.all-each), max(0, l.fresh-each)
+			l.all = max(0, l.all-each)
+			l.fresh = max(0, l.fresh-each)
 		}
 		b.levels = slices.DeleteFunc(b.levels, func(l bucketLevel) bool { return l.all == 0 })
 	}

@@ -18,7 +18,10 @@ import (
 // Each sender offers its rate for 100 s to a bucket of 100 requests per second.
 func TestBucketDividesItsRate(t *testing.T) {
 	t.Parallel()
-	shop, partner, third, repeater := sender{caller: "shop"}, sender{caller: "partner"}, sender{}, sender{caller: "shop", repeated: true}
+	shop := sender{caller: "shop"}
+	partner := sender{caller: "partner"}
+	third := sender{}
+	repeater := sender{caller: "shop", repeated: true}
 	type rates = map[sender]int
 	for name, c := range map[string]struct{ offered, want rates }{
 		"one caller has the whole rate":  {rates{shop: 500}, rates{shop: 100}},
@@ -30,7 +33,9 @@ func TestBucketDividesItsRate(t *testing.T) {
 		"repetitions use their own half": {rates{partner: 1000, repeater: 200}, rates{partner: 50, repeater: 50}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			b, admitted, got := newBucket(100), rates{}, rates{}
+			b := newBucket(100)
+			admitted := rates{}
+			got := rates{}
 			for ms := range 100_000 {
 				for from, rate := range c.offered {
 					if ms%(1000/rate) == 0 && b.allow(from, 10) {

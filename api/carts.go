@@ -102,7 +102,10 @@ func (o *orderBody) hasTicket() bool { return o.ticket != "" || hasTicket(o.line
 // the order's SKU may be for one of its pools, which only the SKU's leader can name. A SKU with
 // pools takes no options, and a placement would lose them.
 func (o *orderBody) needsPlacement() bool {
-	return o.lines != nil || o.ticket != "" && o.Ticket == nil && o.Options == nil
+	if o.lines != nil {
+		return true
+	}
+	return o.ticket != "" && o.Ticket == nil && o.Options == nil
 }
 
 // place executes an order that needsPlacement.
@@ -112,7 +115,8 @@ func (req *request) place(ctx context.Context, o *orderBody) stock.Outcome {
 		ChosenCoordinator: o.SKU,
 	}
 	if o.lines == nil {
-		p.Lines, p.Single = []cart.Line{{SKU: o.SKU, Qty: o.Qty, Amount: o.Amount, Ticket: o.ticket}}, true
+		p.Lines = []cart.Line{{SKU: o.SKU, Qty: o.Qty, Amount: o.Amount, Ticket: o.ticket}}
+		p.Single = true
 	}
 	return req.scope.core.Place(ctx, p)
 }
@@ -124,7 +128,9 @@ func (req *request) placeAll(ctx context.Context, items []orderBody, admitted in
 	var plainAt []int
 	var placements []func() error
 	for i := range items {
-		switch o, at := &items[i], len(plain)+len(placements); {
+		o := &items[i]
+		at := len(plain) + len(placements)
+		switch {
 		case o.rejection != nil:
 		case o.needsPlacement():
 			placements = append(placements, func() error {
@@ -132,7 +138,8 @@ func (req *request) placeAll(ctx context.Context, items []orderBody, admitted in
 				return nil
 			})
 		default:
-			plain, plainAt = append(plain, &o.Place), append(plainAt, at)
+			plain = append(plain, &o.Place)
+			plainAt = append(plainAt, at)
 		}
 	}
 	var calls errgroup.Group

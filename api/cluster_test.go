@@ -45,7 +45,7 @@ func TestClusterRefusals(t *testing.T) {
 		meta.OutcomeUnknown: "outcome_unknown", meta.Internal: "internal", 200: "internal",
 	} {
 		m := refused(meta.Refusal{Code: code, Text: "x", Bound: "backup"})
-		if m["code"] != want || want == "overloaded" && m["bound"] != "backup" {
+		if m["code"] != want || (want == "overloaded" && m["bound"] != "backup") {
 			t.Errorf("%s: %v", code, m)
 		}
 	}

@@ -173,16 +173,19 @@ func scanNew[T any](f field, s *scanner, dst **T) *problem {
 // scanValue is like scan, but returns a rejection if the value has the right type and is invalid.
 // The scanner is then behind the value, so the caller can continue.
 func (f *field) scanValue(s *scanner) (rejection, p *problem) {
-	start, first := s.i, s.peek()
+	start := s.i
+	first := s.peek()
 	p = f.scan(s)
 	if p == nil || p.code != stock.InvalidValue {
 		return nil, p
 	}
-	scalar := first == '"' || first == '-' || first >= '0' && first <= '9'
+	number := first == '-' || (first >= '0' && first <= '9')
+	scalar := first == '"' || number
 	fraction := s.peek() == '.' || s.peek() == 'e' || s.peek() == 'E'
 	wholeArray := first == '[' && s.b[s.i-1] == ']'
 	wholeObject := first == '{' && s.b[s.i-1] == '}'
-	if !scalar && !wholeArray && !wholeObject || s.i == start || fraction {
+	wholeValue := scalar || wholeArray || wholeObject
+	if !wholeValue || s.i == start || fraction {
 		return nil, p
 	}
 	return p, nil

@@ -46,7 +46,7 @@ func TestScanIntegers(t *testing.T) {
 	} {
 		s := scanner{b: []byte(row.text)}
 		n, fits, p := s.integer("n")
-		if p != nil || fits != row.fits || fits && n != row.n || s.i != len(row.text) {
+		if p != nil || fits != row.fits || (fits && n != row.n) || s.i != len(row.text) {
 			t.Errorf("%s: %d %v %v", row.text, n, fits, p)
 		}
 	}
@@ -395,10 +395,10 @@ func FuzzIdempotencyKey(f *testing.F) {
 		first, _, _ := strings.Cut(key, ", ")
 		all := strings.Join(h["Idempotency-Key"], ", ") + ", "
 		onlyRepeats := all == strings.Repeat(first+", ", strings.Count(all, ", "))
-		if good := refKey(first) && onlyRepeats; good != (p == nil) || good && got != first {
+		if good := refKey(first) && onlyRepeats; good != (p == nil) || (good && got != first) {
 			t.Fatalf("%q %q: %q %+v", key, second, got, p)
 		}
-		if p != nil && p.code != keyInvalid || stock.CheckKey(key) == "" != refKey(key) {
+		if (p != nil && p.code != keyInvalid) || stock.CheckKey(key) == "" != refKey(key) {
 			t.Fatalf("%q: %s", key, problemText(p))
 		}
 	})

@@ -159,7 +159,9 @@ func (req *request) feedProblem(err error) *problem {
 }
 
 func parseFeedQuery(params url.Values) (q feedQuery, p *problem) {
-	q.Cursor, q.SKU, q.Limit = cmp.Or(params.Get("cursor"), feedreader.Now), params.Get("sku"), defaultFeedLimit
+	q.Cursor = cmp.Or(params.Get("cursor"), feedreader.Now)
+	q.SKU = params.Get("sku")
+	q.Limit = defaultFeedLimit
 	var problems [5]*problem
 	if params.Get("limit") != "" {
 		q.Limit, problems[0] = intParam("limit", params["limit"], feedreader.MaxLimit)

@@ -224,7 +224,7 @@ func labelled(m *dto.Metric, labels []string) bool {
 	for i := 0; i < len(labels); i += 2 {
 		found := false
 		for _, l := range m.GetLabel() {
-			found = found || l.GetName() == labels[i] && l.GetValue() == labels[i+1]
+			found = found || (l.GetName() == labels[i] && l.GetValue() == labels[i+1])
 		}
 		if !found {
 			return false

@@ -237,7 +237,7 @@ func wellFormed(t *testing.T, text, reply []byte, seen []seenRequest) {
 		if r.StatusCode != http.StatusContinue {
 			i++
 		}
-		if r.StatusCode >= 300 && r.StatusCode < 400 && r.StatusCode != http.StatusNotModified || r.StatusCode >= 500 && r.StatusCode != 501 && r.StatusCode != 505 {
+		if (r.StatusCode >= 300 && r.StatusCode < 400 && r.StatusCode != http.StatusNotModified) || (r.StatusCode >= 500 && r.StatusCode != 501 && r.StatusCode != 505) {
 			t.Errorf("%d to %q", r.StatusCode, text)
 		}
 		if r.Header.Get("Content-Type") == "application/problem+json" && method != http.MethodHead && (len(body) > maxProblemBytes || !json.Valid(body)) {

@@ -40,7 +40,7 @@ func (tr transcript) add(request string, a response) {
 		if name == "Cache-Control" && value == "no-store" {
 			continue // the default; checkContract requires the header
 		}
-		if name == "X-Request-Id" || name == "Content-Length" || opaque && name == "Etag" {
+		if name == "X-Request-Id" || name == "Content-Length" || (opaque && name == "Etag") {
 			value = "*"
 		}
 		text += name + ": " + value + "\n"

@@ -29,7 +29,8 @@ const (
 // withoutRepeats reduces the values of a header to one if they are all equal. A proxy or a
 // middleware may add a header that the client has already sent, as another line or after a comma.
 func withoutRepeats(values []string) []string {
-	if len(values) == 0 || len(values) == 1 && strings.IndexByte(values[0], ',') < 0 {
+	single := len(values) == 1 && strings.IndexByte(values[0], ',') < 0
+	if len(values) == 0 || single {
 		return values
 	}
 	const comma = ", " // A comma without a space can be part of an idempotency key.
@@ -249,7 +250,8 @@ func (req *request) receive(limit int64) *problem {
 		have += int64(n)
 		req.in = req.in[:have]
 		req.scope.metrics.received.Add(float64(n))
-		if have == limit || err == io.EOF && req.r.ContentLength < 0 {
+		streamEnded := err == io.EOF && req.r.ContentLength < 0
+		if have == limit || streamEnded {
 			break
 		}
 		switch {

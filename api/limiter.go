@@ -31,12 +31,15 @@ type limiter struct {
 // changes. Calls must not overlap.
 func (s *Server) SetLimits(l meta.Limits) {
 	if !l.Enabled {
-		l.LimitedRPS, l.RejectRPS, l.PaymentRPS = 0, 0, 0
+		l.LimitedRPS = 0
+		l.RejectRPS = 0
+		l.PaymentRPS = 0
 	}
 	old := s.limiter.Load()
 	next := &limiter{Limits: l, limited: old.limited, reject: old.reject, payments: old.payments}
 	if l.LimitedRPS != old.LimitedRPS || l.RejectRPS != old.RejectRPS || l.Burst != old.Burst {
-		next.limited, next.reject = newBucket(l.LimitedRPS), newBucket(l.RejectRPS)
+		next.limited = newBucket(l.LimitedRPS)
+		next.reject = newBucket(l.RejectRPS)
 	}
 	if l.PaymentRPS != old.PaymentRPS {
 		next.payments = newBucket(l.PaymentRPS)
@@ -105,7 +108,10 @@ func (l *limiter) limitShadowOrder(o *orderBody) *problem {
 func (req *request) hasPriority(o *orderBody, from sender) bool {
 	values := withoutRepeats(req.r.Header["Order-Priority"])
 	high := len(values) == 1 && strings.EqualFold(values[0], "high")
-	return o.Retry || high || !from.repeated && req.hasActiveTicket(o)
+	if o.Retry || high {
+		return true
+	}
+	return !from.repeated && req.hasActiveTicket(o)
 }
 
 // pacePayment delays a payment until the leaky bucket releases it. The payment keeps at least half

@@ -194,8 +194,8 @@ func TestDegradationLevelsIncludeLowerLevels(t *testing.T) {
 			{never, s.public("GET /v1/skus/shoe/outcomes/paid", "")},
 			{never, s.admin("GET /v1/skus/shoe", "")},
 		} {
-			if level < c.rejectedFrom && c.status >= 300 ||
-				level >= c.rejectedFrom && s.want(c.response, 503, "degraded")["degradation"] != level.String() {
+			if (level < c.rejectedFrom && c.status >= 300) ||
+				(level >= c.rejectedFrom && s.want(c.response, 503, "degraded")["degradation"] != level.String()) {
 				t.Errorf("%s, call %d: %d %.200s", level, i, c.status, c.body)
 			}
 		}

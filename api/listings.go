@@ -107,7 +107,8 @@ func (req *request) listOrders() *problem {
 		if from.Shard != ordersCursor || from.Number == 0 || from.From == 0 {
 			return foreignCursor()
 		}
-		q.Number, q.From = from.Number, uint64(from.From)
+		q.Number = from.Number
+		q.From = uint64(from.From)
 	}
 	// The leader holds the page before this node has it, so the memory is reserved first.
 	if !req.reserve(int64(ledger.MaxPageBytes(q))) {

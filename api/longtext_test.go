@@ -15,7 +15,10 @@ func TestTextsOf255BytesAreKeptWhole(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t)
 	s.sku("shoe", `{"stock":5}`)
-	user, ref, first, second := longestText+"u", longestText+"r", longestText+"1", longestText+"2"
+	user := longestText + "u"
+	ref := longestText + "r"
+	first := longestText + "1"
+	second := longestText + "2"
 	order := "/v1/orders/" + s.place("k", fmt.Sprintf(`{"sku":"shoe","user":%q,"client_ref":%q}`, user, ref))
 	pay := func(route, id string) response {
 		return s.public("POST "+order+route, fmt.Sprintf(`{"payment_id":%q}`, id), "X-Request-Id: "+longestText[:maxRequestIDBytes])

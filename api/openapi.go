@@ -65,7 +65,8 @@ var componentRef = regexp.MustCompile(`"#/components/(\w+)/([\w-]+)"`)
 // collectComponents adds to used every component that v refers to, directly or indirectly.
 func collectComponents(used map[string]jsonObject, all jsonObject, v any) {
 	for _, ref := range componentRef.FindAllStringSubmatch(string(appendValue(nil, v)), -1) {
-		kind, name := ref[1], ref[2]
+		kind := ref[1]
+		name := ref[2]
 		if used[kind] == nil {
 			used[kind] = jsonObject{}
 		}
@@ -77,7 +78,8 @@ func collectComponents(used map[string]jsonObject, all jsonObject, v any) {
 }
 
 func (req *request) getOpenAPI() *problem {
-	doc, h := req.router.openAPI(), req.w.Header()
+	doc := req.router.openAPI()
+	h := req.w.Header()
 	h.Set("Cache-Control", "no-cache")
 	h.Set("Vary", "Accept-Encoding")
 	switch {

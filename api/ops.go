@@ -103,7 +103,10 @@ func (req *request) getReady() *problem {
 	}
 	b := append(req.out, `{"ready":true`...)
 	if verbose {
-		const maxBytes, maxDetailBytes = 1 << 20, 512
+		const (
+			maxBytes       = 1 << 20
+			maxDetailBytes = 512
+		)
 		b = appendChecks(b, checks, maxBytes, maxDetailBytes)
 	}
 	return req.writeJSON(http.StatusOK, append(b, '}'))

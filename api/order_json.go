@@ -92,7 +92,8 @@ func (o *orderBody) scan(s *scanner, names []string) *problem {
 		return p
 	}
 	for i, name := range names {
-		if !seen.has(i) && (name == "sku" && o.lines == nil || name == "user" || name == "key") {
+		needsSKU := name == "sku" && o.lines == nil
+		if !seen.has(i) && (needsSKU || name == "user" || name == "key") {
 			return fieldProblem(missingField, name, "")
 		}
 		if o.lines != nil && seen.has(i) && slices.Contains(lineFields, name) {

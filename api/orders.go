@@ -99,7 +99,8 @@ func (req *request) hintRoute(sku string, withVoters bool) {
 		return
 	}
 	shard, leader := req.scope.core.Locate(sku)
-	h, values := req.w.Header(), []string{strconv.Itoa(int(shard)), cfg.PublicAddr(leader), ""}
+	h := req.w.Header()
+	values := []string{strconv.Itoa(int(shard)), cfg.PublicAddr(leader), ""}
 	if withVoters && cfg.Voters != nil {
 		values[2] = cfg.Voters(shard)
 	}

@@ -61,7 +61,7 @@ func TestPromotionsHonourIfMatch(t *testing.T) {
 		put := s.admin(putPromotions, c.body, "If-Match: "+c.ifMatch)
 		s.want(put, c.status, c.code)
 		get := s.admin(getPromotions, "")
-		if get.header.Get("ETag") != c.etag || c.status == 200 && (put.header.Get("ETag") != c.etag || put.body != get.body) {
+		if get.header.Get("ETag") != c.etag || (c.status == 200 && (put.header.Get("ETag") != c.etag || put.body != get.body)) {
 			t.Errorf("%+v: PUT returned %v, and GET %v", c, put, get)
 		}
 	}

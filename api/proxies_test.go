@@ -93,7 +93,9 @@ func TestEveryResponseHasCacheControl(t *testing.T) {
 					a := serveRequest(t, http.HandlerFunc(rt.ServeHTTP), call, "", headers...)
 					got, want := a.header.Get("Cache-Control"), "no-store"
 					if a.status < 400 && cacheable[name] != "" {
-						got, want, seen[name] = got+" "+a.header.Get("Vary"), cacheable[name], true
+						got = got + " " + a.header.Get("Vary")
+						want = cacheable[name]
+						seen[name] = true
 					}
 					if rt.waitingRoom && name == "GET /v1/skus/{sku}/availability" {
 						want = publicCaching // also for the 404 of this private SKU

@@ -85,7 +85,8 @@ func CheckCheckoutURL(text string) error {
 	case err != nil || u.User != nil || strings.Contains(text, `\`):
 		return errors.New("must be a URL without user, password or backslash")
 	case u.Scheme == "" && u.Host == "" && strings.HasPrefix(text, "/") && !strings.HasPrefix(text, "//"):
-	case u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "":
+	case u.Scheme != "http" && u.Scheme != "https",
+		u.Hostname() == "":
 		return errors.New("must start with http://, https:// or a single /")
 	}
 	return nil
@@ -124,7 +125,8 @@ func (req *request) joinAsUser(sku string) *problem {
 // joinWithIdentity serves browsers. It reads the body before it takes a turn, so that a slow client
 // cannot block the others.
 func (req *request) joinWithIdentity(sku string) *problem {
-	j, token := &waitingroom.Join{SKU: sku}, ""
+	j := &waitingroom.Join{SKU: sku}
+	token := ""
 	if p := req.readBody(maxJoinBytes, requiredBody); p != nil {
 		return p
 	}
@@ -184,7 +186,8 @@ func (req *request) join(j *waitingroom.Join) *problem {
 // name costs a request to a leader, so its limit covers all SKUs together. A browser also must not
 // learn that a SKU without a queue exists.
 func (req *request) queueToJoin(j *waitingroom.Join) (*stock.QueueState, *problem) {
-	browser, limitedSKU := req.router.waitingRoom, j.SKU
+	browser := req.router.waitingRoom
+	limitedSKU := j.SKU
 	if browser {
 		limitedSKU = ""
 	}
@@ -192,7 +195,9 @@ func (req *request) queueToJoin(j *waitingroom.Join) (*stock.QueueState, *proble
 		return nil, p
 	}
 	state, p := req.queueState(j.SKU, waitingroom.MaxJoinAge, req.timeout)
-	if p == nil && state.ID == 0 || browser && p != nil && p.code == stock.SKUNotFound {
+	noQueue := p == nil && state.ID == 0
+	hideMissingSKU := browser && p != nil && p.code == stock.SKUNotFound
+	if noQueue || hideMissingSKU {
 		return nil, invalid("sku", "has no queue; check its name and its setting queue")
 	}
 	return state, p
@@ -202,7 +207,8 @@ func (req *request) queueToJoin(j *waitingroom.Join) (*stock.QueueState, *proble
 // user can use up Config.MaxQueuePolls. A poll takes no turn: waiting costs more than the answer.
 func (req *request) getPosition(sku string) *problem {
 	s := req.server
-	signer, values := s.signer.Load(), withoutRepeats(req.r.Header["Queue-Ticket"])
+	signer := s.signer.Load()
+	values := withoutRepeats(req.r.Header["Queue-Ticket"])
 	switch {
 	case len(values) != 1:
 		return &problem{code: stock.TicketRequired}
@@ -236,8 +242,11 @@ func (req *request) allowPoll(user string) bool {
 
 func (req *request) writePosition(sku string, ticket stock.Ticket) *problem {
 	state, p := req.queueState(sku, waitingroom.MaxPollAge, req.timeout)
-	if p == nil && state.ID != 0 && (state.ID < ticket.Queue || state.ID == ticket.Queue && state.Open < ticket.Cohort) {
-		state, p = req.queueState(sku, 0, req.timeout) // The issuing node had a newer state.
+	if p == nil && state.ID != 0 {
+		newerCohort := state.ID == ticket.Queue && state.Open < ticket.Cohort
+		if state.ID < ticket.Queue || newerCohort {
+			state, p = req.queueState(sku, 0, req.timeout) // The issuing node had a newer state.
+		}
 	}
 	if p != nil {
 		return p

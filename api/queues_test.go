@@ -450,7 +450,7 @@ func TestQueueTicketReachesTheCoreOnlyIfValid(t *testing.T) {
 		}
 		want := stock.Ticket{Queue: 7, QueuePosition: stock.QueuePosition{Cohort: 3, Draw: waitingroom.Draw(ticketKey, "shoe", 7, 3, "ann")}}
 		for _, o := range s.leader.orders {
-			if (o.Ticket != nil) != (o.User == "ann") || o.Ticket != nil && *o.Ticket != want {
+			if (o.Ticket != nil) != (o.User == "ann") || (o.Ticket != nil && *o.Ticket != want) {
 				t.Errorf("%s: %+v", o.User, o.Ticket)
 			}
 		}

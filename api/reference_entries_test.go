@@ -134,7 +134,7 @@ func (r *refParser) wave() (w stock.Wave, bad, v *refError) {
 func refAllocation(s *stock.Spec) *refError {
 	ranked := s.Allocation != stock.AllocationFirstCome
 	switch {
-	case ranked && (s.Mode != stock.ModeHold || s.LimitPerUser == 0 || s.ClosesAt == 0 || s.DrawAt == 0 && s.WindowMS == 0):
+	case ranked && (s.Mode != stock.ModeHold || s.LimitPerUser == 0 || s.ClosesAt == 0 || (s.DrawAt == 0 && s.WindowMS == 0)):
 		return refInvalid("allocation")
 	case s.DrawAt != 0 && (!ranked || s.DrawAt <= s.OpensAt):
 		return refInvalid("draw_at")

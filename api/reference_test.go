@@ -51,7 +51,7 @@ func (r *refParser) take(c byte) bool {
 }
 
 func (r *refParser) typeError(field string) *refError {
-	if len(r.rest) > 0 && bytes.IndexByte([]byte(`"{[-0123456789`), r.rest[0]) >= 0 || refLiteral.Match(r.rest) {
+	if (len(r.rest) > 0 && bytes.IndexByte([]byte(`"{[-0123456789`), r.rest[0]) >= 0) || refLiteral.Match(r.rest) {
 		return refInvalid(field)
 	}
 	return refMalformed()

@@ -92,14 +92,17 @@ func (l *requestLogger) allow(req *request, class recordClass, now time.Time) (s
 // log writes the record of a completed request, if the mode and the rate limit allow it.
 func (l *requestLogger) log(req *request, end time.Time) {
 	slow := end.Sub(req.start) >= l.Slow && !req.longRunning
-	level, class := slog.LevelInfo, routineRecord
+	level := slog.LevelInfo
+	class := routineRecord
 	switch {
 	case req.status == http.StatusInternalServerError:
-		level, class = slog.LevelError, severeRecord
+		level = slog.LevelError
+		class = severeRecord
 	case slow && req.isAnonymous(): // A stranger can be slow on purpose.
 		level = slog.LevelWarn
 	case req.status == http.StatusGatewayTimeout || req.unknown > 0 || slow:
-		level, class = slog.LevelWarn, severeRecord
+		level = slog.LevelWarn
+		class = severeRecord
 	case (req.status >= 500 || req.failed > 0) && l.Mode != LogOff:
 		level = slog.LevelWarn
 	case l.Mode != LogAll:
@@ -224,7 +227,8 @@ func parseTraceparent(values []string) (t TraceContext, ok bool) {
 		return t, false
 	}
 	var version, flags [1]byte
-	rest, more := values[0], false
+	rest := values[0]
+	more := false
 	for _, dst := range [][]byte{version[:], t.TraceID[:], t.ParentID[:], flags[:]} {
 		var digits string
 		digits, rest, more = strings.Cut(rest, "-")

@@ -255,7 +255,9 @@ func TestSpansAndLogShareIDs(t *testing.T) {
 			t.Errorf("%+v", one)
 		}
 	}
-	order, refused, odd := got.all[1], got.all[2], got.all[3]
+	order := got.all[1]
+	refused := got.all[2]
+	odd := got.all[3]
 	if order.Route != "/v1/orders" || order.Method != "POST" || order.Status != 201 || order.Code != "" || !order.Sampled ||
 		order.TraceState != "vendor=1" || order.ParentID == [8]byte{} || order.CoreEnd.IsZero() {
 		t.Errorf("%+v", order)
@@ -273,7 +275,7 @@ func TestReadinessDetailsAreAdminOnly(t *testing.T) {
 	const bare = `{"ready":true,"checks":[{"name":"storage","ok":false,"advisory":true},{"name":"shard 1","ok":true}]}`
 	check := func(t *testing.T, a response, detailed bool) {
 		t.Helper()
-		if a.status != 200 || strings.Contains(a.body, "marker") != detailed || !detailed && a.body != bare {
+		if a.status != 200 || strings.Contains(a.body, "marker") != detailed || (!detailed && a.body != bare) {
 			t.Errorf("%d %s", a.status, a.body)
 		}
 	}

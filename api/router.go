@@ -128,7 +128,8 @@ func (rt *router) dispatch(req *request) *problem {
 	}
 	route, p := rt.find(req.r, &req.params)
 	if route != nil {
-		req.route, req.probe = route.metrics, route.kind == probe
+		req.route = route.metrics
+		req.probe = route.kind == probe
 	}
 	if !rt.waitingRoom && (route == nil || route.kind != probe) {
 		// 401 and 403 take precedence, so unauthorized clients cannot discover routes.
@@ -167,7 +168,10 @@ var consoleFiles = sync.OnceValue(func() map[string]*console.File { return conso
 // consoleFile returns the file of the web console that r requests, or nil. The files contain no
 // data and need no API key.
 func (rt *router) consoleFile(r *http.Request) *console.File {
-	if !rt.admin || r.ContentLength != 0 || r.Method != http.MethodGet && r.Method != http.MethodHead {
+	if !rt.admin || r.ContentLength != 0 {
+		return nil
+	}
+	if r.Method != http.MethodGet && r.Method != http.MethodHead {
 		return nil
 	}
 	return consoleFiles()[r.URL.EscapedPath()]
@@ -200,7 +204,10 @@ func (rt *router) find(r *http.Request, params *[2]string) (*route, *problem) {
 }
 
 func (r *route) serves(method string) bool {
-	return r.method == method || r.method == http.MethodGet && method == http.MethodHead
+	if r.method == method {
+		return true
+	}
+	return r.method == http.MethodGet && method == http.MethodHead
 }
 
 func (r *route) match(segments []string, params *[2]string) bool {

@@ -182,7 +182,8 @@ func (s *scanner) boolean(field string) (bool, *problem) {
 func (s *scanner) restOfString() ([]byte, *problem) {
 	var unescaped []byte
 	for {
-		rest, n := s.b[s.i:], 0
+		rest := s.b[s.i:]
+		n := 0
 		for n < len(rest) && rest[n] >= ' ' && rest[n] != '"' && rest[n] != '\\' {
 			n++
 		}

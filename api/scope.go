@@ -45,11 +45,14 @@ func (s *Server) newScope(shadow bool) *scope {
 	sc.queues = waitingroom.NewQueues(do, cfg.MaxQueuePolls)
 	if shadow {
 		sc.core = shadowCore{cfg.Core}
-		sc.memoryLimit, sc.memoryBound = cfg.MaxBodyMemoryBytes/4, boundShadowPending
+		sc.memoryLimit = cfg.MaxBodyMemoryBytes / 4
+		sc.memoryBound = boundShadowPending
 		sc.metrics = newShadowMetrics(cfg.Registry)
 	} else {
-		sc.core, sc.monitor = cfg.Core, cfg.Monitor
-		sc.memoryLimit, sc.memoryBound = cfg.MaxBodyMemoryBytes, boundMemory
+		sc.core = cfg.Core
+		sc.monitor = cfg.Monitor
+		sc.memoryLimit = cfg.MaxBodyMemoryBytes
+		sc.memoryBound = boundMemory
 		sc.metrics = newMetrics(cfg.Registry, &s.bodyMemory, sc.queues)
 	}
 	sc.batches = newBatchGate(cfg.BatchGateThreshold, sc.metrics.waitingBatches)
@@ -59,7 +62,8 @@ func (s *Server) newScope(shadow bool) *scope {
 // selectScope moves the request of a shadow key out of the real scope, where all requests start.
 func (req *request) selectScope(caller access.Caller) {
 	if caller.Shadow {
-		req.caller, req.scope = caller, req.server.shadow
+		req.caller = caller
+		req.scope = req.server.shadow
 		req.w.Header()["Holdfast-Shadow"] = valueTrue
 	}
 }
@@ -225,7 +229,8 @@ func publicOrder(o *stock.Order) {
 
 func publicSKU(k *stock.SKU) {
 	k.Spec = k.Effective() // The default of shadow_ttl_ms depends on the prefix.
-	k.SKU, k.Pools = stock.PublicName(k.SKU), k.Pools.Renamed(stock.PublicName)
+	k.SKU = stock.PublicName(k.SKU)
+	k.Pools = k.Pools.Renamed(stock.PublicName)
 }
 
 func publicDetail(d *stock.Detail) {

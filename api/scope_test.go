@@ -332,7 +332,9 @@ func TestShadowOrdersGetOnlySpareRate(t *testing.T) {
 			shop, shadow := &limitedShop{fixture: s.using(realKey)}, &limitedShop{fixture: s.using(shadowKey)}
 			shop.sku("shoe", `{"stock":100}`)
 			shadow.sku("shoe", `{"stock":100}`)
-			l.Enabled, l.Burst, l.DivertURL = true, 10, "https://overflow.example"
+			l.Enabled = true
+			l.Burst = 10
+			l.DivertURL = "https://overflow.example"
 			s.server.SetLimits(l)
 			shadow.wantOrders(map[string]int{"ok": 5, boundShadowRate: 3}, highPriority)
 			shop.wantOrders(map[string]int{"ok": 10, "diverted": 1})

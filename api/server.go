@@ -83,7 +83,8 @@ func New(cfg Config) (*Server, error) {
 	s.serving, s.stopServing = context.WithCancel(context.Background())
 	s.queueService = newQueueService(&s.cfg)
 	s.verify = s.verifiedTicket
-	s.real, s.shadow = s.newScope(false), s.newScope(true)
+	s.real = s.newScope(false)
+	s.shadow = s.newScope(true)
 	s.metrics = s.real.metrics
 	s.limiter.Store(&limiter{Limits: meta.DefaultLimits()})
 	s.diversion = newDiversion()
@@ -171,7 +172,8 @@ func (s *Server) AwaitKeptConns(ctx context.Context, grace time.Duration) {
 			return
 		}
 		if idle != before {
-			before, quiet = idle, 0
+			before = idle
+			quiet = 0
 		}
 		select {
 		case <-time.After(grace / pollsPerGrace):

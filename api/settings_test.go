@@ -101,7 +101,9 @@ func TestClientHasEverySetting(t *testing.T) {
 func TestEverySettingIsCreatedPatchedAndRead(t *testing.T) {
 	s := newFixture(t)
 	want := settingsOf(t, stocktest.EverySetting("shoe"))
-	all, immutable, mutable := maps.Clone(want), jsonObject{"stock": 1}, jsonObject{}
+	all := maps.Clone(want)
+	immutable := jsonObject{"stock": 1}
+	mutable := jsonObject{}
 	all["stock"] = 1
 	for _, setting := range stock.SKUSettings() {
 		if setting.Mutable() {

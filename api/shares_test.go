@@ -107,7 +107,11 @@ func TestStrangersCannotHoldAllConnections(t *testing.T) {
 					}
 					closeAll(held)
 				}
-			}, withParties(t), func(c *Config) { c.MaxConns, c.MaxAdminConns, c.MaxWaitingRoomConns = limit, limit, limit })
+			}, withParties(t), func(c *Config) {
+				c.MaxConns = limit
+				c.MaxAdminConns = limit
+				c.MaxWaitingRoomConns = limit
+			})
 		})
 	}
 }
@@ -164,7 +168,11 @@ func TestOneKeyCannotHoldAllConnections(t *testing.T) {
 }
 
 func TestRevokedKeyLosesItsConnections(t *testing.T) {
-	const limit, share, request = 11, 9, "GET /openapi.json HTTP/1.1\r\nHost: h\r\n\r\n"
+	const (
+		limit   = 11
+		share   = 9
+		request = "GET /openapi.json HTTP/1.1\r\nHost: h\r\n\r\n"
+	)
 	for name, hold := range map[string]func(*testing.T, *wire) net.Conn{
 		"HTTP/1": func(t *testing.T, w *wire) net.Conn {
 			c := w.publicAt.Dial(t)
@@ -282,7 +290,11 @@ func TestOneKeyCannotRunAllExplains(t *testing.T) {
 }
 
 func TestOneKeyCannotHoldAllBodyMemory(t *testing.T) {
-	const memory, size, head = 160 << 10, 8 << 10, "POST /v1/orders:batch HTTP/1.1\r\nHost: h\r\nContent-Type: application/json\r\n"
+	const (
+		memory = 160 << 10
+		size   = 8 << 10
+		head   = "POST /v1/orders:batch HTTP/1.1\r\nHost: h\r\nContent-Type: application/json\r\n"
+	)
 	spaces := strings.Repeat(" ", size-1)
 	send := func(at func(*wire) *transporttest.Listener, text string) func(*testing.T, *wire) net.Conn {
 		return func(t *testing.T, w *wire) net.Conn {

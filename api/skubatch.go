@@ -83,7 +83,9 @@ func (req *request) doUpserts(items []skuItem, dryRun, retry bool) (outcomes []s
 		commands := make([]ledger.Request, 0, len(items))
 		for i := range items {
 			if item := &items[i]; item.rejection == nil {
-				item.Caller, item.Retry, item.DryRun = req.caller.Name, retry, dryRun
+				item.Caller = req.caller.Name
+				item.Retry = retry
+				item.DryRun = dryRun
 				if item.Patch.Allocation != nil {
 					item.Seed = seedFor(*item.Patch.Allocation)
 				}
@@ -113,7 +115,8 @@ func decodeSKUBatch(body []byte) ([]skuItem, *problem) {
 		return nil, p
 	}
 	items := make([]skuItem, 0, min(maxBatchSKUs, bytes.Count(body, []byte(`"sku"`))))
-	decoder, named := newSKUItemDecoder(), make(map[string]bool, cap(items))
+	decoder := newSKUItemDecoder()
+	named := make(map[string]bool, cap(items))
 	p = s.batch("skus", maxBatchSKUs, func(i int) *problem {
 		item, p := decoder.scan(&s)
 		if p != nil {

@@ -160,7 +160,11 @@ func TestSKUBatchesTakeTurns(t *testing.T) {
 		}
 		return stock.Outcome{}
 	}
-	const erp, ops, patient = "Authorization: Bearer erp-key", "Authorization: Bearer ops-key", "Request-Timeout-Ms: 60000"
+	const (
+		erp     = "Authorization: Bearer erp-key"
+		ops     = "Authorization: Bearer ops-key"
+		patient = "Request-Timeout-Ms: 60000"
+	)
 	var wg sync.WaitGroup
 	for range skuBatchTurns {
 		wg.Go(func() { s.admin(postSKUs, skuBatchOf(1), erp, patient) })

@@ -135,7 +135,8 @@ func (req *request) doSKU(sku string, r ledger.Request) *problem {
 	if p := outcomeProblem(&out, out.SKU != nil); p != nil {
 		return p
 	}
-	status, traits := http.StatusOK, ledger.TraitsOf(r)
+	status := http.StatusOK
+	traits := ledger.TraitsOf(r)
 	if r.Kind() == ledger.KindCreate && !out.Replayed {
 		status = http.StatusCreated
 	}
@@ -159,7 +160,8 @@ func (req *request) listSKUs() *problem {
 	}
 	// The names with a prefix are adjacent, so the first other name ends the listing.
 	if end := slices.IndexFunc(skus, func(s stock.SKU) bool { return !strings.HasPrefix(s.SKU, q.prefix) }); end >= 0 {
-		skus, more = skus[:end], false
+		skus = skus[:end]
+		more = false
 	}
 	b := appendArray(append(slices.Grow(req.out, len(skus)*typicalSKUBytes), `{"skus":`...), skus, req.appendSKU)
 	if more && len(skus) > 0 {

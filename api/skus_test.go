@@ -103,7 +103,9 @@ func TestSKUPaginationPreservesNames(t *testing.T) {
 		s.sku(name, `{"stock":1}`)
 		s.want(s.admin("GET /v1/skus/"+name, ""), 200, "")
 	}
-	seen, cursor, pages := []string{}, "", 0
+	seen := []string{}
+	cursor := ""
+	pages := 0
 	for {
 		m := s.want(s.admin("GET /v1/skus?limit=5&cursor="+cursor, ""), 200, "")
 		for _, k := range m["skus"].([]any) {

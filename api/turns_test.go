@@ -84,10 +84,15 @@ func TestOneKeyCannotOccupyAllProcessors(t *testing.T) {
 				}
 				f.Close()
 			}, withParties(t), func(c *Config) {
-				reads.Monitor, reads.Feed, reads.Registry = c.Monitor, c.Feed, c.Registry.(*prometheus.Registry)
+				reads.Monitor = c.Monitor
+				reads.Feed = c.Feed
+				reads.Registry = c.Registry.(*prometheus.Registry)
 				reads.done = make(chan struct{})
 				reads.Core = c.Core
-				c.Core, c.Monitor, c.Feed, c.Registry = reads, reads, reads, reads
+				c.Core = reads
+				c.Monitor = reads
+				c.Feed = reads
+				c.Registry = reads
 			})
 		})
 	}

@@ -126,7 +126,8 @@ func (req *request) countOrders(orders []ledger.Request, outcomes []stock.Outcom
 	}
 	skuOf := func(i int) string { return orders[i].(*ledger.Place).SKU }
 	for start, end := 0, 0; start < len(orders); start = end {
-		sku, first := skuOf(start), &outcomes[start]
+		sku := skuOf(start)
+		first := &outcomes[start]
 		if involvesPools(first) {
 			req.countCart(orders[start].(*ledger.Place).User, []cart.Line{{SKU: sku}}, first)
 			end++
@@ -149,14 +150,18 @@ func (req *request) countOrders(orders []ledger.Request, outcomes []stock.Outcom
 
 // involvesPools reports whether a Place has become a cart.
 func involvesPools(out *stock.Outcome) bool {
-	return out.Order != nil && out.Order.Cart != nil || out.Detail != nil && len(out.Detail.Refused) > 0
+	if out.Order != nil && out.Order.Cart != nil {
+		return true
+	}
+	return out.Detail != nil && len(out.Detail.Refused) > 0
 }
 
 // countCart counts the placement of a cart once in the total, and once for each SKU that it took or
 // that refused it. It records the refusals under those SKUs.
 func (req *request) countCart(user string, lines []cart.Line, out *stock.Outcome) {
 	m := req.scope.monitor
-	if m == nil || out.Code == stock.OK && out.Replayed {
+	replayedSuccess := out.Code == stock.OK && out.Replayed
+	if m == nil || replayedSuccess {
 		return
 	}
 	m.CountCart(out.Code)

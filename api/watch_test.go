@@ -28,7 +28,7 @@ func TestRoles(t *testing.T) {
 	for _, role := range []string{"view", "read", "order", "admin"} {
 		for _, rt := range []*router{s.server.public, s.server.admin} {
 			for _, r := range rt.routes {
-				want := r.kind == probe || role == "admin" || role == "order" && !rt.admin || rt.admin && slices.Contains(granted[role], r.name)
+				want := r.kind == probe || role == "admin" || (role == "order" && !rt.admin) || (rt.admin && slices.Contains(granted[role], r.name))
 				calls := s.core.Calls() + int64(len(s.cluster.Calls()))
 				a := serveRequest(t, rt, fill.Replace(r.name), "", "Authorization: Bearer "+role, "Queue-Ticket: "+ticketIn("shoe", role, 0))
 				switch {

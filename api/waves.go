@@ -35,7 +35,10 @@ func (f *field) scanWaves(s *scanner) (stock.Waves, *problem) {
 // scanWave returns the first invalid value as rejection, and a structural error as p.
 // stock.CheckWaves checks the name and the ranges.
 func scanWave(s *scanner) (wave stock.Wave, rejection, p *problem) {
-	const name, afterMS = 0, 1
+	const (
+		name    = 0
+		afterMS = 1
+	)
 	fields := []field{
 		name:    {name: "name", dst: &wave.Name},
 		afterMS: {name: "after_ms", dst: &wave.AfterMS, min: math.MinInt64, max: math.MaxInt64},

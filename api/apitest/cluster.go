@@ -92,7 +92,8 @@ func (c *Cluster) changeID() meta.ChangeID { return meta.ChangeID(len(c.overview
 func (c *Cluster) Overview(ctx context.Context) (meta.Overview, error) {
 	return run(ctx, c, operation{reads: true}, func() meta.Overview {
 		o := c.overview
-		o.Nodes, o.Changes = slices.Clone(o.Nodes), slices.Clone(o.Changes)
+		o.Nodes = slices.Clone(o.Nodes)
+		o.Changes = slices.Clone(o.Changes)
 		if len(o.Changes) == 0 || c.Stalled {
 			return o
 		}
@@ -109,8 +110,12 @@ func (c *Cluster) Overview(ctx context.Context) (meta.Overview, error) {
 
 func (c *Cluster) end(state meta.ChangeState, reason string) {
 	ended := c.overview.Changes[0]
-	ended.State, ended.Reason, ended.EndedAt, ended.Steps = state, reason, c.now(), nil
-	c.overview.Changes, c.overview.Ended = nil, append(c.overview.Ended, ended)
+	ended.State = state
+	ended.Reason = reason
+	ended.EndedAt = c.now()
+	ended.Steps = nil
+	c.overview.Changes = nil
+	c.overview.Ended = append(c.overview.Ended, ended)
 }
 
 // Shards returns the shards.
@@ -151,7 +156,8 @@ func (c *Cluster) begin(ctx context.Context, op operation, goal meta.Goal, dryRu
 		if goal.Kind == meta.AddingNode || goal.Kind == meta.Rebuilding {
 			c.number++
 		}
-		result.Change, c.calls = c.changeID().String(), append(c.calls, op.name)
+		result.Change = c.changeID().String()
+		c.calls = append(c.calls, op.name)
 		c.overview.Changes = []meta.ChangeStatus{{
 			ID: result.Change, Kind: goal.Kind, Node: goal.Node, Shard: goal.Shard,
 			State: meta.Running, StartedAt: c.now(), StepsTotal: len(steps), Steps: steps,
@@ -210,7 +216,8 @@ func (c *Cluster) Transfer(ctx context.Context, shard uint32, to string) (meta.L
 	op := operation{name: fmt.Sprintf("transfer %d %s", shard, to), node: to, shard: &shard}
 	return run(ctx, c, op, func() meta.Leadership {
 		s := &c.shards[shard-1]
-		s.Leader, s.Term = to, s.Term+1
+		s.Leader = to
+		s.Term++
 		return meta.Leadership{Shard: shard, Leader: to, Term: s.Term}
 	})
 }
@@ -264,12 +271,14 @@ func (c *Cluster) RotateTicketKey(ctx context.Context, revoke bool) (meta.Rotati
 // Backup returns the archive.
 func (c *Cluster) Backup(ctx context.Context) (io.ReadCloser, error) {
 	return run(ctx, c, operation{name: "backup"}, func() io.ReadCloser {
-		archive, end := c.Archive, io.EOF
+		archive := c.Archive
+		end := io.EOF
 		if archive == nil {
 			archive = Tar(map[string]string{"shard-1": "rows"})
 		}
 		if c.Broken {
-			archive, end = archive[:len(archive)/2], io.ErrUnexpectedEOF
+			archive = archive[:len(archive)/2]
+			end = io.ErrUnexpectedEOF
 		}
 		return io.NopCloser(io.MultiReader(bytes.NewReader(archive), iotest.ErrReader(end)))
 	})

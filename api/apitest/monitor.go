@@ -128,13 +128,18 @@ func (m *Monitor) Explain(_ context.Context, q explain.Query) *explain.Explanati
 	}
 	if q.Key == "entry" {
 		won := &e.Events[0]
-		won.Won, won.Wave, won.Incentive = true, "fans", 100
+		won.Won = true
+		won.Wave = "fans"
+		won.Incentive = 100
 		entered := explain.Fact{At: at(0), Type: "order.entered", SKU: "sneaker", Order: order, User: "ada", Qty: 1, Score: 47}
 		e.Events = append([]explain.Fact{entered}, e.Events...)
 	}
 	if q.Key == "cart" {
 		held := &e.Events[0]
-		held.CartID, held.CartRows, held.Pool, held.Revision = order, 2, true, 1
+		held.CartID = order
+		held.CartRows = 2
+		held.Pool = true
+		held.Revision = 1
 	}
 	return e.Explain(at(40).Time)
 }

@@ -47,7 +47,9 @@ func (m *Monitor) localDetail(ctx context.Context, _ string, req detailRequest) 
 		m.sampleOrders(ctx, s, now)
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		s.watchedAt, d.History, d.Events = now, s.history.since(req.Since), slices.Clone(s.events)
+		s.watchedAt = now
+		d.History = s.history.since(req.Since)
+		d.Events = slices.Clone(s.events)
 		d.Orders = s.orders
 	}
 	return d, nil
@@ -105,7 +107,9 @@ func (m *Monitor) findDetail(ctx context.Context, shard meta.ShardStatus, req de
 	for _, d := range m.remoteDetails(ctx, shard, req) {
 		best.Leads = best.Leads || d.Leads
 		if d.Found && (!best.Found || d.Index > best.Index) {
-			best.Found, best.Inspection, best.Orders = true, d.Inspection, d.Orders
+			best.Found = true
+			best.Inspection = d.Inspection
+			best.Orders = d.Orders
 		}
 		if len(d.Events) > len(best.Events) {
 			best.Events = d.Events
@@ -151,7 +155,8 @@ func (m *Monitor) describeSKU(
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	last := m.verified[shard.ID].update(shard, v.ServerTime.Time)
-	m.verified[shard.ID], v.SKU.Verified = last, last.replicas
+	m.verified[shard.ID] = last
+	v.SKU.Verified = last.replicas
 	for _, p := range m.peers { // includes dead nodes
 		addCounts(v.SKU.Refusals, p.report.SKUs[name].Refusals)
 		addCounts(v.SKU.Refusals, p.earlier[name])
@@ -179,7 +184,8 @@ func (v verification) update(shard meta.ShardStatus, now time.Time) verification
 		index uint64
 		hash  string
 	}
-	groups, largest := make(map[mark]int), 0
+	groups := make(map[mark]int)
+	largest := 0
 	for _, r := range shard.Replicas {
 		if m := (mark{r.HashIndex, r.StateHash}); r.HashIndex != 0 && r.Down == "" {
 			groups[m]++

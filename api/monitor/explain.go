@@ -138,9 +138,15 @@ func combine(q explain.Query, nodes []string, all map[string]evidence) (e *expla
 			events[f.Position] = f.Fact
 		}
 		refusalsSince = max(refusalsSince, r.RefusalsSince)
-		current, disabled = current || r.Scanned && r.Leads, disabled || r.Disabled
+		if r.Scanned && r.Leads {
+			current = true
+		}
+		if r.Disabled {
+			disabled = true
+		}
 		if r.Scanned && (source == "" || completeFrom(r.Coverage) < completeFrom(best)) {
-			source, best = node, r.Coverage
+			source = node
+			best = r.Coverage
 		}
 	}
 	positions := slices.SortedFunc(maps.Keys(events), feed.Position.Compare)
@@ -175,10 +181,12 @@ func (m *Monitor) localEvidence(ctx context.Context, _ string, req evidenceReque
 		return m.localCartRows(ctx, req), nil
 	}
 	e.RefusalsSince, _ = m.refusals.completeness()
-	text, visit := req.User, e.ordersOf(req.Query)
+	text := req.User
+	visit := e.ordersOf(req.Query)
 	switch {
 	case req.SoldOutAt != 0:
-		text, visit = req.SKU, e.shortageAt(req.SKU, req.SoldOutAt)
+		text = req.SKU
+		visit = e.shortageAt(req.SKU, req.SoldOutAt)
 	case req.Key != "":
 		text = m.userOfKey(ctx, req)
 	case req.Order == "":
@@ -187,21 +195,25 @@ func (m *Monitor) localEvidence(ctx context.Context, _ string, req evidenceReque
 	leader, _, _ := m.cfg.Members.Leader(req.Shard)
 	var err error
 	e.Coverage, err = m.scan(ctx, req.Shard, text, visit)
-	e.Scanned, e.Leads, e.Disabled = err == nil, leader == m.cfg.NodeID, errors.Is(err, feed.ErrDisabled)
+	e.Scanned = err == nil
+	e.Leads = leader == m.cfg.NodeID
+	e.Disabled = errors.Is(err, feed.ErrDisabled)
 	return e, nil
 }
 
 // userOfKey returns the text for a scan that finds all events of the orders with a key. Only an
 // order's first event has the key, but all have the user.
 func (m *Monitor) userOfKey(ctx context.Context, req evidenceRequest) string {
-	text, found := req.Key, false
+	text := req.Key
+	found := false
 	_, err := m.scan(ctx, req.Shard, req.Key, func(e *stock.Event) bool {
 		if e.Key == req.Key && e.SKU == req.SKU {
 			if found && e.User != text {
 				text = req.SKU
 				return false
 			}
-			text, found = strings.Clone(e.User), true
+			text = strings.Clone(e.User)
+			found = true
 		}
 		return true
 	})
@@ -275,13 +287,23 @@ func (e *evidence) shortageAt(sku string, at stock.Time) func(*stock.Event) bool
 func factOf(e *stock.Event) locatedFact {
 	f := explain.Fact{At: meta.Timestamp{Time: e.Time.Std()}, Type: e.Type.String(), SKU: strings.Clone(e.SKU)}
 	if e.Order.Counter != 0 {
-		f.Order, f.User, f.Qty = e.Order.String(), strings.Clone(e.User), e.Qty
-		f.PaymentID, f.Reason, f.Late = strings.Clone(e.PaymentID), strings.Clone(e.Reason), e.Late
+		f.Order = e.Order.String()
+		f.User = strings.Clone(e.User)
+		f.Qty = e.Qty
+		f.PaymentID = strings.Clone(e.PaymentID)
+		f.Reason = strings.Clone(e.Reason)
+		f.Late = e.Late
 		f.Owner = strings.Clone(e.Owner)
-		f.Score, f.Won, f.Wave, f.Incentive = e.Score, e.Won, strings.Clone(e.Wave), e.Incentive
+		f.Score = e.Score
+		f.Won = e.Won
+		f.Wave = strings.Clone(e.Wave)
+		f.Incentive = e.Incentive
 	}
 	if link := e.Link; link.Cart != (stock.OrderID{}) {
-		f.CartID, f.CartRows, f.Pool, f.Revision = link.Cart.String(), link.Rows, link.Pool, link.Revision
+		f.CartID = link.Cart.String()
+		f.CartRows = link.Rows
+		f.Pool = link.Pool
+		f.Revision = link.Revision
 	}
 	if e.Type.Has(stock.FieldExpiresAt) {
 		f.ExpiresAt = timestamp(e.ExpiresAt)

@@ -66,7 +66,9 @@ func TestRefundsOfEvictedOrdersAreExplained(t *testing.T) {
 		{Type: stock.EventRefunded, Order: ada, PaymentID: "p3", Owner: "partner"},
 		{Type: stock.EventRefundDue, Order: bob, PaymentID: "p4", Owner: "shop"},
 	} {
-		e.Index, e.SKU, e.Reason = uint64(i), "cup", "too_late"
+		e.Index = uint64(i)
+		e.SKU = "cup"
+		e.Reason = "too_late"
 		visit(&e)
 	}
 	e, _ := combine(q, []string{"n1"}, map[string]evidence{"n1": n1})

@@ -31,11 +31,13 @@ const readingInterval = 10 * time.Second
 
 // selectors has the metrics that a reading keeps, and families has their names.
 var selectors, families = func() (selectors, families map[string]bool) {
-	selectors, families = make(map[string]bool), make(map[string]bool)
+	selectors = make(map[string]bool)
+	families = make(map[string]bool)
 	for _, s := range append(alert.Selectors(),
 		connections, maxConnections, pending, maxPending, fsyncSeconds, commitSeconds, lagSeconds) {
 		name, _, _ := strings.Cut(s, "{")
-		selectors[s], families[name] = true, true
+		selectors[s] = true
+		families[name] = true
 	}
 	return selectors, families
 }()
@@ -136,14 +138,16 @@ type metricHistory struct {
 }
 
 func (h *metricHistory) start(r *Registry, now time.Time) {
-	h.registry, h.readings = r, alert.History{{At: now}}
+	h.registry = r
+	h.readings = alert.History{{At: now}}
 }
 
 // read returns the history. It adds a reading unless there is one from the current period.
 func (h *metricHistory) read(period time.Duration) alert.History {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	now, kept := time.Now(), h.readings
+	now := time.Now()
+	kept := h.readings
 	inSame := func(period time.Duration, a, b time.Time) bool { return a.Truncate(period).Equal(b.Truncate(period)) }
 	if last := len(kept) - 1; last > 0 {
 		if inSame(period, kept[last].At, now) {

@@ -239,7 +239,8 @@ func (m *Monitor) sample() {
 		share := float64(used-m.cpuTime) / float64(elapsed) / float64(runtime.GOMAXPROCS(0))
 		m.cpu = math.Round(min(share, 1)*100) / 100
 	}
-	m.cpuTime, m.sampledAt = used, now
+	m.cpuTime = used
+	m.sampledAt = now
 	m.skus.sample(m.cfg.Gateway, now)
 }
 
@@ -267,14 +268,16 @@ func (s *series[T]) at(second int64) (v T) {
 // drops the later values.
 func (s *series[T]) put(second int64, v, gap T) {
 	if len(s.Values) == 0 || second < s.From || second-s.end() >= historySeconds {
-		s.From, s.Values = second, nil
+		s.From = second
+		s.Values = nil
 	}
 	for s.end() < second {
 		s.Values = append(s.Values, gap)
 	}
 	s.Values = append(s.Values[:second-s.From], v)
 	if extra := len(s.Values) - historySeconds; extra > 0 {
-		s.From, s.Values = s.From+int64(extra), s.Values[extra:]
+		s.From += int64(extra)
+		s.Values = s.Values[extra:]
 	}
 }
 

@@ -145,7 +145,12 @@ func TestEventsOfARaffle(t *testing.T) {
 		func() {},
 		func() { a.Entries = 50 },
 		func() { a.Draw = stock.DrawSealed },
-		func() { a.Draw, a.Entries, a.Available, a.Held = stock.DrawDrawn, 41, 0, 9 },
+		func() {
+			a.Draw = stock.DrawDrawn
+			a.Entries = 41
+			a.Available = 0
+			a.Held = 9
+		},
 		func() {},
 	} {
 		change()

@@ -126,7 +126,8 @@ func (m *Monitor) serveReport(_ context.Context, from string, req reportRequest)
 // pullAll starts a pull from each node that was not pulled in this second. It returns the running
 // pulls from responsive nodes.
 func (m *Monitor) pullAll(polled bool) (pending []<-chan struct{}) {
-	table, now := m.cfg.Members.Table(), time.Now()
+	table := m.cfg.Members.Table()
+	now := time.Now()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for node, p := range m.peers {
@@ -147,7 +148,8 @@ func (m *Monitor) pullAll(polled bool) (pending []<-chan struct{}) {
 			m.peers[n.ID] = p
 		}
 		if p.pulling == nil && p.pulledAt.Unix() != now.Unix() {
-			p.pulling, p.pulledAt = make(chan struct{}), now
+			p.pulling = make(chan struct{})
+			p.pulledAt = now
 			req := reportRequest{Since: p.seconds.end(), Polled: polled, Wanted: m.wanted}
 			m.wg.Go(func() { m.pull(n.ID, p, req) })
 		}
@@ -189,8 +191,10 @@ func (p *peerState) update(r report, tracked map[string]*trackedSKU, now time.Ti
 	if len(p.seconds.Values) == 0 {
 		p.seconds.From = r.Seconds.From
 	}
-	r.Seconds, r.Returned = series[second]{}, series[second]{}
-	p.report, p.heardAt = r, now
+	r.Seconds = series[second]{}
+	r.Returned = series[second]{}
+	p.report = r
+	p.heardAt = now
 }
 
 // firing returns the node's alerts. Only a current report counts.

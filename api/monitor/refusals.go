@@ -72,7 +72,8 @@ func (t *refusalTable) add(sku string, users []string, code string, at stock.Tim
 	defer t.mu.Unlock()
 	i := slices.Index(t.codes, code)
 	if i < 0 {
-		i, t.codes = len(t.codes), append(t.codes, code)
+		i = len(t.codes)
+		t.codes = append(t.codes, code)
 	}
 	if t.recent == nil {
 		t.recent = new([recentSlots]recentSlot)
@@ -83,11 +84,14 @@ func (t *refusalTable) add(sku string, users []string, code string, at stock.Tim
 }
 
 func (t *refusalTable) addLocked(subject uint64, code uint32, at stock.Time) {
-	slot, tag := &t.recent[(subject+uint64(code))%recentSlots], uint32(subject>>32)|1
+	slot := &t.recent[(subject+uint64(code))%recentSlots]
+	tag := uint32(subject>>32) | 1
 	// Only the newest quarter is updated. Evicting an updated entry would move since too far.
 	if position := int(slot.position); slot.tag == tag && (t.next-1-position+t.size)%t.size <= t.size/4 {
 		if e := t.entry(position); e.subject == subject && e.code == code && e.count < math.MaxUint32 {
-			e.first, e.last, e.count = min(e.first, at), max(e.last, at), e.count+1
+			e.first = min(e.first, at)
+			e.last = max(e.last, at)
+			e.count++
 			return
 		}
 	}
@@ -96,9 +100,11 @@ func (t *refusalTable) addLocked(subject uint64, code uint32, at stock.Time) {
 	}
 	e := t.entry(t.next)
 	if e.count > 0 {
-		t.since, t.evicted = max(t.since, e.last), t.evicted+1
+		t.since = max(t.since, e.last)
+		t.evicted++
 	}
-	*e, *slot = refusal{subject, at, at, 1, code}, recentSlot{tag, uint32(t.next)}
+	*e = refusal{subject, at, at, 1, code}
+	*slot = recentSlot{tag, uint32(t.next)}
 	t.next++
 	if t.next == t.size {
 		t.next = 0
@@ -107,7 +113,8 @@ func (t *refusalTable) addLocked(subject uint64, code uint32, at stock.Time) {
 
 // find returns one fact per code, and the time after which the facts are complete.
 func (t *refusalTable) find(sku, user string) (facts []explain.Fact, since stock.Time) {
-	subject, sums := t.skuHash(sku)+maphash.String(t.seed, user), make(map[string]*explain.Fact)
+	subject := t.skuHash(sku) + maphash.String(t.seed, user)
+	sums := make(map[string]*explain.Fact)
 	for i := 0; t.search(i, subject, sums); i++ {
 	}
 	for _, f := range sums {
@@ -128,7 +135,9 @@ func (t *refusalTable) search(chunk int, subject uint64, sums map[string]*explai
 		if e.subject != subject || e.count == 0 {
 			continue
 		}
-		code, first, last := t.codes[e.code], e.first.Std(), e.last.Std()
+		code := t.codes[e.code]
+		first := e.first.Std()
+		last := e.last.Std()
 		f := sums[code]
 		if f == nil {
 			f = &explain.Fact{Type: explain.Refused, Code: code, FirstAt: &meta.Timestamp{Time: first}}

@@ -14,7 +14,9 @@ import (
 func TestRefusalsAreCompleteSince(t *testing.T) {
 	type key struct{ sku, user, code string }
 	for _, size := range []int{1, 7, 500, chunkEntries + 1, 20_000} {
-		r, table, sent := rand.New(rand.NewPCG(uint64(size), 0)), newRefusalTable(size, 0), make(map[key][]stock.Time)
+		r := rand.New(rand.NewPCG(uint64(size), 0))
+		table := newRefusalTable(size, 0)
+		sent := make(map[key][]stock.Time)
 		const refusals = 20_000
 		for now := range stock.Time(refusals) {
 			k := key{fmt.Sprint(r.IntN(2)), fmt.Sprint(r.IntN(1 + r.IntN(2000))), []string{"sold_out", "ended"}[r.IntN(2)]}
@@ -38,7 +40,7 @@ func TestRefusalsAreCompleteSince(t *testing.T) {
 					wanted++
 				}
 			}
-			if found < wanted || found > len(times) || found > 0 && last != times[len(times)-1] {
+			if found < wanted || found > len(times) || (found > 0 && last != times[len(times)-1]) {
 				t.Fatalf("%d entries, %v: found %d until %d; complete since %d; sent at %v", size, k, found, last, since, times)
 			}
 		}

@@ -169,7 +169,9 @@ func trueFirst(a, b bool) int {
 
 func (s *trackedSKU) sampleTraffic(second int64) {
 	orders, refusals := s.outcomes.take()
-	s.Orders, s.Refused, s.Refusals = orders, 0, addCounts(s.Refusals, refusals)
+	s.Orders = orders
+	s.Refused = 0
+	s.Refusals = addCounts(s.Refusals, refusals)
 	for _, n := range refusals {
 		s.Refused += n
 	}
@@ -187,13 +189,15 @@ func (s *trackedSKU) sampleUnits(a stock.Availability, now time.Time) {
 	}
 	s.history.put(now.Unix()-1, units, previous)
 	if s.lastAt == 0 {
-		s.last, s.lastAt = a, stock.TimeOf(now.Add(-time.Second))
+		s.last = a
+		s.lastAt = stock.TimeOf(now.Add(-time.Second))
 		if a.OpensAt > s.lastAt { // The sale may have opened just before this first sample.
 			s.last.Available += a.Held + a.Sold
 		}
 	}
 	s.recordEvents(a, stock.TimeOf(now))
-	s.last, s.lastAt = a, stock.TimeOf(now)
+	s.last = a
+	s.lastAt = stock.TimeOf(now)
 }
 
 // recordEvents compares a with the last sample.
@@ -212,8 +216,10 @@ func (s *trackedSKU) recordEvents(a stock.Availability, now stock.Time) {
 	case before.Frozen && !a.Frozen:
 		record(watch.Unfrozen, now, nil)
 	}
-	before.Frozen, a.Frozen = false, false
-	was, is := before.State(s.lastAt), a.State(now)
+	before.Frozen = false
+	a.Frozen = false
+	was := before.State(s.lastAt)
+	is := a.State(now)
 	running := func(state string) bool { return state != "upcoming" && state != "ended" }
 	if running(is) && !running(was) {
 		record(watch.SaleOpened, a.OpensAt, new(before.Available))
@@ -239,11 +245,15 @@ func (s *trackedSKU) recentlySoldOut(now stock.Time) bool {
 // backfill adopts the record of another node if it begins earlier. That also replaces the samples
 // that this node took while it replayed its log.
 func (s *trackedSKU) backfill(d skuDetail) {
-	if len(d.History.Values) == 0 || len(s.history.Values) > 0 && s.history.From <= d.History.From {
+	if len(d.History.Values) == 0 {
+		return
+	}
+	if len(s.history.Values) > 0 && s.history.From <= d.History.From {
 		return
 	}
 	end := d.History.end()
 	later := slices.DeleteFunc(s.events, func(e watch.Event) bool { return e.At.Unix() <= end })
 	d.History.extend(s.history.since(end))
-	s.history, s.events = d.History, appendNewest(d.Events, maxSKUEvents, later...)
+	s.history = d.History
+	s.events = appendNewest(d.Events, maxSKUEvents, later...)
 }

@@ -29,24 +29,29 @@ func (m *Monitor) Watch(ctx context.Context, sku string, since int64) (*watch.Vi
 	if err != nil {
 		return nil, err
 	}
-	local, now := m.localReport(), time.Now()
+	local := m.localReport()
+	now := time.Now()
 	v := &watch.View{ServerTime: meta.Timestamp{Time: now}, Node: m.cfg.NodeID}
 
 	m.mu.Lock()
-	reports, firing := map[string]report{m.cfg.NodeID: local}, map[string][]string{m.cfg.NodeID: local.Firing}
+	reports := map[string]report{m.cfg.NodeID: local}
+	firing := map[string][]string{m.cfg.NodeID: local.Firing}
 	for node, p := range m.peers {
 		firing[node] = p.firing(now)
 		if p.current(now) {
 			reports[node] = p.report
 		}
 	}
-	v.Seconds, v.Events = m.sumSecondsLocked(since), slices.Clone(m.cluster.events)
+	v.Seconds = m.sumSecondsLocked(since)
+	v.Events = slices.Clone(m.cluster.events)
 	v.SKUs, m.wanted = m.busiestSKUs(reports, stock.TimeOf(now))
 	m.mu.Unlock()
 
 	limits := alert.Tolerance{StandbyLag: m.cfg.MaxStandbyLag, Now: now}
-	v.Pipeline, v.Alerts = worstStages(local, reports), alert.List(overview, shards, firing, limits)
-	v.Nodes, v.Shards = describeNodes(overview, shards, reports), describeShards(shards)
+	v.Pipeline = worstStages(local, reports)
+	v.Alerts = alert.List(overview, shards, firing, limits)
+	v.Nodes = describeNodes(overview, shards, reports)
+	v.Shards = describeShards(shards)
 	v.ShadowSKUs = countShadowSKUs(m.cfg.Members.Nodes())
 	followsBusiest := sku == ""
 	if followsBusiest && len(v.SKUs) > 0 {
@@ -105,13 +110,16 @@ func (m *Monitor) awaitPulls(ctx context.Context) {
 // failing have reported it, or after maxLagSeconds.
 func (m *Monitor) sumSecondsLocked(since int64) watch.Seconds {
 	now := m.sampledAt.Unix()
-	from, end, nodes := m.seconds.From, now, []*series[second]{&m.seconds}
+	from := m.seconds.From
+	end := now
+	nodes := []*series[second]{&m.seconds}
 	for _, p := range m.peers {
 		if !p.failing {
 			end = min(end, max(p.seconds.end(), now-maxLagSeconds))
 		}
 		if len(p.seconds.Values) > 0 {
-			from, nodes = min(from, p.seconds.From), append(nodes, &p.seconds)
+			from = min(from, p.seconds.From)
+			nodes = append(nodes, &p.seconds)
 		}
 	}
 	from = min(max(from, since, now-historySeconds), now)
@@ -136,7 +144,8 @@ func (m *Monitor) sumSecondsLocked(since int64) watch.Seconds {
 				latency[b] += s.Latency[b]
 			}
 		}
-		sum.P50MS[i], sum.P99MS[i] = percentile(latency[:], 50), percentile(latency[:], 99)
+		sum.P50MS[i] = percentile(latency[:], 50)
+		sum.P99MS[i] = percentile(latency[:], 99)
 	}
 	return sum
 }
@@ -163,8 +172,10 @@ func (m *Monitor) busiestSKUs(reports map[string]report, now stock.Time) (list [
 	for _, r := range reports {
 		for name, s := range r.SKUs {
 			sum := sums[name]
-			sum.Orders, sum.Refused = sum.Orders+s.Orders, sum.Refused+s.Refused
-			sum.LastOrder, sum.Hot = max(sum.LastOrder, s.LastOrder), sum.Hot || s.Hot
+			sum.Orders += s.Orders
+			sum.Refused += s.Refused
+			sum.LastOrder = max(sum.LastOrder, s.LastOrder)
+			sum.Hot = sum.Hot || s.Hot
 			if s.Availability != nil && (sum.Availability == nil || s.Availability.Index > sum.Availability.Index) {
 				sum.Availability = s.Availability
 			}
@@ -172,7 +183,8 @@ func (m *Monitor) busiestSKUs(reports map[string]report, now stock.Time) (list [
 		}
 	}
 	names := slices.SortedFunc(maps.Keys(sums), func(x, y string) int {
-		a, b := sums[x], sums[y]
+		a := sums[x]
+		b := sums[y]
 		return cmp.Or(cmp.Compare(b.Orders, a.Orders), cmp.Compare(b.Refused, a.Refused),
 			cmp.Compare(b.LastOrder, a.LastOrder), trueFirst(a.Hot, b.Hot), cmp.Compare(x, y))
 	})
@@ -182,7 +194,8 @@ func (m *Monitor) busiestSKUs(reports map[string]report, now stock.Time) (list [
 		}
 		a, ok := m.cfg.Gateway.Availability(name)
 		if remote := sums[name].Availability; !ok && remote != nil {
-			a, ok = *remote, true
+			a = *remote
+			ok = true
 		}
 		if !ok && len(unknown) < listedSKUs {
 			unknown = append(unknown, name)
@@ -225,7 +238,8 @@ func describeNodes(o meta.Overview, shards []meta.ShardStatus, reports map[strin
 			node.StandbyLagMS = &lag
 		}
 		if r, ok := reports[n.ID]; ok {
-			node.CPU, node.DBLagMS = &r.CPU, new(int64(r.stage("db_lag_ms").Value))
+			node.CPU = &r.CPU
+			node.DBLagMS = new(int64(r.stage("db_lag_ms").Value))
 			node.FlushPostponed = postponesFlush(shards, n.ID)
 		}
 		nodes = append(nodes, node)
@@ -261,9 +275,11 @@ type clusterEvents struct {
 func (m *Monitor) Observe(nodes map[string]membership.NodeReport) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	c, now := &m.cluster, time.Now()
+	c := &m.cluster
+	now := time.Now()
 	if c.terms == nil {
-		c.terms, c.reachable = make(map[uint32]uint64), make(map[string]bool)
+		c.terms = make(map[uint32]uint64)
+		c.reachable = make(map[string]bool)
 	}
 	record := func(at time.Time, e watch.Event) {
 		e.At.Time = at

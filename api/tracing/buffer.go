@@ -129,11 +129,15 @@ func redirectSDKLog(logger *slog.Logger) {
 const sdkWarning = slog.LevelInfo - 1
 
 func (b sdkLogHandler) Enabled(ctx context.Context, level slog.Level) bool {
-	return level == sdkWarning && b.to.Enabled(ctx, slog.LevelWarn) || level >= slog.LevelError && b.to.Enabled(ctx, level)
+	if level == sdkWarning {
+		return b.to.Enabled(ctx, slog.LevelWarn)
+	}
+	return level >= slog.LevelError && b.to.Enabled(ctx, level)
 }
 
 func (b sdkLogHandler) Handle(ctx context.Context, r slog.Record) error {
-	level, reason := slog.LevelWarn, ""
+	level := slog.LevelWarn
+	reason := ""
 	if r.Level >= slog.LevelError {
 		level = slog.LevelError
 	}

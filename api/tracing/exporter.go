@@ -127,7 +127,8 @@ func Check(env func(string) string) error {
 	for _, name := range []string{envTracesEndpoint, envEndpoint} {
 		value := strings.TrimSpace(env(name))
 		u, err := url.Parse(value)
-		if value != "" && (err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https") {
+		isHTTP := err == nil && u.Host != "" && (u.Scheme == "http" || u.Scheme == "https")
+		if value != "" && !isHTTP {
 			return fmt.Errorf("%w: %s is not http://HOST:PORT or https://HOST:PORT", ErrConfig, name)
 		}
 	}

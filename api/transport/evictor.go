@@ -23,7 +23,8 @@ const (
 	maxEvictions = 64
 	// A source is crowded if its anonymous connections exceed both minCrowd and the listener's
 	// limit divided by crowdDivisor. A browser stays below minCrowd.
-	minCrowd, crowdDivisor = 16, 16
+	minCrowd     = 16
+	crowdDivisor = 16
 )
 
 // waitState is the input that the holder of a slot is waiting for.
@@ -140,8 +141,10 @@ func (e *evictor) admitConn(s *slot, from netip.Addr) bool {
 	if e.sources[from] == nil {
 		e.sources[from] = &source{addr: from}
 	}
-	s.source, s.arrived = e.sources[from], time.Now()
-	s.inAnonymous, s.inSource = e.anonymous.PushBack(s), s.source.conns.PushBack(s)
+	s.source = e.sources[from]
+	s.arrived = time.Now()
+	s.inAnonymous = e.anonymous.PushBack(s)
+	s.inSource = s.source.conns.PushBack(s)
 	if s.source.size() > e.largest.size() {
 		e.largest = s.source
 	}
@@ -244,7 +247,10 @@ func (e *evictor) leaveLocked(s *slot) {
 	default:
 		e.anonymousStreams--
 	}
-	s.party, s.source, s.inAnonymous, s.inSource = nil, nil, nil, nil
+	s.party = nil
+	s.source = nil
+	s.inAnonymous = nil
+	s.inSource = nil
 }
 
 func (e *evictor) release(s *slot) {
@@ -258,7 +264,8 @@ func (e *evictor) release(s *slot) {
 	if s.inLeaving != nil {
 		e.leaving.Remove(s.inLeaving)
 	}
-	s.state, s.released = notWaiting, true
+	s.state = notWaiting
+	s.released = true
 	e.open--
 }
 
@@ -270,7 +277,8 @@ func (e *evictor) await(s *slot, state waitState) bool {
 		return false
 	}
 	s.unlink()
-	s.state, s.since = state, time.Now()
+	s.state = state
+	s.since = time.Now()
 	s.link()
 	return true
 }
@@ -318,7 +326,9 @@ func (s *slot) unlink() {
 	} else {
 		s.list.last = s.prev
 	}
-	s.list, s.prev, s.next = nil, nil, nil
+	s.list = nil
+	s.prev = nil
+	s.next = nil
 }
 
 // partyOf returns the key name to which s belongs, or "".
@@ -356,7 +366,8 @@ func (e *evictor) idleFor(s *slot) time.Duration {
 //  3. A waiting slot of a party that has more slots than all anonymous clients together.
 //  4. The oldest anonymous connection, after a shorter grace. A crowded source evicts its own.
 func (e *evictor) victimLocked(from *source, now time.Time) *slot {
-	crowd, cutoff := max(minCrowd, e.limit/crowdDivisor), now.Add(-evictableAfter)
+	crowd := max(minCrowd, e.limit/crowdDivisor)
+	cutoff := now.Add(-evictableAfter)
 	if e.largest.size() > crowd {
 		if e.largest.size() > 2*from.size() {
 			return oldest(&e.largest.conns, now)
@@ -401,7 +412,8 @@ func (e *evictor) waitingLocked(minSlots int, cutoff time.Time) (victim *slot) {
 	for _, p := range e.parties {
 		for _, s := range []*slot{p.slow.first, p.idle.first} {
 			if s != nil && p.slots >= minSlots && !s.since.After(cutoff) {
-				victim, minSlots = s, p.slots+1
+				victim = s
+				minSlots = p.slots + 1
 			}
 		}
 	}
@@ -422,7 +434,8 @@ func (e *evictor) interruptLocked(s *slot) {
 		s.inLeaving = e.leaving.PushBack(s)
 	}
 	e.leaveLocked(s)
-	s.state, s.evicted = notWaiting, true
+	s.state = notWaiting
+	s.evicted = true
 	s.interrupted.Store(true)
 	e.evicting++
 	s.holder.interrupt()

@@ -52,9 +52,11 @@ func (g *floodGuard) newStreams(input []byte) (n int) {
 		if len(g.header) < frameHeaderBytes {
 			return n
 		}
-		length, kind := binary.BigEndian.Uint32(g.header)>>8, g.header[3]
+		length := binary.BigEndian.Uint32(g.header) >> 8
+		kind := g.header[3]
 		id := binary.BigEndian.Uint32(g.header[5:]) & streamIDMask
-		g.skip, g.header = int(length), g.header[:0]
+		g.skip = int(length)
+		g.header = g.header[:0]
 		if kind == headersFrame && id > g.lastID { // trailers repeat an ID
 			g.lastID = id
 			n++

@@ -153,12 +153,14 @@ type streamBody struct {
 func (b *streamBody) Read(p []byte) (int, error) {
 	s := b.stream
 	if !b.started {
-		b.started, s.awaitsBody = true, true
+		b.started = true
+		s.awaitsBody = true
 		s.listener.evictor.await(&s.slot, awaitBody)
 	}
 	n, err := b.ReadCloser.Read(p)
 	b.left -= int64(n)
-	complete := err == io.EOF || b.left == 0 && n > 0
+	readLastByte := b.left == 0 && n > 0
+	complete := err == io.EOF || readLastByte
 	if !complete && err == nil {
 		return n, nil
 	}

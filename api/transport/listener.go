@@ -88,7 +88,8 @@ func (l *boundedListener) admit(raw net.Conn) *boundedConn {
 	}
 	c := &boundedConn{Conn: raw, raw: raw, listener: l}
 	if l.tls != nil {
-		c.Conn, c.needsHandshake = tls.Server(raw, l.tls), true
+		c.Conn = tls.Server(raw, l.tls)
+		c.needsHandshake = true
 	}
 	c.slot.holder = c
 	if !l.evictor.admitConn(&c.slot, sourceOf(raw.RemoteAddr(), l.proxies)) {
@@ -134,7 +135,8 @@ func connState(conn net.Conn, state http.ConnState) {
 	case http.StateActive:
 		c.markBusy()
 	case http.StateIdle:
-		c.requestStarted, c.awaitsBody = false, false
+		c.requestStarted = false
+		c.awaitsBody = false
 		if !c.listener.evictor.await(&c.slot, awaitNextRequest) {
 			_ = c.Close() // evicted while its last request was arriving
 		}

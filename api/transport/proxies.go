@@ -39,7 +39,8 @@ func (p Proxies) contains(ip netip.Addr) bool {
 // the entries further left come from the client and can be forged. A malformed entry ends the
 // search at the proxy that added it.
 func (p Proxies) Client(peer string, forwardedFor []string) string {
-	client, ip := peer, parseHop(peer)
+	client := peer
+	ip := parseHop(peer)
 	hops := strings.Join(forwardedFor, ",")
 	for p.contains(ip) {
 		comma := strings.LastIndexByte(hops, ',')

@@ -43,7 +43,7 @@ func TestQueueScenarios(t *testing.T) {
 			t.Logf("90 %% taken after %d ms, longest idle %d ms, unsold %d, activated %d, peak polls/s %d",
 				x.ninety, x.longestIdle, unsold, activated, x.peakPolls)
 			// If few pay, a few units are still in their sixtieth hold after the hour.
-			if unsold > 0 && s.pays > 0.5 || unsold > int64(s.units/100) || x.longestIdle > 10_000 || x.ninety == 0 || x.ninety > s.ninetyMS {
+			if (unsold > 0 && s.pays > 0.5) || unsold > int64(s.units/100) || x.longestIdle > 10_000 || x.ninety == 0 || x.ninety > s.ninetyMS {
 				t.Error("the sale was too slow")
 			}
 			// Activating everyone would also sell the units, but to the fastest users.

@@ -39,7 +39,8 @@ type TicketStatus struct {
 const (
 	// Users at the front notice their turn within a second. Users far behind still poll, because
 	// the queue can jump ahead.
-	minPollMS, maxPollMS = 1000, 600_000
+	minPollMS = 1000
+	maxPollMS = 600_000
 	// openingLagMS lets the first step reach the nodes before the first poll.
 	openingLagMS = 2 * ledger.ServeIntervalMS
 )
@@ -54,17 +55,22 @@ func StatusOf(s *stock.QueueState, p stock.QueuePosition, now stock.Time, joinin
 	}
 	switch {
 	case s.ClosesAt != 0 && now >= s.ClosesAt:
-		t.State, after = TicketEnded, maxPollMS
+		t.State = TicketEnded
+		after = maxPollMS
 	case now < s.OpensAt:
-		t.State, after = TicketUpcoming, pollBeforeOpeningMS(int64(s.OpensAt-now), t.Ahead, s.PollRate)
+		t.State = TicketUpcoming
+		after = pollBeforeOpeningMS(int64(s.OpensAt-now), t.Ahead, s.PollRate)
 	case s.Units == 0 && s.Active(p):
-		t.State, after = TicketSoldOut, s.SoldOutPollMS
+		t.State = TicketSoldOut
+		after = s.SoldOutPollMS
 	case s.Units == 0:
-		t.State, after = TicketSoldOut, PollAfterMS(t.Ahead, s.PollRate)
+		t.State = TicketSoldOut
+		after = PollAfterMS(t.Ahead, s.PollRate)
 	case s.Active(p):
 		t.State = TicketActive
 	case t.Ahead > s.Likely:
-		t.State, after = TicketUnlikely, PollAfterMS(t.Ahead, s.PollRate)
+		t.State = TicketUnlikely
+		after = PollAfterMS(t.Ahead, s.PollRate)
 	}
 	if p.Cohort >= s.Open && !s.Active(p) {
 		t.Ahead = -1

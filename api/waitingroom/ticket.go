@@ -66,7 +66,8 @@ type mac struct {
 // NewSigner returns a signer for the cluster's ticket key.
 func NewSigner(key []byte) *Signer {
 	s := &Signer{key: slices.Clone(key), drawKey: slices.Clone(key)}
-	s.tickets.New, s.challenges.New = newMACs(key, "ticket"), newMACs(key, "challenge")
+	s.tickets.New = newMACs(key, "ticket")
+	s.challenges.New = newMACs(key, "challenge")
 	return s
 }
 
@@ -77,7 +78,8 @@ func (s *Signer) Rotate(key []byte) *Signer {
 		return s
 	}
 	next := NewSigner(key)
-	next.drawKey, next.previous = s.drawKey, NewSigner(s.key)
+	next.drawKey = s.drawKey
+	next.previous = NewSigner(s.key)
 	return next
 }
 
@@ -135,7 +137,8 @@ func (s *Signer) UserHash(sku, user string, queue uint64) uint64 {
 // Issue returns the user's ticket for the open cohort of q. It is the same for every call.
 func (s *Signer) Issue(sku, user string, q *stock.Queue) (stock.Ticket, string) {
 	t := stock.Ticket{Queue: q.ID}
-	t.Cohort, t.Draw = q.Open, Draw(s.drawKey, sku, q.ID, q.Open, user)
+	t.Cohort = q.Open
+	t.Draw = Draw(s.drawKey, sku, q.ID, q.Open, user)
 	m := s.tickets.Get().(*mac)
 	defer s.tickets.Put(m)
 	b := binary.BigEndian.AppendUint64(m.token[:signatureBytes], t.Queue)
@@ -162,7 +165,9 @@ func (s *Signer) verifyOwn(sku, ticket string) (t stock.Ticket, user string, ok 
 		return t, "", false
 	}
 	b = b[signatureBytes:]
-	t.Queue, t.Cohort, t.Draw = binary.BigEndian.Uint64(b), binary.BigEndian.Uint32(b[8:]), binary.BigEndian.Uint64(b[12:])
+	t.Queue = binary.BigEndian.Uint64(b)
+	t.Cohort = binary.BigEndian.Uint32(b[8:])
+	t.Draw = binary.BigEndian.Uint64(b[12:])
 	return t, string(b[positionBytes:]), true
 }
 

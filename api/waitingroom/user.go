@@ -42,7 +42,8 @@ func VerifyIdentity(token, sku string, keys [][]byte, maxAge time.Duration, now 
 		return "", "The identity token needs iat, and a valid user as sub."
 	case len(c.Audience) > 0 && !slices.Contains(c.Audience, sku):
 		return "", "The identity token is for another SKU."
-	case c.IssuedAt.Sub(now) > maxIssuerSkew || c.NotBefore != nil && c.NotBefore.Sub(now) > maxIssuerSkew:
+	case c.IssuedAt.Sub(now) > maxIssuerSkew,
+		c.NotBefore != nil && c.NotBefore.Sub(now) > maxIssuerSkew:
 		return "", "The identity token is not valid yet. Its times must be in seconds."
 	case now.Sub(c.IssuedAt.Time) > maxAge:
 		return "", "The identity token has expired: iat is older than identity_ttl_ms."
@@ -98,13 +99,17 @@ type Window struct {
 
 // Allow records a request, unless the previous recorded request is less than WindowMS away.
 func (w *Window) Allow(action Action, who Subject, now stock.Time) bool {
-	w.once.Do(func() { w.seed, w.slots = maphash.MakeSeed(), new([windowSlots]atomic.Uint64) })
+	w.once.Do(func() {
+		w.seed = maphash.MakeSeed()
+		w.slots = new([windowSlots]atomic.Uint64)
+	})
 	type key struct {
 		action Action
 		who    Subject
 	}
 	hash := maphash.Comparable(w.seed, key{action, who})
-	slot, entry := &w.slots[hash%windowSlots], hash&^timeMask|uint64(now)&timeMask
+	slot := &w.slots[hash%windowSlots]
+	entry := hash&^timeMask | uint64(now)&timeMask
 	for {
 		old := slot.Load()
 		// Concurrent requests can arrive out of order, so the age may be negative.

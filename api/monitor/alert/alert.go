@@ -190,11 +190,13 @@ func List(o meta.Overview, shards []meta.ShardStatus, firing map[string][]string
 func (r rule) alert(o meta.Overview, firing map[string][]string, failed map[string]string) (watch.Alert, bool) {
 	a := watch.Alert{Name: r.name, Severity: r.severity, Action: r.action}
 	if down := o.NodesIn(meta.StatusUnreachable); r.name == nodeUnreachable && len(down) > 0 {
-		names, verb := strings.Join(down, ", "), " is"
+		names := strings.Join(down, ", ")
+		verb := " is"
 		if len(down) > 1 {
 			verb = " are"
 		}
-		a.Text, a.Action = names+verb+" unreachable", "Restart "+names+"."
+		a.Text = names + verb + " unreachable"
+		a.Action = "Restart " + names + "."
 		return a, true
 	}
 	var nodes []string

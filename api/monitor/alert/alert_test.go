@@ -117,8 +117,16 @@ func TestRulesMatchPrometheusAndRunbooks(t *testing.T) {
 }
 
 func TestConditionsFireAboveTheirThreshold(t *testing.T) {
-	const fsync, memory, limit = "holdfast_wal_fsync_seconds", "holdfast_memory_used_bytes", `holdfast_limit_bytes{bound="memory-limit"}`
-	const panics, overloads, cert = "holdfast_api_panics_total", "holdfast_api_overloaded_total", "holdfast_api_certificate_not_after_timestamp_seconds"
+	const (
+		fsync  = "holdfast_wal_fsync_seconds"
+		memory = "holdfast_memory_used_bytes"
+		limit  = `holdfast_limit_bytes{bound="memory-limit"}`
+	)
+	const (
+		panics    = "holdfast_api_panics_total"
+		overloads = "holdfast_api_overloaded_total"
+		cert      = "holdfast_api_certificate_not_after_timestamp_seconds"
+	)
 	type values = map[string]float64
 	at := func(minutesAgo int, v values) Reading {
 		return Reading{At: midnight.Add(-time.Duration(minutesAgo) * time.Minute), Values: v}

@@ -116,7 +116,8 @@ func checkNodes(o meta.Overview, maxSkew time.Duration) []Finding {
 func checkGroups(o meta.Overview, shards []meta.ShardStatus) []Finding {
 	var group, leaders, voters violations
 	staying := len(primaryOnly(o).NodesIn(meta.StatusAlive, meta.StatusUnreachable))
-	wantMeta, want := meta.VoterCount(staying, maxMetaVoters(o)), meta.VoterCount(staying, meta.ReplicationFactor)
+	wantMeta := meta.VoterCount(staying, maxMetaVoters(o))
+	want := meta.VoterCount(staying, meta.ReplicationFactor)
 	group.addIf(o.Meta.Leader == "", "it has no leader")
 	group.addIf(len(o.Meta.Voters) < wantMeta, "it has %d voters, not %d", len(o.Meta.Voters), wantMeta)
 	leaders.addIf(len(shards) == 0, "there are no shards")
@@ -173,7 +174,8 @@ func downReplicas(shards []meta.ShardStatus) (v violations) {
 }
 
 func checkBalance(o meta.Overview, shards []meta.ShardStatus) []Finding {
-	replicas, leaders := make(map[string]int), make(map[string]int)
+	replicas := make(map[string]int)
+	leaders := make(map[string]int)
 	for _, s := range shards {
 		leaders[s.Leader]++
 		for _, r := range s.Replicas {
@@ -190,7 +192,8 @@ func checkBalance(o meta.Overview, shards []meta.ShardStatus) []Finding {
 func checkEven(check string, load map[string]int, sets ...[]string) Finding {
 	extremes := func(nodes []string) (least, most string) {
 		if byLoad := func(a, b string) int { return load[a] - load[b] }; len(nodes) > 0 {
-			least, most = slices.MinFunc(nodes, byLoad), slices.MaxFunc(nodes, byLoad)
+			least = slices.MinFunc(nodes, byLoad)
+			most = slices.MaxFunc(nodes, byLoad)
 		}
 		return least, most
 	}

@@ -11,15 +11,20 @@ import (
 
 var midnight = time.Date(2026, 11, 11, 0, 0, 0, 0, time.UTC)
 
+// removalRuns returns a function that adds c to an overview, as the running removal of n3.
+func removalRuns(c meta.ChangeStatus) func(o *meta.Overview, shards []meta.ShardStatus) {
+	return func(o *meta.Overview, _ []meta.ShardStatus) {
+		c.ID = "c7"
+		c.Kind = meta.RemovingNode
+		c.Node = "n3"
+		c.State = meta.Running
+		o.Changes = append(o.Changes, c)
+	}
+}
+
 func TestClusterCheckDetectsEachProblem(t *testing.T) {
 	within := Tolerance{FlushLag: time.Minute, ClockSkew: 500 * time.Millisecond, Now: midnight.Add(time.Hour)}
 	ms := func(n int64) *int64 { return &n }
-	running := func(c meta.ChangeStatus) func(o *meta.Overview, shards []meta.ShardStatus) {
-		return func(o *meta.Overview, _ []meta.ShardStatus) {
-			c.ID, c.Kind, c.Node, c.State = "c7", meta.RemovingNode, "n3", meta.Running
-			o.Changes = append(o.Changes, c)
-		}
-	}
 	for name, row := range map[string]struct {
 		change func(o *meta.Overview, shards []meta.ShardStatus)
 		fails  string // the checks that fail, with commas
@@ -42,7 +47,9 @@ func TestClusterCheckDetectsEachProblem(t *testing.T) {
 		"a learner":        {func(_ *meta.Overview, s []meta.ShardStatus) { s[2].Replicas[0].Role = meta.Learner }, "shards have their voters", "shard 3 has 2, not 3"},
 		"a replica less":   {func(_ *meta.Overview, s []meta.ShardStatus) { s[2].Replicas = s[2].Replicas[:2] }, "shards have their voters", "shard 3 has 2"},
 		"a node's": {func(_ *meta.Overview, s []meta.ShardStatus) {
-			s[0].Replicas[2].Down, s[1].Replicas[2].Down, s[1].Replicas[0].Down = "silent", "silent", "it differs"
+			s[0].Replicas[2].Down = "silent"
+			s[1].Replicas[2].Down = "silent"
+			s[1].Replicas[0].Down = "it differs"
 		}, "replicas serve", "shards 1 2 on n3: silent; shard 2 on n1: it differs"},
 		"a dead node leads none": {func(o *meta.Overview, s []meta.ShardStatus) {
 			o.Nodes[1].State = meta.StatusUnreachable
@@ -56,7 +63,9 @@ func TestClusterCheckDetectsEachProblem(t *testing.T) {
 			s[1].Replicas[2].StateHash, s[1].Replicas[2].HashIndex = "00", 90
 		}, "", ""},
 		"not yet hashed": {func(_ *meta.Overview, s []meta.ShardStatus) {
-			s[1].Replicas[2].StateHash, s[1].Replicas[2].HashIndex, s[1].Replicas[1].HashIndex = "00", 0, 0
+			s[1].Replicas[2].StateHash = "00"
+			s[1].Replicas[2].HashIndex = 0
+			s[1].Replicas[1].HashIndex = 0
 		}, "", ""},
 		"uneven": {func(_ *meta.Overview, s []meta.ShardStatus) {
 			s[0].Replicas[0].Node, s[1].Replicas[0].Node = "n2", "n2"
@@ -69,9 +78,9 @@ func TestClusterCheckDetectsEachProblem(t *testing.T) {
 		"storage behind": {func(_ *meta.Overview, s []meta.ShardStatus) {
 			s[3].Flush[0].LagMS, s[3].Flush[0].LagOrders = 61_000, 7
 		}, "storage keeps up", "shard 4 on n1: 7 orders, 1m1s"},
-		"a change":        {running(meta.ChangeStatus{StartedAt: meta.Timestamp{Time: midnight.Add(45 * time.Minute)}}), "", ""},
-		"a change of old": {running(meta.ChangeStatus{StartedAt: meta.Timestamp{Time: midnight}}), "no change is stuck", "c7 has been running for 1h0m0s"},
-		"a step that failed": {running(meta.ChangeStatus{StartedAt: meta.Timestamp{Time: midnight.Add(59 * time.Minute)},
+		"a change":        {removalRuns(meta.ChangeStatus{StartedAt: meta.Timestamp{Time: midnight.Add(45 * time.Minute)}}), "", ""},
+		"a change of old": {removalRuns(meta.ChangeStatus{StartedAt: meta.Timestamp{Time: midnight}}), "no change is stuck", "c7 has been running for 1h0m0s"},
+		"a step that failed": {removalRuns(meta.ChangeStatus{StartedAt: meta.Timestamp{Time: midnight.Add(59 * time.Minute)},
 			Steps: []meta.StepStatus{{Step: "shard 1: promote", State: meta.StepFailed, Reason: "no answer"}}}), "no change is stuck", "shard 1: promote: no answer"},
 	} {
 		o, shards := clusterWith(row.change)
@@ -122,7 +131,9 @@ func TestExpectedVotersFollowClusterSize(t *testing.T) {
 	one, shards := clusterWith(func(o *meta.Overview, shards []meta.ShardStatus) {
 		o.Nodes, o.Meta.Voters = o.Nodes[:1], o.Meta.Voters[:1]
 		for i := range shards {
-			shards[i].Leader, shards[i].Replicas, shards[i].Flush = "n1", shards[i].Replicas[:1], shards[i].Flush[:1]
+			shards[i].Leader = "n1"
+			shards[i].Replicas = shards[i].Replicas[:1]
+			shards[i].Flush = shards[i].Flush[:1]
 		}
 	})
 	if fails, details := failing(t, Check(one, shards, Tolerance{FlushLag: time.Minute, ClockSkew: time.Second, Now: midnight})); fails != "" {

@@ -31,7 +31,8 @@ func zonesOf(o meta.Overview) (zones [][]string) {
 			continue
 		}
 		if z := (zone{n.Site, n.Zone}); zones == nil || z != last {
-			zones, last = append(zones, nil), z
+			zones = append(zones, nil)
+			last = z
 		}
 		zones[len(zones)-1] = append(zones[len(zones)-1], n.ID)
 	}
@@ -40,7 +41,8 @@ func zonesOf(o meta.Overview) (zones [][]string) {
 
 // maxMetaVoters returns three if five voters would give one of several zones the majority.
 func maxMetaVoters(o meta.Overview) int {
-	zones, room := zonesOf(primaryOnly(o)), 0
+	zones := zonesOf(primaryOnly(o))
+	room := 0
 	for _, nodes := range zones {
 		room += min(len(nodes), meta.MaxMetaVoters/2)
 	}

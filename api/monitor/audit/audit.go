@@ -190,7 +190,8 @@ func (l *Log) openLocked() error {
 	if err != nil {
 		return errors.Join(err, f.Close())
 	}
-	l.file, l.size = f, size
+	l.file = f
+	l.size = size
 	return nil
 }
 
@@ -227,7 +228,8 @@ func (l *Log) Refuse(r Record) {
 		l.omitted.Inc()
 		return
 	}
-	r.Event, r.Omitted = Denied, omitted
+	r.Event = Denied
+	r.Omitted = omitted
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.writeLocked(r, false) != nil {
@@ -280,7 +282,8 @@ func (l *Log) closeFileLocked() error {
 		return nil
 	}
 	f := l.file
-	l.file, l.size = nil, 0
+	l.file = nil
+	l.size = 0
 	return f.Close()
 }
 

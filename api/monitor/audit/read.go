@@ -56,7 +56,8 @@ func (l *Log) Read(from Position, limit int) (lines []Line, err error) {
 			continue
 		}
 		if f.end.File == from.File {
-			f.end.Offset, from = min(f.end.Offset, from.Offset), Position{}
+			f.end.Offset = min(f.end.Offset, from.Offset)
+			from = Position{}
 		}
 		if from.File == 0 && !seen[f.end.File] {
 			lines, err = f.appendLines(lines, limit)
@@ -173,7 +174,8 @@ func (c Cursor) Merge(logs map[string][]Line, unreachable []string, limit int) P
 	for node, rest := range logs {
 		c[node] = exhausted
 		if len(rest) > 0 {
-			c[node], more = rest[0].End, true
+			c[node] = rest[0].End
+			more = true
 		}
 	}
 	if more {

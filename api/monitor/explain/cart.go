@@ -33,14 +33,16 @@ func joinCarts(rows []*order) (orders []*order) {
 
 // followReturns gives a sold cart the state returned exactly if none of its rows has units left.
 func (o *order) followReturns() {
-	if len(o.participants) == 0 || o.state != "confirmed" && o.state != "returned" {
+	sold := o.state == "confirmed" || o.state == "returned"
+	if len(o.participants) == 0 || !sold {
 		return
 	}
 	o.state = "returned"
 	for _, row := range o.rows() {
 		switch {
 		case row.qty > 0:
-			o.state, o.At = "confirmed", row.At
+			o.state = "confirmed"
+			o.At = row.At
 			return
 		case row.At.After(o.At.Time):
 			o.At = row.At

@@ -155,7 +155,8 @@ func (e *Evidence) Explain(now time.Time) *Explanation {
 	if len(e.Unreachable) > 0 {
 		x.Warnings = append(x.Warnings, fmt.Sprintf("The facts of %s are missing: no response.", strings.Join(e.Unreachable, ", ")))
 	}
-	orders, w := joinCarts(replay(e.Events)), writer{now: now}
+	orders := joinCarts(replay(e.Events))
+	w := writer{now: now}
 	for _, o := range orders {
 		if o.lacksRows() {
 			x.Warnings = append(x.Warnings, fmt.Sprintf("Lines of order %s are missing: their shard lags behind, or its feed was not read.", o.cart))
@@ -205,23 +206,32 @@ func replay(events []Fact) (orders []*order) {
 		o := byID[f.Order]
 		if o == nil {
 			o = &order{Fact: f}
-			byID[f.Order], orders = o, append(orders, o)
+			byID[f.Order] = o
+			orders = append(orders, o)
 		}
 		if f.CartID != "" {
-			o.cart, o.cartRows, o.pool, o.revision = f.CartID, f.CartRows, f.Pool, f.Revision
+			o.cart = f.CartID
+			o.cartRows = f.CartRows
+			o.pool = f.Pool
+			o.revision = f.Revision
 		}
 		if f.Won {
 			o.wonAt = f.At.Time
 		}
 		switch state := stateAfter(f.Type); {
 		case state != "":
-			o.Fact, o.state, o.qty, o.expiresAt = f, state, f.Qty, f.ExpiresAt
+			o.Fact = f
+			o.state = state
+			o.qty = f.Qty
+			o.expiresAt = f.ExpiresAt
 		case f.Type == "order.changed":
-			o.qty, o.expiresAt = f.Qty, f.ExpiresAt
+			o.qty = f.Qty
+			o.expiresAt = f.ExpiresAt
 		case f.Type == "order.returned" && o.state != "":
 			o.qty -= f.Qty
 			if o.qty <= 0 {
-				o.Fact, o.state = f, "returned"
+				o.Fact = f
+				o.state = "returned"
 			}
 		case f.Type == "payment.refund_due":
 			o.refundsDue = append(o.refundsDue, f)
@@ -242,15 +252,18 @@ func verdict(orders []*order, refusals []Fact) string {
 			return state
 		}
 	}
-	latest, at := NotSeen, time.Time{}
+	latest := NotSeen
+	at := time.Time{}
 	for _, o := range orders {
 		if !o.At.Before(at) {
-			latest, at = cmp.Or(o.state, OutcomeUnknown), o.At.Time
+			latest = cmp.Or(o.state, OutcomeUnknown)
+			at = o.At.Time
 		}
 	}
 	for _, f := range refusals {
 		if f.At.After(at) {
-			latest, at = f.Code, f.At.Time
+			latest = f.Code
+			at = f.At.Time
 		}
 	}
 	return latest
@@ -310,7 +323,9 @@ func (w *writer) orders(orders []*order) {
 		orders = orders[len(orders)-describedOrders:]
 	}
 	for _, o := range orders {
-		name, units, at := "Order "+cmp.Or(o.cart, o.Order), o.units(), w.at(o.At.Time)
+		name := "Order " + cmp.Or(o.cart, o.Order)
+		units := o.units()
+		at := w.at(o.At.Time)
 		if o.User != "" {
 			name += " of " + o.User
 		}

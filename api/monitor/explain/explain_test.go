@@ -91,7 +91,10 @@ func cartEvents(rows int, text string) (facts []Fact) {
 	for line := range strings.SplitSeq(text, ",") {
 		f, at := Fact{User: "ada", CartID: "cap", CartRows: rows, Revision: 1}, 0
 		_, _ = fmt.Sscan(line, &at, &f.Order, &f.Type, &f.Qty, &f.Revision)
-		f.At, f.ExpiresAt, f.SKU, f.Pool = *second(at), second(60), f.Order, f.Order == "venue"
+		f.At = *second(at)
+		f.ExpiresAt = second(60)
+		f.SKU = f.Order
+		f.Pool = f.Order == "venue"
 		facts = append(facts, f)
 	}
 	return facts

@@ -188,7 +188,10 @@ type Alert struct {
 func (v *View) DropOldest(n int) {
 	s := &v.Seconds
 	s.From += int64(n)
-	s.Orders, s.Requests, s.P50MS, s.P99MS = s.Orders[n:], s.Requests[n:], s.P50MS[n:], s.P99MS[n:]
+	s.Orders = s.Orders[n:]
+	s.Requests = s.Requests[n:]
+	s.P50MS = s.P50MS[n:]
+	s.P99MS = s.P99MS[n:]
 	for code, counts := range s.Refusals {
 		s.Refusals[code] = counts[n:]
 	}

@@ -164,5 +164,7 @@ func (c *conn) unread(b []byte) {
 	}
 	rest := c.buf[c.r:c.w]
 	buf := make([]byte, max(initialBufferBytes, len(b)+len(rest)))
-	c.r, c.w, c.buf = 0, copy(buf, b)+copy(buf[len(b):], rest), buf
+	c.r = 0
+	c.w = copy(buf, b) + copy(buf[len(b):], rest)
+	c.buf = buf
 }

@@ -122,7 +122,9 @@ func (c *conn) readHead(idle bool) (parseResult, error) {
 		}
 		if unread := c.buf[c.r:c.w]; len(unread) > 0 {
 			n, v := c.parseHead(unread, idle)
-			if limit := c.server.MaxHeadBytes; n > limit || v == incomplete && len(unread) >= limit {
+			limit := c.server.MaxHeadBytes
+			cannotFit := v == incomplete && len(unread) >= limit
+			if n > limit || cannotFit {
 				return c.head.reject(http.StatusRequestHeaderFieldsTooLarge, "headers too large"), nil
 			}
 			if v != incomplete {
@@ -158,14 +160,15 @@ func (c *conn) skipEmptyLines() {
 // fill reads more input and grows the buffer if necessary.
 func (c *conn) fill() error {
 	if c.r == c.w {
-		c.r, c.w = 0, 0
+		c.r = 0
+		c.w = 0
 	}
 	if c.w == len(c.buf) {
 		buf := c.buf
 		if c.r == 0 {
 			buf = make([]byte, 2*len(c.buf))
 		}
-		c.r, c.w, c.buf = 0, copy(buf, c.buf[c.r:c.w]), buf
+		c.moveUnreadTo(buf)
 	}
 	slack := min(maxSlack, c.server.IdleTimeout/slackDivisor)
 	if late := c.headDeadline.Sub(c.readDeadline); late < 0 || late > slack {
@@ -179,6 +182,13 @@ func (c *conn) fill() error {
 	return err
 }
 
+// moveUnreadTo copies the unread bytes to the start of buf, which becomes the read buffer.
+func (c *conn) moveUnreadTo(buf []byte) {
+	c.w = copy(buf, c.buf[c.r:c.w])
+	c.r = 0
+	c.buf = buf
+}
+
 // readUntil sets the read deadline if it has changed. The next read reports any error.
 func (c *conn) readUntil(t time.Time) {
 	if !t.Equal(c.readDeadline) {
@@ -190,21 +200,28 @@ func (c *conn) readUntil(t time.Time) {
 // shrink releases the memory of a large head.
 func (c *conn) shrink() {
 	if len(c.buf) > initialBufferBytes && c.w-c.r < initialBufferBytes {
-		buf := make([]byte, initialBufferBytes)
-		c.r, c.w, c.buf = 0, copy(buf, c.buf[c.r:c.w]), buf
+		c.moveUnreadTo(make([]byte, initialBufferBytes))
 		c.head.reset()
 	}
 }
 
 func (c *conn) prepareRequest() {
-	r, h := c.request, &c.head
-	r.Method, r.RequestURI, r.Host, r.Header, r.Close = h.method, h.target, h.host, h.header, h.closeConn
+	r := c.request
+	h := &c.head
+	r.Method = h.method
+	r.RequestURI = h.target
+	r.Host = h.host
+	r.Header = h.header
+	r.Close = h.closeConn
 	*r.URL = h.url
-	r.ContentLength, r.Body = max(h.length, 0), http.NoBody
-	c.body, c.expectsContinue = body{c: c, left: r.ContentLength}, h.expectsContinue
+	r.ContentLength = max(h.length, 0)
+	r.Body = http.NoBody
+	c.body = body{c: c, left: r.ContentLength}
+	c.expectsContinue = h.expectsContinue
 	switch {
 	case h.chunked:
-		r.ContentLength, c.body.left = -1, unknownLength
+		r.ContentLength = -1
+		c.body.left = unknownLength
 		r.Body = newChunked(&c.body)
 	case h.length > 0:
 		r.Body = &c.body
@@ -290,7 +307,8 @@ func (c *conn) startWatch() {
 	w.stopped = false
 	w.mu.Unlock()
 	if c.r == c.w {
-		c.r, c.w = 0, 0
+		c.r = 0
+		c.w = 0
 	}
 	if w.timer == nil {
 		w.done = make(chan struct{}, 1)

@@ -122,7 +122,11 @@ func (h *head) parseRequestLine(line string) parseResult {
 	case minor > 1:
 		return h.reject(http.StatusBadRequest, "only HTTP/1.1 and HTTP/1.0 are supported")
 	}
-	h.line, h.method, h.target, h.url, h.http10 = line, method, target, u, minor == 0
+	h.line = line
+	h.method = method
+	h.target = target
+	h.url = u
+	h.http10 = minor == 0
 	return accepted
 }
 
@@ -142,7 +146,8 @@ func parseTarget(method, target string) (url.URL, error) {
 }
 
 func (h *head) reject(status int, reason string) parseResult {
-	h.status, h.reason = status, reason
+	h.status = status
+	h.reason = reason
 	return rejected
 }
 
@@ -151,9 +156,14 @@ func (h *head) interpret(n int) parseResult {
 	if h.stale || n != h.count {
 		h.buildHeader(n)
 	}
-	h.host, h.length, h.chunked, h.expectsContinue = "", -1, false, false
+	h.host = ""
+	h.length = -1
+	h.chunked = false
+	h.expectsContinue = false
 	h.closeConn = h.http10 || h.method == http.MethodConnect // tunnel data must not be parsed
-	hosts, encodings, badExpect := 0, 0, false
+	hosts := 0
+	encodings := 0
+	badExpect := false
 	for _, f := range h.fields[:n] {
 		switch f.kind {
 		case fieldHost:
@@ -193,7 +203,8 @@ func (h *head) interpret(n int) parseResult {
 // ambiguity returns the reason why another parser could read the head differently, or "".
 func (h *head) ambiguity(hosts, encodings int) string {
 	switch {
-	case hosts > 1 || hosts == 0 && !h.http10:
+	case hosts > 1,
+		hosts == 0 && !h.http10:
 		return "exactly one Host is required"
 	case !isAlphanumericOr(h.host, ".-_:[]%"):
 		return "Host is malformed"
@@ -210,7 +221,8 @@ func (h *head) ambiguity(hosts, encodings int) string {
 // buildHeader rebuilds header. The values of a repeated name are copies, so they leave it stale.
 func (h *head) buildHeader(n int) {
 	clear(h.header)
-	h.count, h.stale = n, false
+	h.count = n
+	h.stale = false
 	for _, f := range h.fields[:n] {
 		if f.kind == fieldHost || f.kind == fieldEncoding {
 			continue
@@ -261,7 +273,7 @@ func (f *field) parse(line string) (reason string) {
 	}
 	value = strings.Trim(value, " \t")
 	for i := range len(value) {
-		if c := value[i]; c < ' ' && c != '\t' || c == 0x7F {
+		if c := value[i]; (c < ' ' && c != '\t') || c == 0x7F {
 			return "control character in header"
 		}
 	}
@@ -306,8 +318,9 @@ func isToken(s string) bool { return s != "" && isAlphanumericOr(s, "!#$%&'*+-.^
 func isAlphanumericOr(s, extra string) bool {
 	for i := range len(s) {
 		c := s[i]
-		alphanumeric := 'a' <= c|0x20 && c|0x20 <= 'z' || '0' <= c && c <= '9'
-		if !alphanumeric && strings.IndexByte(extra, c) < 0 {
+		letter := 'a' <= c|0x20 && c|0x20 <= 'z'
+		digit := '0' <= c && c <= '9'
+		if !letter && !digit && strings.IndexByte(extra, c) < 0 {
 			return false
 		}
 	}

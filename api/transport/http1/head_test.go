@@ -113,7 +113,7 @@ func TestHeadParseResults(t *testing.T) {
 // sameRequest parses one request with both this package and net/http, and fails if they differ.
 func sameRequest(t *testing.T, h *head, text []byte) (rest []byte, more bool) {
 	n, v := h.parse(text)
-	if v != accepted || h.chunked && h.header["Trailer"] != nil { // net/http removes this header
+	if v != accepted || (h.chunked && h.header["Trailer"] != nil) { // net/http removes this header
 		return nil, false
 	}
 	if h.method == http.MethodConnect {
@@ -132,8 +132,8 @@ func sameRequest(t *testing.T, h *head, text []byte) (rest []byte, more bool) {
 		delete(r.Header, "Cache-Control") // added by net/http
 	}
 	same := func(a, b []string) bool { return strings.Join(a, "\n") == strings.Join(b, "\n") && len(a) == len(b) }
-	if r.Method != h.method || r.RequestURI != h.target || !reflect.DeepEqual(*r.URL, h.url) || r.Host != h.host || r.Close && !h.closeConn || h.closeConn && !r.Close && !h.http10 ||
-		h.chunked != (r.ContentLength < 0) || !h.chunked && r.ContentLength != max(h.length, 0) || !maps.EqualFunc(r.Header, h.header, same) {
+	if r.Method != h.method || r.RequestURI != h.target || !reflect.DeepEqual(*r.URL, h.url) || r.Host != h.host || (r.Close && !h.closeConn) || (h.closeConn && !r.Close && !h.http10) ||
+		h.chunked != (r.ContentLength < 0) || (!h.chunked && r.ContentLength != max(h.length, 0)) || !maps.EqualFunc(r.Header, h.header, same) {
 		t.Fatalf("%q\nnet/http: %+v\nhere: %+v", text, r, h)
 	}
 	body, rest, err := bodyOf(h, text[n:])

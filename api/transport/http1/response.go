@@ -58,7 +58,8 @@ func (w *response) WriteHeader(status int) {
 	if w.status != 0 {
 		return
 	}
-	w.status, w.length = status, -1
+	w.status = status
+	w.length = -1
 	if forbidsBody(status) {
 		w.length = 0
 	}
@@ -85,7 +86,8 @@ func (w *response) appendFraming() {
 		w.chunks = httputil.NewChunkedWriter(bufferWriter{w})
 	}
 	// If the client never got 100 Continue, it is unknown whether the body will follow.
-	w.closeConn = w.closeConn || c.expectsContinue && c.body.left != 0 || c.server.closing.Load()
+	bodyMayFollow := c.expectsContinue && c.body.left != 0
+	w.closeConn = w.closeConn || bodyMayFollow || c.server.closing.Load()
 	c.expectsContinue = false
 	if w.closeConn {
 		w.out = append(w.out, "Connection: close\r\n"...)
@@ -102,7 +104,9 @@ func (w *response) isHEAD() bool { return w.c.head.method == http.MethodHead }
 func (w *response) appendHeader(name string, values []string) {
 	switch name {
 	case "Connection":
-		w.closeConn = w.closeConn || len(values) > 0 && values[0] == "close"
+		if len(values) > 0 && values[0] == "close" {
+			w.closeConn = true
+		}
 		return
 	case "Content-Length":
 		n, err := strconv.ParseInt(values[0], 10, 64)
@@ -191,7 +195,8 @@ func (w *response) finish() bool {
 	if w.hasDeadline {
 		_ = w.c.SetWriteDeadline(time.Time{}) // the next read reports any error
 	}
-	w.c, w.chunks = nil, nil
+	w.c = nil
+	w.chunks = nil
 	responsePool.Put(w)
 	return reuse
 }

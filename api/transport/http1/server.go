@@ -54,7 +54,8 @@ type Server struct {
 func (s *Server) Serve(l net.Listener) error {
 	defer l.Close()
 	s.mu.Lock()
-	s.listener, s.conns = l, map[*conn]struct{}{}
+	s.listener = l
+	s.conns = map[*conn]struct{}{}
 	s.accepting = !s.closing.Load()
 	s.mu.Unlock()
 	defer s.stopAccepting()

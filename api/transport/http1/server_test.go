@@ -430,7 +430,10 @@ func TestShutdownFinishesRequestsInFlight(t *testing.T) {
 	}
 	withServer(t, handler, func(t *testing.T, s *Server, l *pipes) {
 		release = make(chan struct{})
-		idle, working, fresh, begun := l.dial(t), l.dial(t), l.dial(t), l.dial(t)
+		idle := l.dial(t)
+		working := l.dial(t)
+		fresh := l.dial(t)
+		begun := l.dial(t)
 		begun.send(ping + ping[:5])
 		begun.expect(200, "GET /v1/ping  <nil>")
 		idle.send(ping)

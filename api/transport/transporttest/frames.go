@@ -108,7 +108,8 @@ func (f *FrameClient) record(frame http2.Frame) {
 	case *http2.RSTStreamFrame:
 		r.Reset = frame.ErrCode != http2.ErrCodeNo
 	case *http2.GoAwayFrame:
-		f.state.GoAway, f.state.Code = true, frame.ErrCode
+		f.state.GoAway = true
+		f.state.Code = frame.ErrCode
 	case *http2.SettingsFrame:
 		if n, ok := frame.Value(http2.SettingMaxConcurrentStreams); ok {
 			f.state.MaxStreams = n
