@@ -81,7 +81,8 @@ type contents struct {
 func (k *cartLog) possibleContents() (list []contents) {
 	replied := slices.ContainsFunc(k.contents, func(c contents) bool { return c.replied && c.revision == k.revision })
 	for _, c := range k.contents {
-		if c.revision > k.revision || c.revision == k.revision && c.replied == replied {
+		current := c.revision == k.revision && c.replied == replied
+		if c.revision > k.revision || current {
 			list = append(list, c)
 		}
 	}
@@ -105,7 +106,8 @@ func (l *Log) PlacedCart(c Cart, r Reply, got []Line) (first bool) {
 
 // cartOfKey returns the cart of a placement, or nil if its coordinator is not on sale.
 func (l *Log) cartOfKey(o Order) *cartLog {
-	s, key := l.byName[o.SKU], orderKey{o.SKU, o.Key}
+	s := l.byName[o.SKU]
+	key := orderKey{o.SKU, o.Key}
 	if s != nil && l.cartKeys[key] == nil {
 		l.cartKeys[key] = &cartLog{order: o, updateLog: updateLog{states: s.initialState()}}
 	}
@@ -164,7 +166,9 @@ func fulfils(got, requested []Line) bool {
 		rest[line.SKU] += line.Qty
 	}
 	for _, line := range requested {
-		if qty := rest[line.SKU]; qty > line.Qty || qty < line.Qty && !line.Optional {
+		qty := rest[line.SKU]
+		tooFew := qty < line.Qty && !line.Optional
+		if qty > line.Qty || tooFew {
 			return false
 		}
 		delete(rest, line.SKU)
@@ -173,7 +177,9 @@ func fulfils(got, requested []Line) bool {
 }
 
 func (l *Log) acceptCart(k *cartLog, o Order, id string) {
-	k.order, k.id, k.revision = o, id, max(k.revision, 1)
+	k.order = o
+	k.id = id
+	k.revision = max(k.revision, 1)
 	l.carts[hash(id)] = k
 	l.cartCount.Add(1)
 }
@@ -184,7 +190,10 @@ func (l *Log) acceptCart(k *cartLog, o Order, id string) {
 func (l *Log) Changed(c Change, status Status, got []Line) (first bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if !l.addToCarts(c.Lines) || status != Accepted && status != Unknown {
+	if !l.addToCarts(c.Lines) {
+		return false
+	}
+	if status != Accepted && status != Unknown {
 		return false
 	}
 	if l.carts[hash(c.ID)] == nil && !l.turnIntoCart(c.Order, c.ID) {

@@ -23,7 +23,13 @@ func newHall(placed Status) *hall {
 		SKU{Name: "venue", Stock: 9, LimitPerUser: 4})
 	h.PlacedCart(seats, Reply{Status: placed, ID: "c"}, seats.Lines)
 	h.rows = []Record{{ID: "c", SKU: "A", Key: "k", Qty: 1}, {ID: "b", SKU: "B", Qty: 2}, {ID: "v", SKU: "venue", Qty: 3, Pool: true}}
-	h.each(func(r *Record) { r.User, r.State, r.Cart, r.Rows, r.Revision = "ann", "held", "c", 3, 1 })
+	h.each(func(r *Record) {
+		r.User = "ann"
+		r.State = "held"
+		r.Cart = "c"
+		r.Rows = 3
+		r.Revision = 1
+	})
 	return h
 }
 
@@ -54,7 +60,9 @@ func (h *hall) logChange(status Status, lines ...Line) {
 func (h *hall) change(status Status) {
 	h.logChange(status, Line{SKU: "C", Qty: 1})
 	h.rows = append(h.rows, Record{ID: "n", SKU: "C", User: "ann", Qty: 1, State: "held", Cart: "c"})
-	h.rows[0].Qty, h.rows[1].State, h.rows[2].State = 0, "cancelled", "cancelled"
+	h.rows[0].Qty = 0
+	h.rows[1].State = "cancelled"
+	h.rows[2].State = "cancelled"
 	h.each(func(r *Record) { r.Rows, r.Revision = 2, 2 })
 }
 
@@ -119,7 +127,7 @@ func TestCorrectCartsPass(t *testing.T) {
 			}
 			lookup := func(_ func(string) bool, visit func(Record)) error { return List(h.rows)(visit) }
 			v, err := h.Check(append(sources, Source{Name: "api", Lookup: lookup})...)
-			if err != nil || v.Err() != nil || v.Unresolved == 0 && v.Sources[0].Orders != v.Clients.Orders {
+			if err != nil || v.Err() != nil || (v.Unresolved == 0 && v.Sources[0].Orders != v.Clients.Orders) {
 				t.Errorf("%+v, %v", v, err)
 			}
 		})
@@ -147,7 +155,9 @@ func TestWrongCartsAreReported(t *testing.T) {
 		"the pool misses a return":   {Accepted, func(h *hall) { h.end(Pay, 0); h.rows[1].Returned = 1 }, partial},
 		"only the coordinator is returned": {Accepted, func(h *hall) {
 			h.end(Pay, 0)
-			h.rows[0].State, h.rows[0].Returned, h.rows[2].Returned = "returned", 1, 1
+			h.rows[0].State = "returned"
+			h.rows[0].Returned = 1
+			h.rows[2].Returned = 1
 		}, partial},
 		"the order is missing":     {Accepted, func(h *hall) { h.rows = nil }, lost},
 		"another quantity":         {Accepted, func(h *hall) { h.rows[1].Qty--; h.rows[2].Qty-- }, lost},

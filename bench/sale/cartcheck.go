@@ -25,7 +25,9 @@ func (c *checker) expectationOf(k *cartLog) expectation {
 			if s := c.byName[line.SKU]; s != nil {
 				e.states |= c.possible(s, k.states)
 				e.mutable = e.mutable || s.Mutable
-				mustExpire = mustExpire || s.mustExpire && version.replied
+				if s.mustExpire && version.replied {
+					mustExpire = true
+				}
 			}
 		}
 	}
@@ -124,13 +126,19 @@ func newCartRows(id string, rows []Record) (g cartRows) {
 
 // isCartRow reports whether a row belongs to a cart. A cart that has only one SKU has no Cart.
 func (s *scan) isCartRow(r *Record) bool {
-	return r.Cart != "" || len(s.cartKeys) > 0 && (s.carts[hash(r.ID)] != nil || s.cartKeys[orderKey{r.SKU, r.Key}] != nil)
+	if r.Cart != "" {
+		return true
+	}
+	return len(s.cartKeys) > 0 && (s.carts[hash(r.ID)] != nil || s.cartKeys[orderKey{r.SKU, r.Key}] != nil)
 }
 
 // visitCart keeps a row until the source has delivered all rows.
 func (s *scan) visitCart(r Record) {
 	id := cmp.Or(r.Cart, r.ID)
-	if s.src.Orders == nil && r.ID != id || s.src.Orders != nil && !s.covers(r.SKU) {
+	if s.src.Orders == nil && r.ID != id {
+		return
+	}
+	if s.src.Orders != nil && !s.covers(r.SKU) {
 		return
 	}
 	if slices.ContainsFunc(s.cartRows[id], func(seen Record) bool { return seen.ID == r.ID }) {
@@ -153,9 +161,11 @@ func (s *scan) checkCarts() (checked int64) {
 		if s.src.Orders == nil && !sampled(id, s.lookupBits) {
 			continue
 		}
-		if s.cartRows[k.id] != nil {
+		switch {
+		case s.cartRows[k.id] != nil:
 			checked++
-		} else if s.covers(k.order.SKU) || s.src.Orders != nil && s.mustHaveRow(k) {
+		case s.covers(k.order.SKU),
+			s.src.Orders != nil && s.mustHaveRow(k):
 			s.sum.Missing++
 			s.findings.add("%s: order %s %+v was acknowledged, but is missing", s.src.Name, k.id, k.order)
 		}
@@ -174,7 +184,8 @@ func (s *scan) mustHaveRow(k *cartLog) bool {
 }
 
 func (s *scan) checkCart(id string, rows []Record) {
-	g, k := newCartRows(id, rows), s.carts[hash(id)]
+	g := newCartRows(id, rows)
+	k := s.carts[hash(id)]
 	s.sum.Orders++
 	s.sum.Carts++
 	for _, r := range g.current {
@@ -196,7 +207,10 @@ func (s *scan) checkCart(id string, rows []Record) {
 		s.checkUnlogged(&g.head)
 		k = s.cartKeys[orderKey{g.head.SKU, g.head.Key}]
 	}
-	if k == nil || k.id != id && s.keys[orderKey{k.order.SKU, k.order.Key}].Status != Unknown {
+	if k == nil {
+		return
+	}
+	if k.id != id && s.keys[orderKey{k.order.SKU, k.order.Key}].Status != Unknown {
 		return
 	}
 	if e := s.expectationOf(k); !s.matchesCart(k, &e, id, &g) {
@@ -267,7 +281,8 @@ func (s *scan) flawOf(id string, g *cartRows) string {
 
 // matchesCart reports whether the rows are a result that the replies allow.
 func (s *scan) matchesCart(k *cartLog, e *expectation, id string, g *cartRows) bool {
-	state, isOrder := parseState(g.head.State), g.head.ID == id
+	state := parseState(g.head.State)
+	isOrder := g.head.ID == id
 	if !isOrder && state == cancelled && !s.mustHaveRow(k) {
 		return true // These may be removed lines.
 	}
@@ -281,9 +296,12 @@ func (s *scan) matchesCart(k *cartLog, e *expectation, id string, g *cartRows) b
 			wantReturned = r.Qty
 		}
 		// Only the coordinator's row gets a payment ID that arrives after the confirmation.
-		samePayment := !s.src.Payments || hash(r.Payment) == wantPayment || r.ID != id && r.Payment == ""
-		sameUser := r.User == k.order.User || r.User == "" && s.erased[hash(k.order.User)]
-		if !samePayment || !sameUser || !e.mutable && r.Returned != wantReturned {
+		participantWithoutPayment := r.ID != id && r.Payment == ""
+		samePayment := !s.src.Payments || hash(r.Payment) == wantPayment || participantWithoutPayment
+		erased := r.User == "" && s.erased[hash(k.order.User)]
+		sameUser := r.User == k.order.User || erased
+		wrongReturns := !e.mutable && r.Returned != wantReturned
+		if !samePayment || !sameUser || wrongReturns {
 			return false
 		}
 	}

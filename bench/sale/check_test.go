@@ -86,7 +86,7 @@ func (s *shop) check(t *testing.T, want Violations) Verdict {
 		Source{Name: "memory", Orders: List(s.orders), Counters: map[string]Counters{"shoe": s.counters}, Payments: true},
 		Source{Name: "storage", Orders: List(rows)},
 	)
-	if err != nil || v.Violations != want || (v.Err() == nil) != want.Passed() || !want.Passed() && len(v.Findings) == 0 {
+	if err != nil || v.Violations != want || (v.Err() == nil) != want.Passed() || (!want.Passed() && len(v.Findings) == 0) {
 		t.Fatalf("want %v; got %+v, %v", want, v, err)
 	}
 	return v

@@ -109,13 +109,15 @@ func (s *replayedSKU) apply(e *stock.Event) {
 	case stock.EventUpdated:
 		s.spec = *e.Spec
 	case stock.EventFrozen, stock.EventUnfrozen:
-		s.frozen, s.broken = e.Type == stock.EventFrozen, e.Reason == "broken"
+		s.frozen = e.Type == stock.EventFrozen
+		s.broken = e.Reason == "broken"
 	case stock.EventDeleted:
 		if s.wanted > 0 {
 			s.violate("the SKU was deleted while entries waited")
 		}
 	}
-	s.available, s.held = e.Available, e.Held
+	s.available = e.Available
+	s.held = e.Held
 }
 
 func (s *replayedSKU) closed() bool { return s.spec.ClosesAt != 0 && s.now >= s.spec.ClosesAt }
@@ -204,7 +206,8 @@ func (s *replayedSKU) enter(o *replayedOrder, e *stock.Event) {
 	case o.qty <= e.Available && o.wave.fits(o.qty) && s.next(e.Available, e.Held) == nil:
 		s.violate("order %s joined the waitlist although it could take its units", o.id)
 	}
-	o.waiting, o.rank = true, len(s.entries)
+	o.waiting = true
+	o.rank = len(s.entries)
 	s.entries = append(s.entries, o)
 	s.wanted += o.qty
 	s.enqueue(o)
@@ -263,7 +266,8 @@ func (s *replayedSKU) take(o *replayedOrder, e *stock.Event) {
 
 func (s *replayedSKU) win(o *replayedOrder, e *stock.Event) {
 	// A cart may have reserved units since the previous event, so that event's balances can be old.
-	available, held := e.Available+o.qty, e.Held-o.qty
+	available := e.Available + o.qty
+	held := e.Held - o.qty
 	switch next := s.next(available, held); {
 	case e.Type != stock.EventHeld || e.Qty != o.qty:
 		s.violate("entry %s for %d units got %s with %d", o.id, o.qty, e.Type, e.Qty)

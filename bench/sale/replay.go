@@ -136,8 +136,13 @@ func addOrderData(e *stock.Event, event client.Event) error {
 	if !ok {
 		return fmt.Errorf("event %s has the invalid order ID %q", event.ID, d.Order)
 	}
-	e.Order, e.User, e.Qty, e.ExpiresAt = id, d.User, d.Qty, timeOf(d.ExpiresAt)
-	e.Score, e.Wave, e.Incentive = d.Score, d.Wave, d.Incentive
+	e.Order = id
+	e.User = d.User
+	e.Qty = d.Qty
+	e.ExpiresAt = timeOf(d.ExpiresAt)
+	e.Score = d.Score
+	e.Wave = d.Wave
+	e.Incentive = d.Incentive
 	return nil
 }
 
@@ -146,8 +151,12 @@ func addSKUData(e *stock.Event, event client.Event) error {
 	if err != nil {
 		return err
 	}
-	e.Reason, e.Wave, e.Incentive, e.PublicValue = d.Reason, d.Wave, d.Incentive, d.PublicValue
-	e.Seed, e.Digest = hashOf(d.Seed), hashOf(d.Digest)
+	e.Reason = d.Reason
+	e.Wave = d.Wave
+	e.Incentive = d.Incentive
+	e.PublicValue = d.PublicValue
+	e.Seed = hashOf(d.Seed)
+	e.Digest = hashOf(d.Digest)
 	if !e.Type.Has(stock.FieldSettings) {
 		return nil
 	}

@@ -54,7 +54,11 @@ func waved(s *stock.Spec) {
 }
 
 func (h *history) emit(e stock.Event) *history {
-	e.SKU, e.Time, e.Available, e.Held, e.Sold = "job", h.now, h.available, h.held, h.sold
+	e.SKU = "job"
+	e.Time = h.now
+	e.Available = h.available
+	e.Held = h.held
+	e.Sold = h.sold
 	if e.Wave == "far" {
 		e.Incentive = 5
 	}
@@ -139,7 +143,11 @@ func (h *history) settle() *history {
 }
 
 // The entries of trio, the best first.
-const ann, bob, cy = 2, 3, 1
+const (
+	ann = 2
+	bob = 3
+	cy  = 1
+)
 
 // trio has three units. Ann and Bob want two of them, and Cy one.
 func trio(settings ...func(*stock.Spec)) *history {
@@ -291,7 +299,10 @@ func TestReplayAcceptsTheEventsOfRandomSales(t *testing.T) {
 			}
 		}
 		got := r.Report()
-		won, lost, draws, waves = won+got.Won, lost+got.Lost, draws+got.Draws, waves+got.Waves
+		won += got.Won
+		lost += got.Lost
+		draws += got.Draws
+		waves += got.Waves
 	}
 	if min(won, lost, draws, waves) == 0 {
 		t.Errorf("%d wins, %d losses, %d draws, %d waves", won, lost, draws, waves)
