@@ -33,7 +33,8 @@ func outcomePath(sku, key string) string { return skuPath(sku) + "/outcomes/" + 
 // caller, and returns a replayed order without an error even if its State shows that it has ended.
 func (c *Client) PlaceOrder(ctx context.Context, key string, o NewOrder) (p Placed, err error) {
 	k := c.public.call("POST", "/v1/orders", nil).withKey(key)
-	k.sku, k.priority = o.Coordinator(), o.Priority
+	k.sku = o.Coordinator()
+	k.priority = o.Priority
 	k.refusing = o.Lines == nil && !o.Waitlist && c.routes.isRefusing(o.SKU)
 	err = c.execute(ctx, k, func(ctx context.Context) error { return c.placeOnce(ctx, k, &o, &p) })
 	if o.Lines == nil {
@@ -51,7 +52,8 @@ func (c *Client) PlaceOrder(ctx context.Context, key string, o NewOrder) (p Plac
 // overflowClient returns the client for a diverted order. It retries like c.
 func (c *Client) overflowClient() *Client {
 	overflow := *c.overflow
-	overflow.retry, overflow.overflow = c.retry, nil
+	overflow.retry = c.retry
+	overflow.overflow = nil
 	return &overflow
 }
 

@@ -167,7 +167,8 @@ func parseEndpoint(addr string) (endpoint, error) {
 		addr = "http://" + addr
 	}
 	u, err := url.Parse(addr)
-	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" || u.RawQuery != "" {
+	isHTTP := err == nil && (u.Scheme == "http" || u.Scheme == "https")
+	if !isHTTP || u.Host == "" || u.RawQuery != "" {
 		return "", fmt.Errorf("%w: %q is not http://host:port", ErrAddr, addr)
 	}
 	prefix := strings.TrimRight(u.EscapedPath(), "/")

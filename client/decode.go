@@ -23,7 +23,7 @@ func decode(body []byte, result any) error {
 // Any JSON object decodes without an error, for example a proxy's {"status":"ok"}. These methods
 // keep it from passing as the result of a write, or as an empty list.
 func (o *Order) isEmpty() bool   { return o.ID == "" || o.State == "" }
-func (o *Outcome) isEmpty() bool { return o.Outcome == "" || o.Outcome == Accepted && o.Order == nil }
+func (o *Outcome) isEmpty() bool { return o.Outcome == "" || (o.Outcome == Accepted && o.Order == nil) }
 func (p *Payment) isEmpty() bool { return p.Result == "" || p.Order.ID == "" }
 func (r *Refund) isEmpty() bool  { return r.PaymentID == "" }
 func (s *SKU) isEmpty() bool     { return s.SKU == "" }
@@ -53,7 +53,9 @@ func decodeResults(body []byte, n int) ([]BatchResult, error) {
 		return nil, notHoldfast(fmt.Errorf("%d results for %d orders", len(results), n))
 	}
 	for _, r := range results {
-		if (r.Order == nil) == (r.Problem == nil) || r.Problem != nil && r.Problem.Status < 400 || r.Order != nil && r.Order.isEmpty() {
+		badProblem := r.Problem != nil && r.Problem.Status < 400
+		badOrder := r.Order != nil && r.Order.isEmpty()
+		if (r.Order == nil) == (r.Problem == nil) || badProblem || badOrder {
 			return nil, notHoldfast(errors.New("a result needs either an order or a problem"))
 		}
 	}
@@ -71,7 +73,10 @@ func scanResults(body []byte, n int) (results []BatchResult, ok bool) {
 	for i := 0; ok && i < n; i++ {
 		// If a string contains these braces, the item is cut short and fails to parse.
 		end := bytes.Index(rest, []byte("}}")) + len("}}")
-		if end < len("}}") || end == len(rest) || i < n-1 && rest[end] != ',' {
+		if end < len("}}") || end == len(rest) {
+			return nil, false
+		}
+		if i < n-1 && rest[end] != ',' {
 			return nil, false
 		}
 		switch item := rest[:end]; {
@@ -81,7 +86,8 @@ func scanResults(body []byte, n int) (results []BatchResult, ok bool) {
 		case !s.accepted(item, &results[i]):
 			ok = json.Unmarshal(item, &results[i]) == nil
 		}
-		previous, rest = rest[:end], rest[end:]
+		previous = rest[:end]
+		rest = rest[end:]
 		if i < n-1 {
 			rest = rest[1:]
 		}
@@ -116,7 +122,8 @@ func (s *orderScanner) quoted(prefix string) []byte {
 	found := s.skip(prefix)
 	end := bytes.IndexByte(s.rest, '"')
 	text := s.rest[:max(end, 0)]
-	s.rest, s.failed = s.rest[end+1:], s.failed || !found || end < 0
+	s.rest = s.rest[end+1:]
+	s.failed = s.failed || !found || end < 0
 	return text
 }
 
@@ -131,12 +138,14 @@ func (s *orderScanner) repeated(prefix string, previous *string) string {
 }
 
 func (s *orderScanner) number(prefix string) int64 {
-	found, digits := s.skip(prefix), 0
+	found := s.skip(prefix)
+	digits := 0
 	for digits < len(s.rest) && s.rest[digits]-'0' <= 9 {
 		digits++
 	}
 	n, err := strconv.ParseInt(string(s.rest[:digits]), 10, 64)
-	s.rest, s.failed = s.rest[digits:], s.failed || !found || err != nil
+	s.rest = s.rest[digits:]
+	s.failed = s.failed || !found || err != nil
 	return n
 }
 

@@ -119,7 +119,8 @@ func (c *Client) readDraw(ctx context.Context, sku string) (Draw, error) {
 		case page.NextCursor == d.NextCursor: // for example, a cache that ignores the query
 			err = notHoldfast(errors.New("a page of the draw repeats its cursor"))
 		default:
-			d.Entries, d.NextCursor = append(d.Entries, page.Entries...), page.NextCursor
+			d.Entries = append(d.Entries, page.Entries...)
+			d.NextCursor = page.NextCursor
 		}
 	}
 	return d, err

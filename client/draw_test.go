@@ -98,7 +98,9 @@ func TestExportNoticesAChangeBetweenPages(t *testing.T) {
 	drawn, other := drawOf(1, 2, 1), drawOf(2, 2, 1)
 	unfair := withWinners(drawn, func(score int32) bool { return score == 1 })
 	sealed, otherValue := drawn, drawn
-	sealed.State, sealed.Seed, otherValue.PublicValue = client.DrawSealed, "", "7"
+	sealed.State = client.DrawSealed
+	sealed.Seed = ""
+	otherValue.PublicValue = "7"
 	for name, c := range map[string]struct {
 		answers []client.Draw // the last is repeated
 		want    error
@@ -111,7 +113,7 @@ func TestExportNoticesAChangeBetweenPages(t *testing.T) {
 		"a restore and another value":   {[]client.Draw{drawn, otherValue}, client.ErrDrawChanged},
 	} {
 		got, err := export(t, func(n int32) client.Draw { return c.answers[min(int(n), len(c.answers))-1] })
-		if !errors.Is(err, c.want) || err == nil && (got.Seed != drawn.Seed || len(got.Entries) != 2) {
+		if !errors.Is(err, c.want) || (err == nil && (got.Seed != drawn.Seed || len(got.Entries) != 2)) {
 			t.Errorf("%s: got %+v, %v", name, got, err)
 		}
 	}

@@ -271,7 +271,8 @@ func readProblem(resp *http.Response) error {
 		cause := fmt.Errorf("%w: status %d", ErrNotHoldfast, resp.StatusCode)
 		return &NoResponseError{Sent: true, Err: cause, retryAfter: parseRetryAfter(resp.Header)}
 	}
-	p.Status, p.RetryAfter = resp.StatusCode, parseRetryAfter(resp.Header)
+	p.Status = resp.StatusCode
+	p.RetryAfter = parseRetryAfter(resp.Header)
 	p.Location = resp.Header.Get("Location")
 	return p
 }

@@ -229,7 +229,9 @@ func (c *Client) Follow(ctx context.Context, q FeedQuery, apply func(FeedPage) e
 				return err
 			}
 		}
-		q.Cursor, q.Wait, failures = page.NextCursor, wait, 0
+		q.Cursor = page.NextCursor
+		q.Wait = wait
+		failures = 0
 	}
 }
 

@@ -101,7 +101,9 @@ func (c *Client) placeOnce(ctx context.Context, k *call, o *NewOrder, p *Placed)
 	if order == nil {
 		order = &pendingOrder{answered: make(chan bool, 2)}
 	}
-	order.item.Key, order.item.NewOrder, order.deadline = k.key, *o, k.deadline
+	order.item.Key = k.key
+	order.item.NewOrder = *o
+	order.deadline = k.deadline
 	order.item.Amount = cloneAmount(o.Amount) // The group may be encoded after this call has ended.
 	if l := c.join(key, order); l != nil {
 		c.grouper.recycle(order)
@@ -120,12 +122,14 @@ func (c *Client) placeOnce(ctx context.Context, k *call, o *NewOrder, p *Placed)
 		defer c.grouper.recycle(order)
 	}
 	// Nodes divert only single orders.
-	if order.err == errSendAlone || c.overflow != nil && isRateLimit(order.err) {
+	mayDivert := c.overflow != nil && isRateLimit(order.err)
+	if order.err == errSendAlone || mayDivert {
 		return c.placeAlone(ctx, k, o, p)
 	}
 	if r := order.result; r != nil {
 		p.Order = *r.Order
-		p.Replayed, p.RequestID = r.Replayed, order.requestID
+		p.Replayed = r.Replayed
+		p.RequestID = order.requestID
 		return nil
 	}
 	k.node = order.node
@@ -173,7 +177,8 @@ func (c *Client) placeAlone(ctx context.Context, k *call, o *NewOrder, p *Placed
 		return err
 	}
 	p.Order = order
-	p.Replayed, p.RequestID = k.header.Get("Idempotent-Replayed") == "true", k.header.Get("X-Request-Id")
+	p.Replayed = k.header.Get("Idempotent-Replayed") == "true"
+	p.RequestID = k.header.Get("X-Request-Id")
 	p.setCurrentState(k.header.Get(orderStateHeader))
 	return nil
 }
@@ -181,7 +186,8 @@ func (c *Client) placeAlone(ctx context.Context, k *call, o *NewOrder, p *Placed
 // join adds an order to its lane. If no request is in flight, it returns a new, empty lane
 // instead; the caller owns that lane and sends the order itself.
 func (c *Client) join(key laneKey, order *pendingOrder) *lane {
-	g, now := c.grouper, time.Now()
+	g := c.grouper
+	now := time.Now()
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	l := g.lanes[key]
@@ -241,7 +247,8 @@ func (c *Client) drain(l *lane) {
 // group: each keeps at least three quarters of its remaining time. take requires grouper.mu.
 func (l *lane) take(now time.Time) (groups []*group) {
 	rest := l.waiting
-	l.waiting, l.sent = nil, now
+	l.waiting = nil
+	l.sent = now
 	for {
 		latest := now
 		for _, o := range rest {
@@ -261,13 +268,15 @@ func (l *lane) take(now time.Time) (groups []*group) {
 				later = append(later, o)
 				continue
 			}
-			o.group, g.orders = g, append(g.orders, o)
+			o.group = g
+			g.orders = append(g.orders, o)
 			if o.deadline.Before(g.earliest) {
 				g.earliest = o.deadline
 			}
 		}
 		g.callers = len(g.orders)
-		groups, rest = append(groups, g), later
+		groups = append(groups, g)
+		rest = later
 	}
 }
 
@@ -297,7 +306,9 @@ func (c *Client) sendGroup(g *group) {
 		b.items = append(b.items, o.item)
 	}
 	k := c.batchCall(b.items)
-	k.serverDeadline, k.deadline, k.buffer = g.earliest, g.latest, &b.response
+	k.serverDeadline = g.earliest
+	k.deadline = g.latest
+	k.buffer = &b.response
 	body, err := c.attempt(g.ctx, k)
 	var results []BatchResult
 	if err == nil {
@@ -319,7 +330,8 @@ func (c *Client) sendGroup(g *group) {
 		case results[i].Problem != nil:
 			o.err = withRetryAfter(results[i].Problem)
 		default:
-			o.result, o.requestID = &results[i], id
+			o.result = &results[i]
+			o.requestID = id
 		}
 		o.node = k.node
 		o.answered <- true
@@ -340,7 +352,8 @@ func withRetryAfter(p *Problem) *Problem {
 
 func (c *Client) batchCall(items []BatchItem) *call {
 	k := c.public.call("POST", "/v1/orders:batch", object{"orders": items})
-	k.items, k.refusing = len(items), c.routes.allRefusing(items)
+	k.items = len(items)
+	k.refusing = c.routes.allRefusing(items)
 	if len(items) > 0 {
 		k.sku = items[0].SKU
 	}

@@ -151,7 +151,10 @@ func (w *wire) occupy() *sentRequest {
 func TestGroupedCallersGetTheirOwnResults(t *testing.T) {
 	onWire(t, Config{}, func(w *wire) {
 		began, first := time.Now(), w.occupy()
-		a, b, c, d := w.order("a"), w.order("b"), w.order("c"), w.order("d")
+		a := w.order("a")
+		b := w.order("b")
+		c := w.order("c")
+		d := w.order("d")
 		w.idle()
 		first.accept()
 		w.next("[a b c d]").respond(200, `{"results":[{"status":201,"order":{"id":"1","state":"held"}},`+
@@ -196,7 +199,9 @@ func TestCallerThatGivesUpDoesNotAffectItsGroup(t *testing.T) {
 		first, shoe := w.occupy(), NewOrder{SKU: "shoe", User: "u"}
 		early, leaveEarly := context.WithCancel(w.Context())
 		late, leaveLate := context.WithCancel(w.Context())
-		waiting, sent, patient := w.start(early, "waiting", shoe), w.start(late, "sent", shoe), w.order("patient")
+		waiting := w.start(early, "waiting", shoe)
+		sent := w.start(late, "sent", shoe)
+		patient := w.order("patient")
 		leaveEarly()
 		if got := <-waiting; !IsNotExecuted(got.err) || !errors.Is(got.err, context.Canceled) {
 			w.Errorf("left the lane: %v", got.err)
@@ -351,7 +356,10 @@ func TestPlacedOrderHasItsCurrentState(t *testing.T) {
 		first.respond(201, order, "Idempotent-Replayed", "true", "Holdfast-Order-State", "expired")
 		w.next("[b c]").respond(200, `{"results":[{"status":201,"replayed":true,"current_state":"cancelled","order":`+order+
 			`},{"status":201,"order":`+order+`}]}`)
-		if a, b, c := <-alone, <-replayed, <-placed; a.State != "expired" || b.State != "cancelled" || c.State != "held" {
+		a := <-alone
+		b := <-replayed
+		c := <-placed
+		if a.State != "expired" || b.State != "cancelled" || c.State != "held" {
 			w.Errorf("alone %+v, grouped %+v and %+v", a, b, c)
 		}
 	})

@@ -69,7 +69,8 @@ func (o *NewOrder) Coordinator() string {
 // clone returns a copy that shares no memory that the caller could change.
 func (o *NewOrder) clone() NewOrder {
 	c := *o
-	c.Amount, c.Lines = cloneAmount(o.Amount), slices.Clone(o.Lines)
+	c.Amount = cloneAmount(o.Amount)
+	c.Lines = slices.Clone(o.Lines)
 	for i, line := range o.Lines {
 		c.Lines[i].Amount = cloneAmount(line.Amount)
 	}
@@ -234,7 +235,8 @@ func (s *orderScanner) accepted(item []byte, r *BatchResult) bool {
 	if !ok || bytes.IndexByte(rest, '\\') >= 0 || !utf8.Valid(rest) {
 		return false
 	}
-	s.rest, s.failed = rest, false
+	s.rest = rest
+	s.failed = false
 	replayed := s.skip(`,"replayed":true`)
 	var current string
 	if s.skip(`,"current_state":"`) {
@@ -258,7 +260,8 @@ func (s *orderScanner) accepted(item []byte, r *BatchResult) bool {
 		one.expires = s.time("", &s.expires)
 		o.ExpiresAt = &one.expires
 	}
-	o.CreatedAt, o.UpdatedAt = s.time(`,"created_at":"`, &s.created), s.time(`,"updated_at":"`, &s.created)
+	o.CreatedAt = s.time(`,"created_at":"`, &s.created)
+	o.UpdatedAt = s.time(`,"updated_at":"`, &s.created)
 	o.AsOfIndex = uint64(s.number(`,"as_of_index":`))
 	o.Revision = s.number(`,"revision":`)
 	one.lines[0] = Line{SKU: s.repeated(`,"lines":[{"sku":"`, &s.sku), Qty: s.number(`,"qty":`)}

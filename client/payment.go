@@ -59,7 +59,8 @@ func (c *Client) HandlePayment(ctx context.Context, e PaymentEvent, hooks Paymen
 	}
 	result, err = c.alwaysRetrying().settlePayment(ctx, e, hooks)
 	if needsReview(err) {
-		result, err = Review, hooks.Review(ctx, e, err)
+		result = Review
+		err = hooks.Review(ctx, e, err)
 	}
 	if err != nil {
 		return "", err
@@ -113,7 +114,10 @@ func (hooks PaymentHooks) refundUnlessSame(ctx context.Context, p *Payment, char
 			return fmt.Errorf("client: find the order's first charge: %w", err)
 		}
 	}
-	if first == charge || first == "" && p.Reason == "duplicate" {
+	if first == charge {
+		return errSameCharge
+	}
+	if first == "" && p.Reason == "duplicate" {
 		return errSameCharge
 	}
 	if err := hooks.Refund(ctx, charge); err != nil {

@@ -75,7 +75,8 @@ func (c *Client) fenceAndCancel(ctx context.Context, key string, o NewOrder) (Pl
 	case outcome.Order == nil:
 		return p, newProblem(http.StatusConflict, "fenced", "The key has no order, and is now fenced. Use a new key for a new order.")
 	}
-	p.Order, p.Replayed = *outcome.Order, true
+	p.Order = *outcome.Order
+	p.Replayed = true
 	if p.State == "entered" || p.State == "held" || p.State == "open" {
 		if err := c.cancelUnlessSettled(ctx, &p.Order); err != nil {
 			return p, c.unknownOrder(key, o, false, err)
@@ -110,7 +111,8 @@ func refuseEnded(o *Order) error {
 		code = "invalid_state"
 	}
 	p := newProblem(http.StatusConflict, code, "The order of this key is now "+o.State+". Use a new key for a new order.")
-	p.State, p.OrderID = o.State, o.ID
+	p.State = o.State
+	p.OrderID = o.ID
 	return p
 }
 
@@ -178,7 +180,8 @@ func (e *OutcomeUnknownError) Abandon(ctx context.Context) (Placed, error) {
 func (e *OutcomeUnknownError) inherit(p Placed, err error) (Placed, error) {
 	p.Diverted = e.diverted
 	if unknown, ok := errors.AsType[*OutcomeUnknownError](err); ok {
-		unknown.diverted, unknown.abandoned = e.diverted, e.abandoned
+		unknown.diverted = e.diverted
+		unknown.abandoned = e.abandoned
 	}
 	return p, err
 }

@@ -187,7 +187,9 @@ func (c *Client) newPurchase(key string, o OrderWithQuote) (*purchase, error) {
 	case len(o.Lines) == 0:
 		return nil, newProblem(http.StatusBadRequest, "invalid_value", "Nothing was sent. The cart needs at least one line.")
 	}
-	o.Lines, o.Codes, o.Exclude = slices.Clone(o.Lines), slices.Clone(o.Codes), slices.Clone(o.Exclude)
+	o.Lines = slices.Clone(o.Lines)
+	o.Codes = slices.Clone(o.Codes)
+	o.Exclude = slices.Clone(o.Exclude)
 	first := slices.MinFunc(o.Lines, func(a, b LineWithPrice) int { return cmp.Compare(a.SKU, b.SKU) })
 	local := *c.alwaysRetrying()
 	local.overflow = nil
@@ -197,7 +199,9 @@ func (c *Client) newPurchase(key string, o OrderWithQuote) (*purchase, error) {
 // orderWithKey quotes, orders with key number i, and updates q. It reports whether that key is
 // fenced, so that the next key can be used.
 func (p *purchase) orderWithKey(ctx context.Context, i int, q *Quoted) (fenced bool, err error) {
-	c, key, request := p.client, p.key+keySuffixes[i], p.cart.QuoteRequest
+	c := p.client
+	key := p.key + keySuffixes[i]
+	request := p.cart.QuoteRequest
 	inDoubt := c.inDoubt || i > 0 // Another call with this key may have an order.
 	request.Exclude = slices.Concat(request.Exclude, q.Excluded)
 	quote, err := c.Quote(ctx, request)
@@ -277,7 +281,8 @@ func (p *purchase) adopt(o *Order, q *Quoted) error {
 		return newProblem(http.StatusUnprocessableEntity, "idempotency_key_reused",
 			"The key has placed an order for another cart. Use a new key for a new order.")
 	}
-	q.Order, q.Replayed = *o, true
+	q.Order = *o
+	q.Replayed = true
 	return refuseEnded(o)
 }
 
@@ -289,7 +294,10 @@ func (p *purchase) sameGoods(lines []Line) bool {
 	}
 	for _, line := range lines {
 		qty := wanted[line.SKU]
-		if line.Amount == nil || line.Qty < qty || qty == 0 && *line.Amount > 0 {
+		if line.Amount == nil || line.Qty < qty {
+			return false
+		}
+		if qty == 0 && *line.Amount > 0 {
 			return false
 		}
 		delete(wanted, line.SKU)

@@ -66,7 +66,8 @@ func (c *Client) AsRetry() *Client {
 
 // attemptUntilKnown retries k until it is decided, fails permanently, or has no time left.
 func (c *Client) attemptUntilKnown(ctx context.Context, k *call, attempt func(context.Context) error) error {
-	end, firstTimeout := k.deadline, c.retry.AttemptTimeout
+	end := k.deadline
+	firstTimeout := c.retry.AttemptTimeout
 	for {
 		now := time.Now()
 		if k.inDoubt {
@@ -93,7 +94,10 @@ func (c *Client) attemptUntilKnown(ctx context.Context, k *call, attempt func(co
 // isDecision reports whether the result of an attempt also holds for the earlier attempts. The
 // server does not remember frozen for a call without a key, so a delayed payment may still succeed.
 func (k *call) isDecision(err error) bool {
-	return err == nil || isBusinessRefusal(err) && (k.key != "" || CodeOf(err) != "frozen")
+	if err == nil {
+		return true
+	}
+	return isBusinessRefusal(err) && (k.key != "" || CodeOf(err) != "frozen")
 }
 
 // mayRetry is true after a transient error. A call in doubt also outwaits a rate limit, because its
@@ -115,7 +119,9 @@ func (k *call) keepDoubt(err error) error {
 
 // pause returns the time between an attempt that has returned err and the next attempt.
 func (c *Client) pause(k *call, err error) time.Duration {
-	routes, wait, code := c.routesOf(k), retryAfter(err), CodeOf(err)
+	routes := c.routesOf(k)
+	wait := retryAfter(err)
+	code := CodeOf(err)
 	end := time.Now().Add(wait)
 	if end.After(k.retryAt) {
 		k.retryAt = end

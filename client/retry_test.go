@@ -136,7 +136,7 @@ func TestUntilKnown(t *testing.T) {
 // verdict classifies err and checks that the Is functions are consistent.
 func verdict(t *testing.T, err error) string {
 	t.Helper()
-	if client.IsUnknown(err) && client.IsNotExecuted(err) || client.IsRefused(err) && !client.IsNotExecuted(err) {
+	if (client.IsUnknown(err) && client.IsNotExecuted(err)) || (client.IsRefused(err) && !client.IsNotExecuted(err)) {
 		t.Errorf("%v is everything at once", err)
 	}
 	switch {

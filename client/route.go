@@ -18,7 +18,8 @@ const (
 	stallTime = time.Second
 	// A failed node is avoided for minCooldown. The time doubles with each consecutive failure. A
 	// restarted node is thus used again soon, while a dead one costs few requests.
-	minCooldown, maxCooldown = time.Second, time.Minute
+	minCooldown = time.Second
+	maxCooldown = time.Minute
 )
 
 // routes selects the node for each request. It learns shards and leaders from the headers
@@ -80,7 +81,8 @@ func (r *routes) shard(sku string) uint32 { return r.shards[PartitionOf(sku)].Lo
 func (r *routes) pick(sku string) *node {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	now, oldest := time.Now(), r.nodes[0]
+	now := time.Now()
+	oldest := r.nodes[0]
 	if leader := r.leaders[r.shard(sku)]; sku != "" && leader != nil && leader.available(now) {
 		return leader
 	}
@@ -183,7 +185,8 @@ func (c *Client) attempt(ctx context.Context, k *call) ([]byte, error) {
 func (c *Client) attemptAtLeader(ctx context.Context, k *call) (body []byte, err error) {
 	r := c.routesOf(k)
 	for range r.nodes {
-		k.node, k.sent = r.pick(k.sku), time.Now()
+		k.node = r.pick(k.sku)
+		k.sent = time.Now()
 		body, err = c.exchange(ctx, k)
 		r.learn(k.sku, k.header)
 		r.report(k.node, k.sent, err)

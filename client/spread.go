@@ -30,7 +30,9 @@ type rotation struct {
 
 // learnVoters records the header Holdfast-Voters, which only refusals have. It requires r.mu.
 func (r *routes) learnVoters(shard uint32, header string) {
-	if old := r.voters[shard]; header == "" || old != nil && old.header == header {
+	old := r.voters[shard]
+	unchanged := old != nil && old.header == header
+	if header == "" || unchanged {
 		return
 	}
 	voters := &rotation{header: header}
@@ -80,7 +82,8 @@ func (r *routes) noteResult(sku string, replayed bool, err error) {
 func (r *routes) nextVoter(sku string) *node {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	now, shard := time.Now(), r.shard(sku)
+	now := time.Now()
+	shard := r.shard(sku)
 	voters := r.voters[shard]
 	if voters == nil {
 		return nil
@@ -112,7 +115,8 @@ func (c *Client) attemptSpread(ctx context.Context, k *call) ([]byte, error) {
 	if timeout < minVoterTimeout {
 		return c.attemptAtLeader(ctx, k)
 	}
-	k.node, k.sent = c.routes.nextVoter(k.sku), time.Now()
+	k.node = c.routes.nextVoter(k.sku)
+	k.sent = time.Now()
 	if k.node == nil {
 		return c.attemptAtLeader(ctx, k)
 	}

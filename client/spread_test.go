@@ -149,7 +149,9 @@ func TestDoubtOutlastsAFailedResend(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			onWire(t, threeNodes, func(w *wire) {
 				w.sellOut()
-				first, a, b := w.at("http://b:1"), w.order("a"), w.order("b")
+				first := w.at("http://b:1")
+				a := w.order("a")
+				b := w.order("b")
 				first.respond(409, soldOut, withVoters...)
 				atVoter := w.nextAt("[a b]", "c:1", false)
 				atVoter.respond(200, tc.voter)
