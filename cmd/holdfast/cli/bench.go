@@ -137,7 +137,9 @@ func (b *benchOptions) readInputs() (err error) {
 	if err := b.credentials.apply(&c); err != nil {
 		return err
 	}
-	b.APIKey, b.RootCAs, b.Version = c.APIKey, c.RootCAs, build().Version
+	b.APIKey = c.APIKey
+	b.RootCAs = c.RootCAs
+	b.Version = build().Version
 	if b.baselinePath != "" {
 		b.baseline, err = bench.ReadResult(b.baselinePath)
 		if err != nil {

@@ -105,10 +105,14 @@ func nodeTable(o meta.Overview, shards []meta.ShardStatus) table {
 	t := newTable("NODE", "STATE", "LEADS", "SITE", "ZONE", "ROLE", "LAG", "PEER", "HTTP", "ADMIN", "VERSION", "CLOCK")
 	lags := watch.StandbyLagsMS(o, shards)
 	for _, n := range watch.BySite(o) {
-		role, lag, clock := "primary", "", ""
+		role := "primary"
+		lag := ""
+		clock := ""
 		if ms, standby := lags[n.ID]; standby {
-			role, lag = "standby", fromMS(ms).String()
-			if !watch.ReachesPrimary(o) || ms == 0 && n.State == meta.StatusUnreachable {
+			role = "standby"
+			lag = fromMS(ms).String()
+			unreported := ms == 0 && n.State == meta.StatusUnreachable
+			if !watch.ReachesPrimary(o) || unreported {
 				lag = "unknown"
 			}
 		}
@@ -136,9 +140,11 @@ time. HASH is index@hash; replicas at the same index must have the same hash.`,
 }
 
 func replicaTable(o meta.Overview, shards []meta.ShardStatus) table {
-	nodes, position := make(map[string]meta.NodeStatus), make(map[string]int)
+	nodes := make(map[string]meta.NodeStatus)
+	position := make(map[string]int)
 	for i, n := range watch.BySite(o) {
-		nodes[n.ID], position[n.ID] = n, i
+		nodes[n.ID] = n
+		position[n.ID] = i
 	}
 	bySite := func(a, b meta.ReplicaStatus) int { return position[a.Node] - position[b.Node] }
 	t := newTable("SHARD", "NODE", "ROLE", "LEADS", "SITE", "ZONE", "APPLIED", "TRAILING", "LAG", "HASH", "STORED", "FLUSH LAG", "DOWN")

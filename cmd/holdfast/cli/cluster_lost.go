@@ -112,7 +112,8 @@ func describeLostRefunds(refunds []backup.LostRefund) ([]jsonObject, table) {
 	list := []jsonObject{}
 	t := newTable("REFUND OF ORDER", "PAYMENT", "REASON", "STATE", "PROMOTED")
 	for _, f := range refunds {
-		state, promoted := "due", ""
+		state := "due"
+		promoted := ""
 		if f.RefundedAt != 0 {
 			state = "refunded"
 		}
@@ -143,7 +144,9 @@ func describeLostSKUs(skus []backup.LostSKU) ([]jsonObject, table) {
 		if s.Old == nil {
 			item, _ = describe(new(backup.Counters))
 		}
-		item["sku"], item["deleted"], item["promoted"] = s.Name, s.Old == nil, promoted
+		item["sku"] = s.Name
+		item["deleted"] = s.Old == nil
+		item["promoted"] = promoted
 		list = append(list, item)
 		t.add(slices.Concat([]any{s.Name}, oldCells, promotedCells)...)
 	}

@@ -114,7 +114,8 @@ func explainPromoteError(err error) error {
 
 func (a *app) promote(ctx context.Context, o *promoteOptions) error {
 	cfg := node.DefaultConfig()
-	cfg.DataDir, cfg.Build.Version = filepath.Clean(o.dataDir), build().Version
+	cfg.DataDir = filepath.Clean(o.dataDir)
+	cfg.Build.Version = build().Version
 	site, err := node.OpenStandbySite(ctx, o.from, cfg)
 	if err != nil {
 		return err
@@ -170,7 +171,8 @@ func (a *app) previewPromote(ctx context.Context, site *node.StandbySite) error 
 // printShardEnds adds the end of each shard to the result, and prints it.
 func (a *app) printShardEnds(result jsonObject, sources []backup.Source, more ...table) error {
 	var shards []jsonObject
-	t, oldest := newTable("SHARD", "FROM", "INDEX", "LAST ENTRY"), sources[0].LastEntry
+	t := newTable("SHARD", "FROM", "INDEX", "LAST ENTRY")
+	oldest := sources[0].LastEntry
 	for _, s := range sources {
 		oldest = min(oldest, s.LastEntry)
 		t.add(s.Shard, s.Dir, s.Index, new(s.LastEntry.Std()))
@@ -179,7 +181,8 @@ func (a *app) printShardEnds(result jsonObject, sources []backup.Source, more ..
 			a.note("Skipped a replica of shard %d: %v", s.Shard, problem)
 		}
 	}
-	result["shards"], result["lost_after"] = shards, apiTime(oldest.Std())
+	result["shards"] = shards
+	result["lost_after"] = apiTime(oldest.Std())
 	err := a.print(result, append([]table{t}, more...)...)
 	a.note("Everything after %s may be lost.", showTime(new(oldest.Std())))
 	return err
@@ -187,7 +190,8 @@ func (a *app) printShardEnds(result jsonObject, sources []backup.Source, more ..
 
 func (a *app) notePromoted(o *promoteOptions, site *node.StandbySite, r node.Restored) {
 	a.noteCancelled(r.Cancelled)
-	first, list := site.First, shellWord(filepath.Join(o.dataDir, node.WithheldFile))
+	first := site.First
+	list := shellWord(filepath.Join(o.dataDir, node.WithheldFile))
 	a.note("Promoted site %s: cluster %s, epoch %d.", first.Site, r.ClusterID, r.Epoch)
 	a.note("Start it with its usual flags, so that it has the peer address %s: holdfast serve --data-dir %s --node-id %s --site %s",
 		first.Peer, shellWord(o.dataDir), shellWord(first.ID), shellWord(first.Site))

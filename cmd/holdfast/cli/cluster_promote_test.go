@@ -16,9 +16,17 @@ import (
 func siteNode(t *testing.T, dir, id, site string, join ...string) *node.Node {
 	t.Helper()
 	cfg := node.DefaultConfig()
-	cfg.DataDir, cfg.NodeID, cfg.Site, cfg.Join, cfg.Shards = dir, id, site, join, 1
-	cfg.HTTP, cfg.Admin, cfg.Peer = "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0"
-	cfg.WALSegmentBytes, cfg.DiskStallExit, cfg.JoinTimeout = 4<<20, time.Minute, waittest.Patience
+	cfg.DataDir = dir
+	cfg.NodeID = id
+	cfg.Site = site
+	cfg.Join = join
+	cfg.Shards = 1
+	cfg.HTTP = "127.0.0.1:0"
+	cfg.Admin = "127.0.0.1:0"
+	cfg.Peer = "127.0.0.1:0"
+	cfg.WALSegmentBytes = 4 << 20
+	cfg.DiskStallExit = time.Minute
+	cfg.JoinTimeout = waittest.Patience
 	n, err := node.Open(waittest.Context(t), cfg)
 	if err != nil {
 		t.Fatal(err)

@@ -126,7 +126,8 @@ func (a *app) showSettings(settings *pflag.FlagSet, withOrigin bool) error {
 	}
 	settings.VisitAll(func(f *pflag.Flag) {
 		text := f.Value.String()
-		if f.Name == "sink" || strings.Contains(text, "://") && strings.Contains(text, "@") {
+		mayHavePassword := strings.Contains(text, "://") && strings.Contains(text, "@")
+		if f.Name == "sink" || mayHavePassword {
 			text = storage.RedactSink(text)
 		}
 		if storage.Redacted(text) && a.output == "json" {

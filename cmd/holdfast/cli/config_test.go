@@ -288,7 +288,7 @@ func FuzzConfig(f *testing.F) {
 		}
 		var values map[string]any
 		marked := strings.Contains(out, "xxxxx") && strings.Contains(errs, "warning")
-		if err := json.Unmarshal([]byte(out), &values); code != ExitOK || errs != "" && !marked || err != nil {
+		if err := json.Unmarshal([]byte(out), &values); code != ExitOK || (errs != "" && !marked) || err != nil {
 			t.Fatalf("exit code %d: %s%s", code, out, errs)
 		}
 		if bytes.Contains(text, []byte("@")) || strings.Contains(out, "xxxxx") {

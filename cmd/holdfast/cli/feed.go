@@ -48,7 +48,8 @@ func (a *app) tail(ctx context.Context, c *client.Client, q client.FeedQuery, on
 		if err := a.printEvents(page); err != nil {
 			return err
 		}
-		q.Cursor, more = page.NextCursor, page.More
+		q.Cursor = page.NextCursor
+		more = page.More
 	}
 	if once {
 		a.note("next cursor: %s", q.Cursor)

@@ -126,9 +126,12 @@ func setLines(order *client.NewOrder, required, optional []string, hasQtyFlag bo
 		return usagef("--amount needs one SKU without an amount; write SKU=QTY:AMOUNT instead")
 	case len(lines) == 1:
 		order.Amount = cmp.Or(order.Amount, lines[0].Amount)
-		order.SKU, order.Qty = lines[0].SKU, max(order.Qty, lines[0].Qty)
+		order.SKU = lines[0].SKU
+		order.Qty = max(order.Qty, lines[0].Qty)
 	default:
-		order.Lines, order.Qty, order.Ticket = lines, 0, ""
+		order.Lines = lines
+		order.Qty = 0
+		order.Ticket = ""
 	}
 	return nil
 }
@@ -141,7 +144,8 @@ func parseLines(required, optional []string, ticket string) (lines []client.NewL
 		if err != nil {
 			return nil, err
 		}
-		line.Ticket, line.Optional = ticket, i >= len(required)
+		line.Ticket = ticket
+		line.Optional = i >= len(required)
 		lines = append(lines, line)
 	}
 	return lines, nil
@@ -335,7 +339,8 @@ func orderTable(orders ...client.Order) table {
 
 // amountTables has a row for each line with an amount, and one for the refund of a return.
 func amountTables(orders []client.Order) (amounts, refunds table) {
-	amounts, refunds = newTable("ID", "SKU", "AMOUNT"), newTable("ID", "REFUND")
+	amounts = newTable("ID", "SKU", "AMOUNT")
+	refunds = newTable("ID", "REFUND")
 	for _, o := range orders {
 		for _, line := range o.Lines {
 			if line.Amount != nil {

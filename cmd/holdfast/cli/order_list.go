@@ -61,7 +61,8 @@ func (a *app) refundsCommand(r *remote) *cobra.Command {
 		Example: "  holdfast order refunds",
 		Long:    "List the refunds that are due, of all SKUs. Pay each back, then run holdfast order refunded.",
 		RunE: r.run(func(ctx context.Context, c *client.Client, _ []string) error {
-			list, t := []dueRefundJSON{}, newTable("ID", "SKU", "PAYMENT", "REASON", "DUE")
+			list := []dueRefundJSON{}
+			t := newTable("ID", "SKU", "PAYMENT", "REASON", "DUE")
 			err := allPages(func(cursor string) (string, error) {
 				page, err := c.RefundsDue(ctx, cursor, listPageSize)
 				for _, f := range page.Refunds {

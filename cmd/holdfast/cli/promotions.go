@@ -113,7 +113,8 @@ func (a *app) applyPromotions(ctx context.Context, c *client.Client, list []pric
 		return err
 	}
 	a.warnOfUnusableSKUs(ctx, c, list)
-	summary, rows := newTable("VERSION", "PROMOTIONS", "CHANGES", "DRY RUN"), newTable("PROMOTION", "CHANGE", "DETAIL")
+	summary := newTable("VERSION", "PROMOTIONS", "CHANGES", "DRY RUN")
+	rows := newTable("PROMOTION", "CHANGE", "DETAIL")
 	summary.add(set.Version, len(list), len(changes), dryRun)
 	for _, change := range changes {
 		rows.add(change.ID, change.Change, change.Detail)
@@ -215,7 +216,8 @@ func (a *app) showPromotions(ctx context.Context, c *client.Client) error {
 	if err != nil {
 		return err
 	}
-	summary, rules := newTable("VERSION", "PROMOTIONS"), newTable("PROMOTION", "RULE")
+	summary := newTable("VERSION", "PROMOTIONS")
+	rules := newTable("PROMOTION", "RULE")
 	summary.add(set.Version, len(set.Promotions))
 	for _, p := range set.Promotions {
 		rules.add(p.ID, describePromotion(p))
@@ -232,7 +234,8 @@ func (a *app) showPromotions(ctx context.Context, c *client.Client) error {
 func readPromotionStock(ctx context.Context, c *client.Client, list []pricing.Promotion) ([]promotionStock, error) {
 	names := map[string]bool{}
 	for _, p := range list {
-		names[p.Coupon], names[p.Gift] = true, true
+		names[p.Coupon] = true
+		names[p.Gift] = true
 	}
 	delete(names, "")
 	all := []promotionStock{}

@@ -134,7 +134,8 @@ func (a *app) rehearse(ctx context.Context, o *rehearseOptions) error {
 	if err := a.print(r, t); err != nil {
 		return err
 	}
-	verdict, out := r.RehearsalVerdict(), a.Out
+	verdict := r.RehearsalVerdict()
+	out := a.Out
 	if a.output == "json" {
 		out = a.Err
 	}

@@ -44,7 +44,8 @@ Create a secret with: echo "whsec_$(openssl rand -base64 32)" > hook.secret
 
 The relay exits with 1 if the receiver responds with 410, or if the cluster rejects the cursor.`,
 	}
-	o, f := &relayOptions{remote: remote{credentials: credentials{env: a.Env}}}, cmd.Flags()
+	o := &relayOptions{remote: remote{credentials: credentials{env: a.Env}}}
+	f := cmd.Flags()
 	f.StringVar(&o.receiver.URL, "url", "", "URL of the receiver: https, or http on loopback (required)")
 	f.BoolVar(&o.receiver.AllowHTTP, "allow-http", false, "allow http for any host; only for a private network, because events contain user names")
 	f.DurationVar(&o.receiver.Timeout, "receiver-timeout", relay.DefaultTimeout, "time in which the receiver must respond")
@@ -106,7 +107,8 @@ func (o *relayOptions) checkValues() error {
 
 func (o *relayOptions) runRelay(ctx context.Context) (err error) {
 	cfg := o.relay
-	cfg.FS, cfg.WithHint = vfs.OS{}, o.withHint
+	cfg.FS = vfs.OS{}
+	cfg.WithHint = o.withHint
 	cfg.Receiver, err = o.newReceiver()
 	if err != nil {
 		return err
@@ -223,7 +225,8 @@ func (a *app) relayRequestCommand(request func(files vfs.FS, stateFile, id strin
 		if *stateFile == "" {
 			return usagef("--state-file is missing")
 		}
-		id, file := args[0], relay.SkippedFile(*stateFile, args[0])
+		id := args[0]
+		file := relay.SkippedFile(*stateFile, args[0])
 		if err := request(vfs.OS{}, *stateFile, id); err != nil {
 			return err
 		}

@@ -96,9 +96,13 @@ func (r *remote) newClient(adminAddr string) (*client.Client, error) {
 
 // withHint names the flag that most likely caused err.
 func (r *remote) withHint(err error) error {
-	flag, addr, listener := "--addr", r.addr, "public"
+	flag := "--addr"
+	addr := r.addr
+	listener := "public"
 	if r.adminAddr != "" {
-		flag, addr, listener = "--admin-addr", r.adminAddr, "admin"
+		flag = "--admin-addr"
+		addr = r.adminAddr
+		listener = "admin"
 	}
 	switch _, untrusted := errors.AsType[x509.UnknownAuthorityError](err); {
 	case untrusted:

@@ -91,7 +91,8 @@ func (a *app) root() *cobra.Command {
 		a.topCommand(), a.explainCommand(), a.feedCommand(),
 		a.clusterCommand(), a.walCommand(), a.keysCommand(), a.versionCommand(), a.completionCommand(), a.manCommand())
 	root.Long = rootHelp
-	root.SilenceErrors, root.SilenceUsage = true, true
+	root.SilenceErrors = true
+	root.SilenceUsage = true
 	root.PersistentPreRunE = a.prepare
 	root.PersistentFlags().StringVarP(&a.output, "output", "o", "table", "output format: table or json")
 	root.SetFlagErrorFunc(flagError)

@@ -127,7 +127,9 @@ func (a *app) setUpProcess(o *nodeOptions) {
 	stderr := logwriter.New(a.Err, func(lines uint64) {
 		slog.Warn("log lines were dropped: standard error could not be written", "lines", lines)
 	})
-	a.Out, a.Err, a.streams = stdout, stderr, []*logwriter.Writer{stderr, stdout}
+	a.Out = stdout
+	a.Err = stderr
+	a.streams = []*logwriter.Writer{stderr, stdout}
 	o.DroppedLogLines = func() uint64 { return stdout.Dropped() + stderr.Dropped() }
 	o.Logger = o.newLogger(stderr)
 	slog.SetDefault(o.Logger)

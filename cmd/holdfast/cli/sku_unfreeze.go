@@ -63,7 +63,8 @@ func (a *app) unfreezeFile(ctx context.Context, r remote, path, reason string) e
 			a.note("Stopped after %d of %d SKUs. Running the same command again is safe.", done, len(skus))
 			return err
 		}
-		total, list := newTable("UNFROZEN", "SKIPPED"), newTable("SKIPPED SKU")
+		total := newTable("UNFROZEN", "SKIPPED")
+		list := newTable("SKIPPED SKU")
 		total.add(done, len(skipped))
 		for _, sku := range skipped {
 			list.add(sku)

@@ -135,7 +135,8 @@ func rateLine(s *watch.Seconds) string {
 	separator := "   refusals/s: "
 	for _, code := range slices.Sorted(maps.Keys(s.Refusals)) {
 		if n := s.Refusals[code][last]; n > 0 {
-			line, separator = line+separator+code+" "+grouped(n), ", "
+			line = line + separator + code + " " + grouped(n)
+			separator = ", "
 		}
 	}
 	return line

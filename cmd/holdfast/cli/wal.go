@@ -126,7 +126,9 @@ func lossJSON(losses []wal.Loss) []jsonObject {
 }
 
 func (a *app) printWALSummary(r wal.Report, out jsonObject) error {
-	batches, entries, groups := 0, uint64(0), []jsonObject{}
+	batches := 0
+	entries := uint64(0)
+	groups := []jsonObject{}
 	for _, s := range r.Segments {
 		batches += s.Batches
 	}
@@ -136,7 +138,10 @@ func (a *app) printWALSummary(r wal.Report, out jsonObject) error {
 			entries += g.Last - g.First + 1
 		}
 	}
-	out["segments"], out["batches"], out["entries"], out["groups"] = len(r.Segments), batches, entries, groups
+	out["segments"] = len(r.Segments)
+	out["batches"] = batches
+	out["entries"] = entries
+	out["groups"] = groups
 	state := "intact"
 	if out["corrupt"] != nil {
 		state = "corrupt"
@@ -153,7 +158,8 @@ func (a *app) printWALContents(r wal.Report, out jsonObject) error {
 	segments := []jsonObject{}
 	segmentTable := newTable("SEGMENT", "STATE", "BYTES", "USED", "LIVE", "DEAD", "BATCHES", "FRAMES")
 	for _, s := range r.Segments {
-		state, dead := "active", s.UsedBytes-s.LiveBytes
+		state := "active"
+		dead := s.UsedBytes - s.LiveBytes
 		if s.Sealed {
 			state = "sealed"
 		} else if s.Batches == 0 {
@@ -178,7 +184,10 @@ func (a *app) printWALContents(r wal.Report, out jsonObject) error {
 			"live_bytes": g.LiveBytes, "oldest_segment": g.Oldest, "keys": append([]string{}, g.Keys...),
 		})
 	}
-	out["segments"], out["groups"], out["live_bytes"], out["dead_bytes"] = segments, groups, live, used-live
+	out["segments"] = segments
+	out["groups"] = groups
+	out["live_bytes"] = live
+	out["dead_bytes"] = used - live
 	return a.print(out, segmentTable, groupTable)
 }
 

@@ -63,10 +63,16 @@ func Resolve(flags *pflag.FlagSet, env []string, file map[string]Setting) (map[s
 	flags.VisitAll(func(f *pflag.Flag) {
 		s, set := file[f.Name]
 		if text, ok := variables[Variable(f.Name)]; ok {
-			s, set = Setting{text, Origin{Environment, Variable(f.Name)}}, true
+			s = Setting{text, Origin{Environment, Variable(f.Name)}}
+			set = true
+		}
+		valid := set && parses(f, s.Text)
+		if valid && !f.Changed {
+			err := f.Value.Set(s.Text)
+			valid = err == nil
 		}
 		switch {
-		case set && (!parses(f, s.Text) || !f.Changed && f.Value.Set(s.Text) != nil):
+		case set && !valid:
 			errs = append(errs, fmt.Errorf("%s: %w", s.Origin.Where, InvalidValue(f, s.Text)))
 		case f.Changed:
 			s = Setting{f.Value.String(), Origin{Flag, "--" + f.Name}}
@@ -134,11 +140,13 @@ func Suggest(word string, names []string) string {
 	if word == "" || len(word) > 64 {
 		return ""
 	}
-	best, limit := "", max(1, min(3, len(word)/3))
+	best := ""
+	limit := max(1, min(3, len(word)/3))
 	var prefixed []string
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
 		if d := editDistance(word, normalize(name)); d <= limit {
-			best, limit = name, d-1
+			best = name
+			limit = d - 1
 		}
 		if len(word) >= 3 && strings.HasPrefix(normalize(name), word) {
 			prefixed = append(prefixed, name)

@@ -52,7 +52,9 @@ func parse(path string, text []byte, flags *pflag.FlagSet) (map[string]Setting, 
 	settings := make(map[string]Setting)
 	var errs []error
 	for i := 0; i < len(pairs) && len(errs) < maxErrors; i += 2 {
-		key, value, where := pairs[i].Value, pairs[i+1], fmt.Sprintf("%s:%d", path, pairs[i].Line)
+		key := pairs[i].Value
+		value := pairs[i+1]
+		where := fmt.Sprintf("%s:%d", path, pairs[i].Line)
 		if f := flags.Lookup(key); f == nil || pairs[i].Kind != yaml.ScalarNode {
 			errs = append(errs, fmt.Errorf("%s: unknown setting %s%s", where, quote(key), Suggest(key, names)))
 		} else if first, ok := settings[key]; ok {

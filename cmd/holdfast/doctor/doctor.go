@@ -169,7 +169,9 @@ func (f *facts) checkSettings() Check {
 
 func (f *facts) checkIdentity() Check {
 	const c check = "identity"
-	switch id, err := f.identity, f.identityErr; {
+	id := f.identity
+	err := f.identityErr
+	switch {
 	case err != nil && id.NodeID != "" && id.NodeID != f.cfg.NodeID:
 		return c.fail("use --node-id "+id.NodeID+" or another --data-dir", "%v", err)
 	case errors.Is(err, fs.ErrPermission):
@@ -199,7 +201,8 @@ func readLog(dir string, deep bool) logFacts {
 			l.bytes += info.Size()
 		}
 	}
-	if l.bytes == 0 || l.inUse || !deep && l.bytes > quickLogBytes {
+	tooLarge := !deep && l.bytes > quickLogBytes
+	if l.bytes == 0 || l.inUse || tooLarge {
 		return l
 	}
 	l.verified = true

@@ -26,7 +26,10 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 func onDir(dir string) *node.Config {
 	c := node.DefaultConfig()
-	c.DataDir, c.HTTP, c.Admin, c.Peer = dir, "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0"
+	c.DataDir = dir
+	c.HTTP = "127.0.0.1:0"
+	c.Admin = "127.0.0.1:0"
+	c.Peer = "127.0.0.1:0"
 	c.DiskStallExit = time.Minute // tolerates a busy disk
 	c.WALSegmentBytes = 2 << 20
 	return &c
@@ -159,7 +162,9 @@ func TestPeerCertificateExpiryIsRead(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.Access.PeerCert, c.Access.PeerKey, c.Access.PeerCA = made.Nodes[0].Cert, made.Nodes[0].Key, made.CA
+	c.Access.PeerCert = made.Nodes[0].Cert
+	c.Access.PeerKey = made.Nodes[0].Key
+	c.Access.PeerCA = made.CA
 	if got := loadSecrets(c); len(got) != 1 || time.Until(got[0].notAfter) < 80*24*time.Hour {
 		t.Errorf("%+v", got)
 	}

@@ -51,7 +51,8 @@ func statDirectory(path string) directory {
 	d := directory{path: cmp.Or(abs, path)}
 	for d.base = d.path; d.base != filepath.Dir(d.base); d.base = filepath.Dir(d.base) {
 		if info, err := os.Stat(d.base); err == nil {
-			d.mode, d.foreign = info.Mode().Perm(), ownedByOther(info)
+			d.mode = info.Mode().Perm()
+			d.foreign = ownedByOther(info)
 			break
 		}
 	}
@@ -139,7 +140,8 @@ func (f *facts) checkFileSystem() Check {
 
 func (f *facts) checkSpace() Check {
 	const c check = "free space"
-	cfg, free := &f.cfg, f.system.freeBytes
+	cfg := &f.cfg
+	free := f.system.freeBytes
 	// The log keeps two segments allocated. Each shard keeps its snapshot while it writes the next.
 	minimum := max(3*cfg.WALSegmentBytes-f.log.bytes, cfg.WALSegmentBytes)
 	maximum := cfg.WALHardBytes + 2*cfg.WALSegmentBytes - f.log.bytes +
@@ -184,7 +186,11 @@ type fsyncTimes struct {
 func measureFsync(ctx context.Context, dir string, limit time.Duration) (m fsyncTimes, _ error) {
 	// The samples suffice for a 99th percentile. The file has its full length first, like a log
 	// segment.
-	const blockBytes, blocks, maxSamples = 4096, 512, 2000
+	const (
+		blockBytes = 4096
+		blocks     = 512
+		maxSamples = 2000
+	)
 	file, err := anonymousFile(dir)
 	if err != nil {
 		return m, err
@@ -194,7 +200,8 @@ func measureFsync(ctx context.Context, dir string, limit time.Duration) (m fsync
 		return m, err
 	}
 	m.err = file.Sync()
-	block, deadline := make([]byte, blockBytes), time.Now().Add(limit)
+	block := make([]byte, blockBytes)
+	deadline := time.Now().Add(limit)
 	for i := 0; i < maxSamples && m.err == nil && ctx.Err() == nil && (i == 0 || time.Now().Before(deadline)); i++ {
 		block[0]++
 		start := time.Now()
@@ -226,7 +233,9 @@ func (f *facts) checkFsync() Check {
 	} else if n == 0 {
 		return skipped
 	}
-	p50, p99, worst := f.fsync.sorted[n/2], f.fsync.sorted[n*99/100], f.fsync.sorted[n-1]
+	p50 := f.fsync.sorted[n/2]
+	p99 := f.fsync.sorted[n*99/100]
+	worst := f.fsync.sorted[n-1]
 	measured := fmt.Sprintf("p50 %v, p99 %v, max %v in %d writes of 4 KiB", p50, p99, worst, n)
 	switch {
 	case worst >= f.cfg.DiskStallExit/2:
@@ -243,7 +252,8 @@ func (f *facts) checkFsync() Check {
 // descriptor for the next log segment.
 func (f *facts) checkOpenFiles() Check {
 	const c check = "open files"
-	have, need := f.system.openFiles, f.cfg.OpenFilesNeeded()
+	have := f.system.openFiles
+	need := f.cfg.OpenFilesNeeded()
 	switch {
 	case have == 0:
 		return skipped
@@ -258,7 +268,9 @@ func (f *facts) checkMemory() Check {
 	const c check = "memory"
 	// idleBytes allows for a node without orders.
 	const idleBytes = 128 << 20
-	switch have, need := f.system.memory, f.cfg.MaxBodyMemoryBytes+idleBytes; {
+	have := f.system.memory
+	need := f.cfg.MaxBodyMemoryBytes + idleBytes
+	switch {
 	case have == 0:
 		return skipped
 	case have < need:

@@ -26,7 +26,9 @@ func readSystem(dir string) (s system) {
 	var volume unix.Statfs_t
 	if unix.Statfs(dir, &volume) == nil {
 		s.fileSystem = cmp.Or(fileSystems[uint32(volume.Type)], fmt.Sprintf("type %#x", volume.Type))
-		s.freeBytes, s.inodes, s.freeInodes = int64(volume.Bavail)*int64(volume.Frsize), volume.Files, volume.Ffree
+		s.freeBytes = int64(volume.Bavail) * int64(volume.Frsize)
+		s.inodes = volume.Files
+		s.freeInodes = volume.Ffree
 	}
 	var files unix.Rlimit
 	if unix.Getrlimit(unix.RLIMIT_NOFILE, &files) == nil {
@@ -44,7 +46,8 @@ func readSystem(dir string) (s system) {
 	s.reservedPorts = readText("/proc/sys/net/ipv4/ip_local_reserved_ports")
 	var clock unix.Timex
 	if _, err := unix.Adjtimex(&clock); err == nil {
-		s.clockSynced, s.clockError = clock.Status&unix.STA_UNSYNC == 0, time.Duration(clock.Maxerror)*time.Microsecond
+		s.clockSynced = clock.Status&unix.STA_UNSYNC == 0
+		s.clockError = time.Duration(clock.Maxerror) * time.Microsecond
 	}
 	return s
 }

@@ -15,7 +15,8 @@ func readSystem(dir string) system {
 	memory, _ := memlimit.FromSystem()
 	s := system{memory: int64(memory), openFiles: platform.OpenFileLimit(), clockUnknown: true}
 	if free := platform.FreeBytes(dir); free <= math.MaxInt64 {
-		s.fileSystem, s.freeBytes = fileSystemOf(dir), int64(free)
+		s.fileSystem = fileSystemOf(dir)
+		s.freeBytes = int64(free)
 	}
 	return s
 }

@@ -136,8 +136,10 @@ func loadSecrets(cfg *node.Config) (secrets []secret) {
 	if err != nil || pairErr != nil {
 		return secrets
 	}
-	s := secret{name: "certificate", file: a.TLSKey, exposed: cert.Exposed()}
-	s.notBefore, s.notAfter = pair.Leaf.NotBefore, pair.Leaf.NotAfter
+	s := secret{
+		name: "certificate", file: a.TLSKey, exposed: cert.Exposed(),
+		notBefore: pair.Leaf.NotBefore, notAfter: pair.Leaf.NotAfter,
+	}
 	if len(pair.Leaf.DNSNames)+len(pair.Leaf.IPAddresses) == 0 {
 		s.hostErr = errors.New("no host names or IP addresses")
 	}
@@ -151,7 +153,9 @@ func loadSecrets(cfg *node.Config) (secrets []secret) {
 
 func (f *facts) checkSecret(s secret) Check {
 	const renew = "renew the certificate and send the node SIGHUP"
-	c, expires, day := s.name, !s.notAfter.IsZero(), s.notAfter.UTC().Format(time.DateOnly)
+	c := s.name
+	expires := !s.notAfter.IsZero()
+	day := s.notAfter.UTC().Format(time.DateOnly)
 	switch {
 	case expires && f.now.After(s.notAfter):
 		return c.fail(renew, "expired on %s", day)
@@ -206,7 +210,8 @@ func (f *facts) checkSink() []Check {
 
 func (f *facts) checkSQLite() Check {
 	const c = sinkCheck
-	empty := errors.Is(f.sinkErr, fs.ErrNotExist) || f.sinkErr == nil && f.sink.SchemaVersion == 0 && !f.sink.Unread
+	noSchema := f.sinkErr == nil && f.sink.SchemaVersion == 0 && !f.sink.Unread
+	empty := errors.Is(f.sinkErr, fs.ErrNotExist) || noSchema
 	switch {
 	case empty && f.identity.ClusterID == "":
 		return c.pass("sqlite, orders.db will be created")
@@ -283,7 +288,8 @@ func (f *facts) checkSinkDurability() Check {
 
 func (f *facts) checkSinkCapacity() Check {
 	const c check = "sink capacity"
-	free, roundTrip := f.sink.Free, f.sink.RoundTrip.Round(time.Microsecond)
+	free := f.sink.Free
+	roundTrip := f.sink.RoundTrip.Round(time.Microsecond)
 	for _, left := range []int{f.sink.UnderLimit, f.sink.UnderDatabaseLimit} {
 		if left >= 0 {
 			free = min(free, left)

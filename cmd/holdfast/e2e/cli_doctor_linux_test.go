@@ -50,7 +50,7 @@ func runDoctor(t *testing.T, args ...string) (code int, found map[string]doctor.
 	if err := json.Unmarshal(out.Bytes(), &report); err != nil {
 		t.Fatalf("%v: %s%s", err, &out, &errs)
 	}
-	if report.Healthy != (code == 0) || !report.Healthy && code != 4 {
+	if report.Healthy != (code == 0) || (!report.Healthy && code != 4) {
 		t.Errorf("healthy: %t, exit code %d", report.Healthy, code)
 	}
 	found = map[string]doctor.Check{}

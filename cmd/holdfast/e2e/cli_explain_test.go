@@ -56,7 +56,7 @@ func explainFully(ctx context.Context, n *fleettest.Node, q explain.Query) (expl
 	for {
 		x, err := operator.Explain(ctx, n.Retrying, q)
 		lacksShortage := strings.HasPrefix(x.Verdict, "sold_out") && !strings.Contains(x.Summary, "No unit")
-		if err != nil || len(x.Warnings) == 0 && !lacksShortage {
+		if err != nil || (len(x.Warnings) == 0 && !lacksShortage) {
 			return x, err
 		}
 		if !load.Sleep(ctx, time.Second) {
@@ -89,7 +89,9 @@ func (w *witness) check(ctx context.Context, n *fleettest.Node) error {
 	if err != nil {
 		return err
 	}
-	refusals, keys, verdicts := make(map[string]int64), make(map[string]string), make(map[string]bool)
+	refusals := make(map[string]int64)
+	keys := make(map[string]string)
+	verdicts := make(map[string]bool)
 	for _, f := range x.Facts {
 		if f.Code != "" {
 			refusals[f.Node+" "+f.Code], verdicts[f.Code] = f.Count, true

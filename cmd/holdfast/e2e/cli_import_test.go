@@ -351,7 +351,9 @@ func TestImportReportsAfterCtrlC(t *testing.T) {
 	defer server.Close()
 	var out bytes.Buffer
 	cmd := exec.CommandContext(ctx, program(t), "sku", "import", "-", "--admin-addr", server.URL, "--timeout", "1h")
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(numberedSKUs("c-")), &out, &out
+	cmd.Stdin = strings.NewReader(numberedSKUs("c-"))
+	cmd.Stdout = &out
+	cmd.Stderr = &out
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}

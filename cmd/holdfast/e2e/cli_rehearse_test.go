@@ -77,7 +77,10 @@ type siteCommand struct {
 
 func (s *rehearsalSite) start(args string) *siteCommand {
 	c := &siteCommand{Cmd: exec.CommandContext(waittest.Context(s.t), program(s.t), strings.Fields(args)...), site: s}
-	c.Dir, c.Stdout, c.Stderr, c.Env = s.dir, &c.out, &c.errs, append(os.Environ(), slowMachine...)
+	c.Dir = s.dir
+	c.Stdout = &c.out
+	c.Stderr = &c.errs
+	c.Env = append(os.Environ(), slowMachine...)
 	if s.node != nil {
 		c.Env = append(c.Env, "HOLDFAST_ADMIN_ADDR="+s.node.Ready.Admin, "HOLDFAST_API_KEY_FILE=admin.key")
 	}

@@ -35,7 +35,9 @@ func (b *browser) put(node consoleNode, path, body string) {
 // The Promotions view follows the rules and their SKUs, and axe-core accepts it.
 func TestConsolePromotions(t *testing.T) {
 	longtest.Skip(t, needsBrowser)
-	axe, b, node := browsertest.AxeSource(t), newBrowser(t), launchConsole(t)
+	axe := browsertest.AxeSource(t)
+	b := newBrowser(t)
+	node := launchConsole(t)
 	b.Preload(failReads)
 	b.Open(node.url + "#promotions")
 	b.signIn(node.keys[access.RoleRead])

@@ -75,7 +75,11 @@ func TestConsoleScreenshots(t *testing.T) {
 // rush sends a batch of orders every 50 ms. Some users return for a second unit, and half of the
 // buyers pay a few seconds later. The page shows failed calls, so rush ignores them.
 func rush(ctx context.Context, c *client.Client, start time.Time, buyers *sync.WaitGroup) {
-	const interval, size, payers = 50 * time.Millisecond, 130, 64
+	const (
+		interval = 50 * time.Millisecond
+		size     = 130
+		payers   = 64
+	)
 	paying := make(chan struct{}, payers)
 	for batch := 0; load.Sleep(ctx, time.Until(start.Add(time.Duration(batch)*interval))); batch++ {
 		items := make([]client.BatchItem, size)

@@ -30,7 +30,9 @@ const markupSKU = "eu/<b>cap</b> & 50%+#?"
 // The SKUs view works with the keyboard alone and with a wrong clock, and axe-core accepts it.
 func TestConsoleSKUs(t *testing.T) {
 	longtest.Skip(t, needsBrowser)
-	axe, b, node := browsertest.AxeSource(t), newBrowser(t), launchConsole(t)
+	axe := browsertest.AxeSource(t)
+	b := newBrowser(t)
+	node := launchConsole(t)
 	var items []client.SKUItem
 	for i := range 30 {
 		items = append(items, client.SKUItem{SKU: fmt.Sprintf("shoe-%02d", i), Stock: new(int64(10))})

@@ -26,7 +26,9 @@ func startBrowserDemo(t *testing.T, cfg demo.Config) *browserDemo {
 	t.Helper()
 	d := &browserDemo{open: make(chan struct{}), finished: make(chan *demo.Demo, 1)}
 	ready, stopped := make(chan struct{}), make(chan struct{})
-	cfg.Program, cfg.Log, cfg.Seed = program(t), t.Output(), 1
+	cfg.Program = program(t)
+	cfg.Log = t.Output()
+	cfg.Seed = 1
 	cfg.Browser = &demo.Browser{Wait: time.Hour, Open: d.open, Ready: func(shop, console string) {
 		d.shop, d.console = shop, console
 		close(ready)

@@ -56,7 +56,9 @@ func TestDemoOnATerminal(t *testing.T) {
 	dir := t.TempDir()
 	user, tty := terminal(t)
 	cmd := demoCommand(ctx, t, dir)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = tty, tty, tty
+	cmd.Stdin = tty
+	cmd.Stdout = tty
+	cmd.Stderr = tty
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}

@@ -191,7 +191,7 @@ func TestUnit(t *testing.T) {
 			{"verify", "--man=no", "--recursive-errors=no", unit}, {"security", "--no-pager", "--offline=yes", "--threshold=" + maxExposure, unit},
 		} {
 			out, err := exec.Command(analyze, args...).CombinedOutput()
-			if err != nil || args[0] == "verify" && strings.Contains(string(out), c.name+":") {
+			if err != nil || (args[0] == "verify" && strings.Contains(string(out), c.name+":")) {
 				t.Errorf("%s of %+v: %v\n%s", args[0], c, err, out)
 			}
 		}

@@ -15,7 +15,11 @@ import (
 	"holdfast/stock/pricing"
 )
 
-const couponBuyers, couponBudget, giftBudget = 2000, 100, 50
+const (
+	couponBuyers = 2000
+	couponBudget = 100
+	giftBudget   = 50
+)
 
 // Some orders with a coupon and a gift expire. Then 2,000 buyers compete for the whole budgets,
 // and the coupon's leader is killed while coupons remain.

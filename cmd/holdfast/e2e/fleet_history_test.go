@@ -47,9 +47,14 @@ func (w *historyRecorder) observe(op fleettest.Op) {
 	}
 	switch op.Step {
 	case 0:
-		o.Kind, o.Key, o.User, o.Qty = historytest.Place, op.Order.Key, op.Order.User, 1
+		o.Kind = historytest.Place
+		o.Key = op.Order.Key
+		o.User = op.Order.User
+		o.Qty = 1
 	case sale.Pay:
-		o.Kind, o.OrderID, o.Payment = historytest.Confirm, op.ID, op.Payment
+		o.Kind = historytest.Confirm
+		o.OrderID = op.ID
+		o.Payment = op.Payment
 	case sale.Cancel:
 		o.Kind, o.OrderID = historytest.Cancel, op.ID
 	}

@@ -194,11 +194,11 @@ func checkNoStaleReads(t *testing.T, n *fleettest.Node, accepted []fleettest.Acc
 	for _, o := range accepted {
 		wg.Go(func() {
 			got, err := n.Client.Order(t.Context(), o.ID)
-			if err == nil && got.User != o.User || client.IsRefused(err) {
+			if (err == nil && got.User != o.User) || client.IsRefused(err) {
 				t.Errorf("order %+v: the resumed node returned %+v, %v", o, got, err)
 			}
 			out, err := n.Client.Outcome(t.Context(), o.SKU, o.Key)
-			if err == nil && (out.Order == nil || out.Order.ID != o.ID) || client.IsRefused(err) {
+			if (err == nil && (out.Order == nil || out.Order.ID != o.ID)) || client.IsRefused(err) {
 				t.Errorf("outcome of %+v: the resumed node returned %+v, %v", o, out, err)
 			}
 		})

@@ -147,7 +147,9 @@ func (s *twoSites) switchTo(name string, site []*fleettest.Node) {
 
 // draw draws at the second site the entries that the first site has accepted.
 func (s *twoSites) draw() {
-	ctx, c, sku := waittest.Context(s.t), s.west[0].Retrying, s.raffle.sku
+	ctx := waittest.Context(s.t)
+	c := s.west[0].Retrying
+	sku := s.raffle.sku
 	s.fleet.Await("the draw is sealed", func() error {
 		_, err := c.SubmitDraw(ctx, sku, raffleValue)
 		return err

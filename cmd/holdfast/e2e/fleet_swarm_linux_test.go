@@ -157,7 +157,7 @@ func (s *swarm) check(before usage, injected int, orders int64) {
 	if grown := after.bytes - before.bytes; grown > 256<<20+swarmBytesPerOrder*float64(orders) {
 		s.t.Errorf("a node has grown by %.0f MiB with %d orders", grown/(1<<20), orders)
 	}
-	if *swarmFor >= swarmKinds && len(s.done) < len(faults) || injected == 0 || orders < 100 {
+	if (*swarmFor >= swarmKinds && len(s.done) < len(faults)) || injected == 0 || orders < 100 {
 		s.t.Errorf("vacuous: %d orders, %d faults: %v", orders, injected, s.done)
 	}
 	s.t.Logf("%d faults: %s; memory %.0f to %.0f MiB, files %d to %d", injected, fmt.Sprint(s.done), before.bytes/(1<<20), after.bytes/(1<<20),

@@ -49,7 +49,9 @@ func blocks(lines []string) (all []block, err error) {
 				end++
 			}
 			all = append(all, block{commands: strings.Join(lines[i+1:end], "\n"), notRun: notRun, retry: retry})
-			notRun, retry, i = false, false, end
+			notRun = false
+			retry = false
+			i = end
 		case begins != nil:
 			b := block{name: begins[1], first: i + 1}
 			for b.last = i + 1; b.last < len(lines) && !outputEnds.MatchString(lines[b.last]); {

@@ -161,7 +161,7 @@ func (h *pageEnv) retry(s *shell, commands string, earlier []string, want string
 	for ; ; <-time.After(500 * time.Millisecond) {
 		out, err := s.run(h.adapt(commands))
 		got := h.asPrinted(strings.Join(append(earlier, out), "\n"))
-		if err != nil || got != "" && h.shape(got) == h.shape(want) || time.Now().After(deadline) {
+		if err != nil || (got != "" && h.shape(got) == h.shape(want)) || time.Now().After(deadline) {
 			return out, err
 		}
 	}

@@ -126,7 +126,9 @@ func (q *queueBench) poll(b []byte, i int64) []byte {
 
 func (q *queueBench) order(sku string) func([]byte, int64) []byte {
 	return func(b []byte, i int64) []byte {
-		user, member, ticket := i%queueBenchUsers, "", ""
+		user := i % queueBenchUsers
+		member := ""
+		ticket := ""
 		if sku == "queue" {
 			member, ticket = `","ticket":"`, q.tickets[user]
 		}

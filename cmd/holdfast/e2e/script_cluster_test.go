@@ -82,7 +82,12 @@ var realArchive = sync.OnceValues(func() (archive []byte, err error) {
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	cfg := node.DefaultConfig()
-	cfg.DataDir, cfg.HTTP, cfg.Admin, cfg.Peer, cfg.Shards, cfg.WALSegmentBytes = dir, "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0", 2, 4<<20
+	cfg.DataDir = dir
+	cfg.HTTP = "127.0.0.1:0"
+	cfg.Admin = "127.0.0.1:0"
+	cfg.Peer = "127.0.0.1:0"
+	cfg.Shards = 2
+	cfg.WALSegmentBytes = 4 << 20
 	cfg.DiskStallExit = time.Minute
 	ctx, cancel := context.WithTimeout(context.Background(), waittest.Patience)
 	defer cancel()

@@ -16,9 +16,17 @@ func standbyDir(ts *testscript.TestScript, _ bool, args []string) {
 	defer cancel()
 	open := func(dir, site string, join ...string) *node.Node {
 		cfg := node.DefaultConfig()
-		cfg.DataDir, cfg.NodeID, cfg.Site, cfg.Join, cfg.Shards = ts.MkAbs(dir), site+"1", site, join, 1
-		cfg.HTTP, cfg.Admin, cfg.Peer = anyPort, anyPort, anyPort
-		cfg.WALSegmentBytes, cfg.DiskStallExit, cfg.JoinTimeout = 4<<20, time.Minute, waittest.Patience
+		cfg.DataDir = ts.MkAbs(dir)
+		cfg.NodeID = site + "1"
+		cfg.Site = site
+		cfg.Join = join
+		cfg.Shards = 1
+		cfg.HTTP = anyPort
+		cfg.Admin = anyPort
+		cfg.Peer = anyPort
+		cfg.WALSegmentBytes = 4 << 20
+		cfg.DiskStallExit = time.Minute
+		cfg.JoinTimeout = waittest.Patience
 		n, err := node.Open(ctx, cfg)
 		ts.Check(err)
 		return n

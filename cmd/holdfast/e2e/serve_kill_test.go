@@ -133,7 +133,7 @@ func (r *killRun) start() { r.node = launch(r.t, r.dir, r.args...) }
 // nextRound adds rounds if no kill has hit a request yet.
 func (r *killRun) nextRound() bool {
 	r.round++
-	return r.round <= *kills || r.lostReplies == 0 && r.round <= *kills+10
+	return r.round <= *kills || (r.lostReplies == 0 && r.round <= *kills+10)
 }
 
 // loadAndKill kills the node after a random number of orders. It calls halfway after half of them.

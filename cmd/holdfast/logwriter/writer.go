@@ -245,6 +245,7 @@ func (m *messages) next(text string, now time.Time) (omitted int, write bool) {
 		return 0, false
 	}
 	s.tokens--
-	omitted, s.omitted = s.omitted, 0
+	omitted = s.omitted
+	s.omitted = 0
 	return omitted, true
 }

@@ -39,7 +39,9 @@ func TestAmountsInResponsesEventsAndSQL(t *testing.T) {
 	f, ctx := fleetOf(t, 3, nil), t.Context()
 	s := &cartShop{T: t, api: f.client("n1").Retrying(client.RetryPolicy{})}
 	for _, spec := range []client.SKUSpec{{SKU: "cap"}, {SKU: "gift"}, {SKU: "pen"}, {SKU: "venue"}, {SKU: "seat", Pools: []string{"venue"}}} {
-		spec.Stock, spec.MaxQty, spec.HoldTTLMS = 9, 9, 3_600_000
+		spec.Stock = 9
+		spec.MaxQty = 9
+		spec.HoldTTLMS = 3_600_000
 		s.must(s.api.CreateSKU(ctx, spec))
 	}
 	placed, err := s.api.PlaceOrder(ctx, "cart", client.NewOrder{User: "ann", Lines: []client.NewLine{

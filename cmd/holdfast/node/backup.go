@@ -60,7 +60,8 @@ func CheckRestoreDir(dir string) error {
 
 // restoreArchive takes a nil promotion for a plain restore.
 func restoreArchive(ctx context.Context, archive io.ReadSeeker, cfg Config, p *sitePromotion) (r Restored, err error) {
-	dir, reader := cfg.DataDir, contextReader{ctx, archive}
+	dir := cfg.DataDir
+	reader := contextReader{ctx, archive}
 	if err := cmp.Or(cfg.check(), CheckRestoreDir(dir)); err != nil {
 		return r, err
 	}
@@ -93,7 +94,8 @@ func restoreArchive(ctx context.Context, archive io.ReadSeeker, cfg Config, p *s
 	if err != nil {
 		return r, err
 	}
-	r.ClusterID, r.Epoch = id.ClusterID, id.Epoch
+	r.ClusterID = id.ClusterID
+	r.Epoch = id.Epoch
 	r.Cancelled, err = cfg.restore(reader, r.Contents, &id, p)
 	if err != nil {
 		return r, errors.Join(err, removeRestored(dir))
@@ -111,7 +113,9 @@ func removeRestored(dir string) (err error) {
 
 // checkFreeSpace requires room for the snapshots and two log segments.
 func (c *Config) checkFreeSpace(snapshotBytes int64) error {
-	if free, need := platform.FreeBytes(c.DataDir), uint64(snapshotBytes+2*c.WALSegmentBytes); free < need {
+	free := platform.FreeBytes(c.DataDir)
+	need := uint64(snapshotBytes + 2*c.WALSegmentBytes)
+	if free < need {
 		return dirError(c.DataDir, "the disk has %d bytes free and the restore needs %d: "+
 			"free some space, or change --data-dir", free, need)
 	}
@@ -238,7 +242,8 @@ func (n *Node) streamBackup(ctx context.Context) (io.ReadCloser, error) {
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
 		r.Code = meta.DeadlineExceeded
 	case errors.Is(err, backup.ErrBusy):
-		r.Code, r.Bound = meta.Overloaded, "backup"
+		r.Code = meta.Overloaded
+		r.Bound = "backup"
 	case errors.Is(err, backup.ErrClosed):
 		r.Code = meta.Draining
 	case errors.Is(err, backup.ErrNoCluster), errors.Is(err, backup.ErrNoLeader):

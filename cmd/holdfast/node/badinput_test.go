@@ -265,7 +265,7 @@ func (s *store) drops(t *testing.T, r badinputtest.Row, text string) {
 	if half, ok := c.(*net.TCPConn); ok {
 		_ = half.CloseWrite()
 	}
-	if b, err := io.ReadAll(c); len(b) > 0 || err != nil && !strings.Contains(err.Error(), "reset") {
+	if b, err := io.ReadAll(c); len(b) > 0 || (err != nil && !strings.Contains(err.Error(), "reset")) {
 		t.Errorf("an answer %q, %v", b, err)
 	}
 	waittest.Until(t, fmt.Sprint("counted as ", r.Want[0]), func() bool { return s.counted(t, r.Metric, part) == counted+1 })

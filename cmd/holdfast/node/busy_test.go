@@ -27,7 +27,10 @@ var (
 func TestHotSKU(t *testing.T) {
 	const capacity = 128
 	cfg := config(t.TempDir())
-	cfg.Shards, cfg.MaxPending, cfg.HotRPS, cfg.Sink = 1, capacity, DefaultConfig().HotRPS, *hotSink
+	cfg.Shards = 1
+	cfg.MaxPending = capacity
+	cfg.HotRPS = DefaultConfig().HotRPS
+	cfg.Sink = *hotSink
 	if !*hotLimits {
 		cfg.HotRPS = 200 // a slow disk may admit only one batch per window
 	}

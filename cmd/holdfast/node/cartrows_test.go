@@ -213,8 +213,13 @@ func (r *feedReplica) read(s *cartShop, c *client.Client) error {
 
 func (r *feedReplica) apply(change, sku string, e *client.OrderEventData) {
 	row := r.rows[e.Order]
-	row.ID, row.SKU, row.User = e.Order, sku, e.User
-	row.Cart, row.Rows, row.Pool, row.Revision = e.CartID, e.CartRows, e.Pool, e.Revision
+	row.ID = e.Order
+	row.SKU = sku
+	row.User = e.User
+	row.Cart = e.CartID
+	row.Rows = e.CartRows
+	row.Pool = e.Pool
+	row.Revision = e.Revision
 	switch change {
 	case "changed":
 		row.Qty = e.Qty

@@ -20,7 +20,9 @@ func (f roundTripFunc) RoundTrip(r *http.Request) (*http.Response, error) { retu
 func TestGroupingClientFollowsTheLeaderAndSellsExactlyOnce(t *testing.T) {
 	t.Parallel()
 	const callers, each = 32, 20
-	f, ctx, transport := fleetOf(t, 3, nil), waittest.Context(t), &http.Transport{}
+	f := fleetOf(t, 3, nil)
+	ctx := waittest.Context(t)
+	transport := &http.Transport{}
 	defer transport.CloseIdleConnections()
 	var lastHost atomic.Value
 	var batches atomic.Int64

@@ -286,7 +286,9 @@ func TestACopiedDirectoryIsRefused(t *testing.T) {
 	original := f.config("n3")
 	f.stop("n3")
 	clone := original
-	clone.Peer, clone.HTTP, clone.Admin = "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0"
+	clone.Peer = "127.0.0.1:0"
+	clone.HTTP = "127.0.0.1:0"
+	clone.Admin = "127.0.0.1:0"
 	saved := t.TempDir()
 	if err := os.CopyFS(saved, os.DirFS(original.DataDir)); err != nil {
 		t.Fatal(err)

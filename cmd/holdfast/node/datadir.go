@@ -92,7 +92,9 @@ func randomHex(bytes int) string {
 
 // found makes the node the founder of a new cluster.
 func (id *Identity) found(shards int) {
-	id.ClusterID, id.Shards, id.Founder = randomHex(16), shards, true
+	id.ClusterID = randomHex(16)
+	id.Shards = shards
+	id.Founder = true
 }
 
 // joining reports whether the node has an identity but no cluster yet.
@@ -370,7 +372,8 @@ func (m *replicaManifest) set(shard uint32, number uint64) error {
 
 // readTable returns the cached table, or nil if it is missing or unusable.
 func (n *Node) readTable() *meta.Table {
-	path, table := filepath.Join(n.cfg.DataDir, tableFile), new(meta.Table)
+	path := filepath.Join(n.cfg.DataDir, tableFile)
+	table := new(meta.Table)
 	b, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil

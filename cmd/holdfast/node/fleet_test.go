@@ -84,9 +84,14 @@ func (f *fleet) config(id string) Config {
 	c, known := f.configs[id]
 	if !known {
 		c = config(f.dir + "/" + id)
-		c.NodeID, c.Join, c.Logger = id, join, f.logger.With("node", id)
+		c.NodeID = id
+		c.Join = join
+		c.Logger = f.logger.With("node", id)
 		addrs := freeAddrs(f.t, 3)
-		c.HTTP, c.Admin, c.Peer, c.BootstrapWait = addrs[0], addrs[1], addrs[2], 0
+		c.HTTP = addrs[0]
+		c.Admin = addrs[1]
+		c.Peer = addrs[2]
+		c.BootstrapWait = 0
 		if f.change != nil {
 			f.change(&c)
 		}
@@ -173,7 +178,7 @@ func (f *fleet) unsettled() string {
 			}
 			for _, m := range reports[leader].Members {
 				seen := reports[m.Node] != nil && reports[m.Node].Number == m.Number
-				if s.RoleOf(m.Node, m.Number) != m.Role || f.node(m.Node) != nil && !seen {
+				if s.RoleOf(m.Node, m.Number) != m.Role || (f.node(m.Node) != nil && !seen) {
 					return fmt.Sprintf("shard %d: %+v", s.ID, m)
 				}
 			}
@@ -248,7 +253,9 @@ func acrossElections[T any](t testing.TB, call func() (T, error)) (result T, err
 // begin returns the change of that attempt.
 func (f *fleet) begin(via string, goal meta.Goal) (meta.PlanResult, error) {
 	f.t.Helper()
-	c, ctx, members := f.client(via), f.t.Context(), f.node(via).members
+	c := f.client(via)
+	ctx := f.t.Context()
+	members := f.node(via).members
 	first, inDoubt := members.Table().NextChange, false
 	return acrossElections(f.t, func() (plan meta.PlanResult, err error) {
 		switch goal.Kind {

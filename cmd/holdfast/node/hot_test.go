@@ -276,7 +276,9 @@ func recorded(t *testing.T, n *Node, dir string) *replayed {
 	}
 	drain(t, n)
 	r := &replayed{orders: make(map[string]stock.Order), skus: make(map[string]stock.SKU)}
-	books, oracles, asked := make(map[uint32]*ledger.Book), make(map[uint32]*stocktest.Oracle), make(map[uint32]int)
+	books := make(map[uint32]*ledger.Book)
+	oracles := make(map[uint32]*stocktest.Oracle)
+	asked := make(map[uint32]int)
 	err := wal.ReadCommands(nil, filepath.Join(dir, "wal"), func(group uint32, index, term uint64, data []byte) error {
 		if group == metaGroup {
 			return nil
@@ -351,7 +353,7 @@ func (m *market) audit(r *replayed) {
 	for key, cl := range m.accepted {
 		o, ok := r.orders[key]
 		state := o.State.String()
-		if !ok || o.ID.String() != cl.id || o.SKU != cl.sku || state != cl.state && !(state == "expired" && cl.state == "held") {
+		if !ok || o.ID.String() != cl.id || o.SKU != cl.sku || (state != cl.state && !(state == "expired" && cl.state == "held")) {
 			m.t.Fatalf("the client saw %+v, the log has %+v", *cl, o)
 		}
 		counters[cl.sku] = append(counters[cl.sku], o)
@@ -359,7 +361,7 @@ func (m *market) audit(r *replayed) {
 	for sku, orders := range counters {
 		slices.SortFunc(orders, func(a, b stock.Order) int { return cmp.Compare(a.ID.Counter, b.ID.Counter) })
 		for i, o := range orders {
-			if at := m.accepted[o.Key].index; o.ID.Counter != uint64(i+1) || i > 0 && at < m.accepted[orders[i-1].Key].index {
+			if at := m.accepted[o.Key].index; o.ID.Counter != uint64(i+1) || (i > 0 && at < m.accepted[orders[i-1].Key].index) {
 				m.t.Fatalf("%s: order %d of the SKU is %s, made at %d", sku, i+1, o.ID, at)
 			}
 		}

@@ -48,8 +48,11 @@ func (n *Node) join(ctx context.Context) error {
 	}
 	n.joined = table
 	n.id.Site = n.cfg.Site
-	n.id.ClusterID, n.id.Shards, n.id.Epoch = fmt.Sprintf("%x", table.ID), len(table.Shards)-1, table.Epoch
-	n.id.Seeds, n.id.ContactedBy = nil, ""
+	n.id.ClusterID = fmt.Sprintf("%x", table.ID)
+	n.id.Shards = len(table.Shards) - 1
+	n.id.Epoch = table.Epoch
+	n.id.Seeds = nil
+	n.id.ContactedBy = ""
 	for _, member := range table.Nodes {
 		if member.ID != n.id.NodeID {
 			n.id.Seeds = append(n.id.Seeds, member.Peer)
@@ -158,11 +161,13 @@ func (n *Node) serveJoin(ctx context.Context, node string, body []byte) ([]byte,
 	}
 	switch table := n.members.Table(); {
 	case n.cfg.Access.rejectsPeers():
-		record.Status, record.Code = http.StatusForbidden, "unauthenticated"
+		record.Status = http.StatusForbidden
+		record.Code = "unauthenticated"
 		n.audit.Refuse(record)
 		return nil, fmt.Errorf("%w: %w", stock.ErrNotExecuted, errPeerAuth)
 	case slices.Contains(table.Retired, node):
-		record.Status, record.Code = http.StatusConflict, meta.NodeRemoved.String()
+		record.Status = http.StatusConflict
+		record.Code = meta.NodeRemoved.String()
 		n.audit.Refuse(record) // Rate-limited, so a removed node cannot flood the audit log.
 		return n.members.ServeJoin(ctx, node, body)
 	case table.Node(node) != nil: // A member repeats its request.
@@ -172,7 +177,8 @@ func (n *Node) serveJoin(ctx context.Context, node string, body []byte) ([]byte,
 		return nil, fmt.Errorf("%w: the audit log cannot be written: %w", stock.ErrNotExecuted, err)
 	}
 	response, err := n.members.ServeJoin(ctx, node, body)
-	record.Time, record.Event = time.Now(), audit.Response
+	record.Time = time.Now()
+	record.Event = audit.Response
 	record.Status, record.Code = joinStatus(response, err)
 	_ = n.audit.Write(record) // Write logs and counts its failures.
 	return response, err

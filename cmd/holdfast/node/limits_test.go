@@ -177,7 +177,9 @@ func hasBound(bound string) func(*client.Problem) bool {
 func TestLimits(t *testing.T) {
 	t.Parallel()
 	f := newLimitedFleet(t)
-	one, plain, priority := new(int64(1)), f.order(false), f.order(true)
+	one := new(int64(1))
+	plain := f.order(false)
+	priority := f.order(true)
 	f.patch("n1", meta.LimitsPatch{LimitedRPS: one, Burst: one})
 	f.expect("enabled", meta.LimitsPatch{Enabled: new(true)}, f.rejects(plain, hasBound("limited_rps")))
 	f.expect("reject_rps", meta.LimitsPatch{RejectRPS: one}, f.rejects(priority, hasBound("reject_rps")))
@@ -262,7 +264,9 @@ func (g *pushgateway) received(reports int) func(string) error {
 func TestLimitsAndTicketKeySurviveConcurrentChangesAndRestart(t *testing.T) {
 	t.Parallel()
 	f, want := newLimitedFleet(t), meta.DefaultLimits()
-	want.RejectRPS, want.PaymentRPS, want.Degradation = 7, 8, meta.DegradationPriorityOnly
+	want.RejectRPS = 7
+	want.PaymentRPS = 8
+	want.Degradation = meta.DegradationPriorityOnly
 	var wg sync.WaitGroup
 	wg.Go(func() { f.patch("n1", meta.LimitsPatch{RejectRPS: &want.RejectRPS}) })
 	wg.Go(func() { f.patch("n2", meta.LimitsPatch{PaymentRPS: &want.PaymentRPS}) })

@@ -28,7 +28,9 @@ func TestListsOnEveryNode(t *testing.T) {
 			t.Fatal(err)
 		}
 		shards[k.Shard] = true
-		skus, paid, held = append(skus, sku), append(paid, first.ID), append(held, second.ID)
+		skus = append(skus, sku)
+		paid = append(paid, first.ID)
+		held = append(held, second.ID)
 	}
 	for _, id := range []string{"n1", "n2", "n3"} {
 		c := f.client(id).Retrying(client.RetryPolicy{})

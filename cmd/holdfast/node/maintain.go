@@ -36,7 +36,8 @@ const (
 	pageTimeout = 10 * time.Second
 	// A failed task waits this long before it may start again, so that a lasting failure does not
 	// repeat at every round.
-	seedBackoff, raiseBackoff = 2 * time.Second, 10 * time.Second
+	seedBackoff  = 2 * time.Second
+	raiseBackoff = 10 * time.Second
 )
 
 // maintainer applies the status of other nodes to the local components.
@@ -64,7 +65,9 @@ type trailingIndex struct {
 
 func (t *trailingIndex) follow(now time.Time, index uint64) uint64 {
 	if !now.Before(t.nextAt) {
-		t.released, t.next, t.nextAt = t.next, index, now.Add(standbyHeadStart)
+		t.released = t.next
+		t.next = index
+		t.nextAt = now.Add(standbyHeadStart)
 	}
 	return min(t.released, index)
 }
@@ -77,7 +80,9 @@ func (mt *maintainer) run() {
 		mt.monitor.Observe(nodes)
 		mt.peerMemoryShort.Store(anyLimitsPostponing(nodes))
 		for id, st := range mt.flushStatus() {
-			if group, r := mt.groups.Group(id), mt.gateway.Replica(id); group != nil && r != nil {
+			group := mt.groups.Group(id)
+			r := mt.gateway.Replica(id)
+			if group != nil && r != nil {
 				if config, known := group.Configuration(); known {
 					mt.maintainShard(r, config.Members, st, nodes)
 				}
@@ -117,7 +122,8 @@ func (mt *maintainer) maintainShard(
 	sinks := make(map[string]storage.SinkIndex)
 	var near, far []string // the nodes to seed from, at this site and at the other
 	for _, m := range members {
-		id, node := meta.RaftID(m.Node, m.Number), nodes[m.Node]
+		id := meta.RaftID(m.Node, m.Number)
+		node := nodes[m.Node]
 		// The fullest voter counts. An unreachable voter does not, or a lost node would stop sales.
 		if m.Role == meta.Voter && node.Reachable {
 			pressure = max(pressure, pressureOnRealOrders(node.Memory))
@@ -154,7 +160,9 @@ func (mt *maintainer) maintainShard(
 
 // allowEviction gives a leader the index up to which all required sinks have the rows.
 func (mt *maintainer) allowEviction(r *actors.Replica, local storage.Status, sinks map[string]storage.SinkIndex) {
-	term, state, shared := r.Term(), &mt.shards[local.Shard], storage.SharedSink(mt.cfg.Sink)
+	term := r.Term()
+	state := &mt.shards[local.Shard]
+	shared := storage.SharedSink(mt.cfg.Sink)
 	allow := func(index uint64) {
 		if !shared && mt.members.Table().HasStandby() {
 			index = state.flushed.follow(time.Now(), index)
@@ -227,7 +235,9 @@ func (n *Node) serveRows(ctx context.Context, r peer.Request) ([]byte, error) {
 	if len(r.Body) < 8 {
 		return nil, fmt.Errorf("%w: node: truncated request for rows", stock.ErrNotExecuted)
 	}
-	shard, limit, after := binary.BigEndian.Uint32(r.Body), binary.BigEndian.Uint32(r.Body[4:]), string(r.Body[8:])
+	shard := binary.BigEndian.Uint32(r.Body)
+	limit := binary.BigEndian.Uint32(r.Body[4:])
+	after := string(r.Body[8:])
 	page, err := n.flusher.Rows(ctx, shard, after, int(min(limit, storage.MaxPageRows)))
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", stock.ErrNotExecuted, err)
@@ -237,7 +247,9 @@ func (n *Node) serveRows(ctx context.Context, r peer.Request) ([]byte, error) {
 
 // raiseLevel makes the meta leader raise the feature level once all nodes support it (rule R1).
 func (mt *maintainer) raiseLevel() {
-	group, table, level := mt.groups.Group(metaGroup), mt.members.Table(), mt.cfg.World.Level
+	group := mt.groups.Group(metaGroup)
+	table := mt.members.Table()
+	level := mt.cfg.World.Level
 	for _, node := range table.Nodes {
 		level = min(level, node.Level)
 	}
@@ -254,7 +266,8 @@ func (mt *maintainer) raiseLevel() {
 
 // createTicketKey makes the meta leader propose the ticket key. The first committed key stays.
 func (mt *maintainer) createTicketKey() {
-	group, table := mt.groups.Group(metaGroup), mt.members.Table()
+	group := mt.groups.Group(metaGroup)
+	table := mt.members.Table()
 	if table.Level == 0 || table.TicketKeys != (meta.TicketKeys{}) || group == nil || !group.Leads(group.Term()) {
 		return
 	}

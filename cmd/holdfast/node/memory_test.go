@@ -107,7 +107,9 @@ func TestBodiesTakeAShareOfTheMemoryLimit(t *testing.T) {
 // handlers of its first 65,536 SKUs, so use both -benchtime 50000x and 500000x.
 func BenchmarkIdleSKU(b *testing.B) {
 	cfg := config(b.TempDir())
-	cfg.Sink, cfg.Shards, cfg.FeedBytes = "none", 1, 0
+	cfg.Sink = "none"
+	cfg.Shards = 1
+	cfg.FeedBytes = 0
 	n := open(b, cfg)
 	defer drain(b, n)
 	heap := func() float64 {

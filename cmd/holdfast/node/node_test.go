@@ -40,7 +40,10 @@ const requestTimeout = 50 * time.Second
 
 func config(dir string) Config {
 	cfg := DefaultConfig()
-	cfg.DataDir, cfg.HTTP, cfg.Admin, cfg.Peer = dir, "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0"
+	cfg.DataDir = dir
+	cfg.HTTP = "127.0.0.1:0"
+	cfg.Admin = "127.0.0.1:0"
+	cfg.Peer = "127.0.0.1:0"
 	cfg.WALSegmentBytes = 4 << 20
 	cfg.DiskStallExit = time.Minute // disk speed is not under test
 	cfg.JoinTimeout = waittest.Patience

@@ -263,7 +263,9 @@ func removeState(t *testing.T, id *Identity, dir string, shard uint32) {
 // A directory that holds no whole node, or belongs to a node that runs, is refused.
 func TestBackupOfADirectoryIsRefused(t *testing.T) {
 	t.Parallel()
-	running, other, third := open(t, config(t.TempDir())), open(t, config(t.TempDir())), open(t, config(t.TempDir()))
+	running := open(t, config(t.TempDir()))
+	other := open(t, config(t.TempDir()))
+	third := open(t, config(t.TempDir()))
 	defer drain(t, running)
 	drain(t, other)
 	drain(t, third)

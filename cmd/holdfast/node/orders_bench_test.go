@@ -32,7 +32,10 @@ func BenchmarkOrders(b *testing.B) {
 	for _, nodes := range []int{1, 3} {
 		b.Run(fmt.Sprintf("nodes=%d", nodes), func(b *testing.B) {
 			f := fleetOf(b, nodes, func(c *Config) {
-				c.Sink, c.Shards, c.WALSegmentBytes, c.FeedBytes = *benchSink, *benchShards, 64<<20, *benchFeed
+				c.Sink = *benchSink
+				c.Shards = *benchShards
+				c.WALSegmentBytes = 64 << 20
+				c.FeedBytes = *benchFeed
 			})
 			for _, units := range []int64{stock.MaxStock, 0} {
 				for _, callers := range []int{1, 4, 16, 64} {

@@ -36,7 +36,10 @@ type timedNode struct {
 
 func openTimedNode(t *testing.T, hot bool) *timedNode {
 	s, cfg := &timedNode{t: t}, config(t.TempDir())
-	cfg.Shards, cfg.Retention, cfg.MemoryLimit, cfg.World.MemoryUsed = 1, minRetention, 1000<<20, s.used.Load
+	cfg.Shards = 1
+	cfg.Retention = minRetention
+	cfg.MemoryLimit = 1000 << 20
+	cfg.World.MemoryUsed = s.used.Load
 	cfg.World.Now = func() time.Time { return time.Now().Add(time.Duration(s.ahead.Load())) }
 	s.node = open(t, cfg)
 	t.Cleanup(func() { drain(t, s.node) })
@@ -178,7 +181,9 @@ func TestDocumentedWebhookHandler(t *testing.T) {
 		t.Errorf("docs/guides/payments.md must show webhook_test.go: %v", err)
 	}
 	s := openTimedNode(t, false)
-	ann, bob, eve := s.place("ann", 0), s.place("bob", 0), s.place("eve", 0)
+	ann := s.place("ann", 0)
+	bob := s.place("bob", 0)
+	eve := s.place("eve", 0)
 	if _, err := s.Confirm(t.Context(), eve, "session-e"); err != nil {
 		t.Fatal(err)
 	}
@@ -212,7 +217,9 @@ func TestDocumentedWebhookHandler(t *testing.T) {
 		{"order that is not a path segment", ".", "x", nil, "200 [] 1"},
 		{"payment ID that is too long", bob, strings.Repeat("x", stock.MaxPaymentIDBytes+1), nil, "200 [] 1"},
 	} {
-		w, provider, reviews := httptest.NewRecorder(), &fakeProvider{down: c.down}, 0
+		w := httptest.NewRecorder()
+		provider := &fakeProvider{down: c.down}
+		reviews := 0
 		review := func(context.Context, client.PaymentEvent, error) error { reviews++; return nil }
 		hooks := client.PaymentHooks{Charge: provider.Charge, Refund: provider.Refund, Review: review}
 		Webhook(s.Client, provider.Verify, hooks)(w, httptest.NewRequest("POST", "/?order="+url.QueryEscape(c.order)+"&payment="+c.payment, nil))

@@ -118,7 +118,8 @@ func (d *duplicateDetector) check(ctx context.Context, node string, p *presence)
 		return reply
 	}
 	outdated := h.outdated(p.Replicas)
-	reply.Refused, reply.Outdated = cmp.Or(outdated, rival), outdated != ""
+	reply.Refused = cmp.Or(outdated, rival)
+	reply.Outdated = outdated != ""
 	switch {
 	case reply.Refused != "":
 		if time.Since(h.rejectedAt) > time.Minute { // Raft redials a refused process without pause.
@@ -129,7 +130,8 @@ func (d *duplicateDetector) check(ctx context.Context, node string, p *presence)
 	case p.Starting:
 		h.cleared = p.Process
 	default:
-		h.Process, h.address = p.Process, p.Peer
+		h.Process = p.Process
+		h.address = p.Peer
 		introduction, _ := meta.EncodeMessage(p) // It was just decoded.
 		d.n.port.CloseRaftExcept(node, introduction)
 	}
@@ -146,7 +148,8 @@ func (d *duplicateDetector) findRival(ctx context.Context, node string, p *prese
 		address = d.n.members.AddressOf(node)
 	}
 	// No other process can listen at the address that a starting process has just bound.
-	if p.Process == h.cleared || address == "" || p.Starting && address == p.Peer {
+	justBound := p.Starting && address == p.Peer
+	if p.Process == h.cleared || address == "" || justBound {
 		return ""
 	}
 	// A failed call counts as "no other process". So it must not fail merely because of a dial from
@@ -191,7 +194,8 @@ func (d *duplicateDetector) updatePeers() {
 	default:
 		return // The groups may not be open yet, and have had no traffic.
 	}
-	reports, retired := d.n.nodeReports(), d.n.members.Table().Retired
+	reports := d.n.nodeReports()
+	retired := d.n.members.Table().Retired
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	maps.DeleteFunc(d.peers, func(node string, _ *peerHistory) bool { return slices.Contains(retired, node) })

@@ -93,7 +93,8 @@ func (s *StandbySite) readTable(ctx context.Context, dir string) (err error) {
 			"if the site has lost its majority, use 'holdfast cluster backup --from' and 'holdfast cluster restore'",
 			first.ID, first.Site)
 	}
-	s.First, s.cfg.NodeID = *first, first.ID
+	s.First = *first
+	s.cfg.NodeID = first.ID
 	return nil
 }
 
@@ -173,7 +174,8 @@ type sitePromotion struct {
 // record writes WithheldFile, and adds the promotion to the identity.
 func (p *sitePromotion) record(dir string, id *Identity) error {
 	replaced := append([]string{fmt.Sprintf("%x", p.replaces)}, id.Origin.Replaced...)
-	id.Site, id.Origin.Replaced = p.site, replaced[:min(len(replaced), maxReplaced)]
+	id.Site = p.site
+	id.Origin.Replaced = replaced[:min(len(replaced), maxReplaced)]
 	var text bytes.Buffer
 	_ = csv.NewWriter(&text).WriteAll(p.rows) // A buffer does not fail.
 	if err := writeDurably(filepath.Join(dir, WithheldFile), text.Bytes()); err != nil {

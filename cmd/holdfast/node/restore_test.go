@@ -189,7 +189,7 @@ func TestClustersIssueDifferentOrderIDs(t *testing.T) {
 		}
 		for id, want := range found {
 			out := do(n, &ledger.Pay{Order: id, PaymentID: "p"})
-			if want && out.Code != stock.OK || !want && out.Code != stock.OrderNotFound || out.Refund != nil {
+			if (want && out.Code != stock.OK) || (!want && out.Code != stock.OrderNotFound) || out.Refund != nil {
 				t.Errorf("cluster %d, payment for %v: %+v", i, id, out)
 			}
 		}
@@ -244,7 +244,9 @@ func TestQueueIsRestored(t *testing.T) {
 // keptOf compares a restored node with the acknowledged orders and returns the surviving orders.
 func keptOf(t *testing.T, n *Node, before, all map[string]string) map[string]bool {
 	t.Helper()
-	c, kept, ids := n.client(t), make(map[string]bool), make(map[string]bool)
+	c := n.client(t)
+	kept := make(map[string]bool)
+	ids := make(map[string]bool)
 	held := make(map[string]int64)
 	for key, id := range all {
 		ids[id] = true
@@ -364,7 +366,7 @@ func TestARestoreIsRefused(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 		entries, err := os.ReadDir(cfg.DataDir)
-		if err != nil || len(entries) > 0 && entries[0].Name() != "holiday.jpg" {
+		if err != nil || (len(entries) > 0 && entries[0].Name() != "holiday.jpg") {
 			t.Errorf("%s: %v, %v", name, entries, err)
 		}
 	}

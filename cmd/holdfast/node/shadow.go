@@ -64,7 +64,10 @@ func shadowRoom(m membership.Memory) int64 {
 // reported size, plus an equal part of its room. So all leaders together cannot exceed the room,
 // however old the report is. A busy shard gets a part of the rest with each new report.
 func shadowBytesAt(node membership.NodeReport, shard uint32) int64 {
-	var shards, reported int64 = 1, 0
+	var (
+		shards   int64 = 1
+		reported int64 = 0
+	)
 	for _, r := range node.Replicas {
 		if r.Shard == shard {
 			reported = r.ShadowBytes

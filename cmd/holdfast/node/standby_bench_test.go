@@ -29,7 +29,9 @@ type standbySale struct {
 // newStandbySale opens three primary nodes. A fourth node is a standby.
 func newStandbySale(b *testing.B, nodes int, change func(*Config)) (*fleet, *standbySale) {
 	f := fleetOf(b, nodes, func(c *Config) {
-		c.Sink, c.Shards, c.WALSegmentBytes = *benchSink, 1, 64<<20
+		c.Sink = *benchSink
+		c.Shards = 1
+		c.WALSegmentBytes = 64 << 20
 		if c.NodeID == "n4" {
 			c.Site = "second"
 		}
@@ -128,7 +130,9 @@ func BenchmarkStandbyLag(b *testing.B) {
 			}
 			return sum.Seconds() * 1000 / samples
 		}
-		early, late, entries := lagAt(*standbyTime/6), lagAt(*standbyTime), <-achieved
+		early := lagAt(*standbyTime / 6)
+		late := lagAt(*standbyTime)
+		entries := <-achieved
 		b.ReportMetric(early, "ms-lag-early")
 		b.ReportMetric(late, "ms-lag-late")
 		b.ReportMetric(entries, "entries/s")

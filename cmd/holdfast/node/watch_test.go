@@ -184,7 +184,11 @@ func TestWatchOnANodeWithoutAReplica(t *testing.T) {
 
 func TestAuditLogsOfAllNodesAreMerged(t *testing.T) {
 	t.Parallel()
-	f := fleetOf(t, 2, func(c *Config) { c.Shards, c.Access.AuditFileBytes, c.Access.AuditFiles = 1, 1000, 100 })
+	f := fleetOf(t, 2, func(c *Config) {
+		c.Shards = 1
+		c.Access.AuditFileBytes = 1000
+		c.Access.AuditFiles = 100
+	})
 	createWatched(t, f.client("n1"), client.SKUSpec{SKU: "cup", Stock: 6})
 	var want []string
 	for i := range 6 {

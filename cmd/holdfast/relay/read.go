@@ -13,15 +13,18 @@ import (
 const (
 	// A frozen node looks like a node that waits for events. So the wait is short, and the relay
 	// tries another node after failoverTimeout.
-	feedWait, failoverTimeout = time.Second, 4 * time.Second
+	feedWait        = time.Second
+	failoverTimeout = 4 * time.Second
 	// The pause after a failure doubles. The cluster usually recovers within an election.
-	firstReadPause, maxReadPause = 100 * time.Millisecond, 10 * time.Second
+	firstReadPause = 100 * time.Millisecond
+	maxReadPause   = 10 * time.Second
 	// readAhead pages of at most 1 MiB wait for the sender. Then the reader stops, so the nodes
 	// report the lag of a relay that its receiver blocks.
 	readAhead = 4
 	// The state file is written for every message, so small messages need small pages of the feed.
 	// maxReadEvents is the limit of the API.
-	minReadEvents, maxReadEvents = 200, 5000
+	minReadEvents = 200
+	maxReadEvents = 5000
 	// smallEventBytes converts the size of a message into a number of events that fills it.
 	smallEventBytes = 200
 )
@@ -40,7 +43,8 @@ func (r *relay) read(ctx context.Context, cursor string) {
 		q.Limit = int(r.readLimit.Load())
 		// The first request does not wait, so that "now" is resolved and stored at once.
 		if cursor != "" {
-			q.Cursor, q.Wait = cursor, feedWait
+			q.Cursor = cursor
+			q.Wait = feedWait
 		}
 		page, err := r.fetch(ctx, q)
 		select {

@@ -27,10 +27,12 @@ const (
 	// maxRetryAfter keeps a mistaken header from stopping the relay until its cursor expires.
 	maxRetryAfter = time.Hour
 	// Standard Webhooks defines the size of a secret.
-	minSecretBytes, maxSecretBytes = 24, 64
+	minSecretBytes = 24
+	maxSecretBytes = 64
 	// The status decides a delivery. The response's body is read only so that the connection can be
 	// reused, and beyond these limits a new connection is cheaper.
-	maxBodyBytes, maxBodyWait = 64 << 10, 100 * time.Millisecond
+	maxBodyBytes = 64 << 10
+	maxBodyWait  = 100 * time.Millisecond
 	// maxLoggedBytes of an error's body or location are logged.
 	maxLoggedBytes = 200
 	// cursorHeader is optional in a response with 409, and has the receiver's stored cursor.
@@ -67,7 +69,8 @@ type Receiver struct {
 // NewReceiver validates the URL and the secrets. Errors contain neither.
 func NewReceiver(cfg ReceiverConfig) (*Receiver, error) {
 	u, err := url.Parse(cfg.URL)
-	if err != nil || u.Hostname() == "" || u.User != nil || u.Scheme != "https" && u.Scheme != "http" {
+	isHTTP := err == nil && (u.Scheme == "https" || u.Scheme == "http")
+	if !isHTTP || u.Hostname() == "" || u.User != nil {
 		return nil, errors.New("--url must have the form https://HOST/PATH; on loopback, http://127.0.0.1:PORT/PATH is allowed too")
 	}
 	ip, _ := netip.ParseAddr(u.Hostname())
@@ -128,7 +131,8 @@ func (r *Receiver) newRequest(ctx context.Context, m *message) (*http.Request, e
 	if err != nil {
 		return nil, err
 	}
-	now, signatures := time.Now(), make([]string, len(r.signers))
+	now := time.Now()
+	signatures := make([]string, len(r.signers))
 	for i, signer := range r.signers {
 		signatures[i], err = signer.Sign(m.id, now, m.body)
 		if err != nil {
@@ -150,7 +154,9 @@ func statusError(resp *http.Response, body []byte) error {
 	case resp.StatusCode/100 == 2:
 		return nil
 	case resp.StatusCode/100 == 3 && err == nil:
-		location.User, location.RawQuery = nil, "" // Either can repeat a token from --url.
+		// The user and the query can repeat a token from --url.
+		location.User = nil
+		location.RawQuery = ""
 		text = "location " + location.String()
 	case text == "":
 		text = http.StatusText(resp.StatusCode)

@@ -186,7 +186,9 @@ func TestPagesAreLargeAfterAnOutage(t *testing.T) {
 	t.Parallel()
 	for name, fail := range map[string]behavior{"hang": hang, "504": respond(504), "500": respond(500)} {
 		synctest.Test(t, func(t *testing.T) {
-			f, up, accepted := newFixture(t, strings.Repeat("x", 3*sentEvents)), time.Now().Add(10*time.Minute), 0
+			f := newFixture(t, strings.Repeat("x", 3*sentEvents))
+			up := time.Now().Add(10 * time.Minute)
+			accepted := 0
 			f.behave = func(w http.ResponseWriter, d *delivery) {
 				if d.at.Before(up) {
 					fail(w, d)

@@ -7,7 +7,8 @@ const (
 	firstPageBytes = 64 << 10
 	// After a page was too large, the size stays for a while. That time doubles whenever a larger
 	// page fails again, so that a fixed limit costs few requests.
-	firstSizeHold, maxSizeHold = 2 * time.Second, 5 * time.Minute
+	firstSizeHold = 2 * time.Second
+	maxSizeHold   = 5 * time.Minute
 )
 
 // pageSize follows the largest body that the receiver accepts: it halves after a failure, and
@@ -42,5 +43,6 @@ func (p *pageSize) grow(accepted int) {
 
 // release is called when the size has turned out not to be the cause of the failures.
 func (p *pageSize) release() {
-	p.bytes, p.heldUntil = max(p.bytes, min(firstPageBytes, p.max)), time.Time{}
+	p.bytes = max(p.bytes, min(firstPageBytes, p.max))
+	p.heldUntil = time.Time{}
 }

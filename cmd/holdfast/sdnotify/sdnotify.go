@@ -45,7 +45,8 @@ func New(getenv func(name string) string, logger *slog.Logger) *Notifier {
 	if socket := getenv("NOTIFY_SOCKET"); socket != "" {
 		n.send = func(lines ...string) error { return sendDatagram(socket, strings.Join(lines, "\n")) }
 	}
-	usec, pid := getenv("WATCHDOG_USEC"), getenv("WATCHDOG_PID")
+	usec := getenv("WATCHDOG_USEC")
+	pid := getenv("WATCHDOG_PID")
 	if usec != "" && (pid == "" || pid == strconv.Itoa(os.Getpid())) {
 		if d, err := time.ParseDuration(usec + "us"); err == nil && d > 0 {
 			n.watchdog = d

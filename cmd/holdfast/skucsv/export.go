@@ -56,7 +56,8 @@ func (e *Export) Add(sku json.RawMessage) error {
 			s.Waves[i].OpensAt = nil
 		}
 	}
-	members["waves"], members["auto_freeze"] = s.Waves, s.AutoFreeze
+	members["waves"] = s.Waves
+	members["auto_freeze"] = s.AutoFreeze
 	var row []any
 	for _, column := range exportColumns() {
 		row = append(row, members[column])

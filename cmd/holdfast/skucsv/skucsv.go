@@ -148,7 +148,8 @@ func (p *parser) lacksSoldSeen() bool { return !p.CountedAt.IsZero() && p.SoldSe
 
 // addRow adds the current row to the file. An error rejects the whole file.
 func (p *parser) addRow() error {
-	name, quantity := p.name(), p.quantity()
+	name := p.name()
+	quantity := p.quantity()
 	first, repeated := p.firstRow[name]
 	switch {
 	case name == "" && quantity == "": // for example, a further image of a Shopify product

@@ -87,8 +87,11 @@ func openTable(in io.Reader, l limits, accepted []format) (*table, error) {
 	if err != nil {
 		return nil, err
 	}
-	t.format, t.reader = format, csv.NewReader(text)
-	t.reader.Comma, t.reader.FieldsPerRecord, t.reader.ReuseRecord = separator, -1, true
+	t.format = format
+	t.reader = csv.NewReader(text)
+	t.reader.Comma = separator
+	t.reader.FieldsPerRecord = -1
+	t.reader.ReuseRecord = true
 	header, err := t.reader.Read()
 	if err != nil {
 		return nil, fmt.Errorf("header: %w", err)
@@ -156,7 +159,8 @@ func (t *table) findColumns(header []string) error {
 			known = append(known, s.Name)
 		}
 	}
-	t.columns, t.width = make(map[string]int), len(header)
+	t.columns = make(map[string]int)
+	t.width = len(header)
 	for i, name := range header {
 		switch {
 		case t.has(name):

@@ -23,8 +23,9 @@ import (
 const (
 	// An upload gives up after maxIdleRounds rounds in a row that decide no item. The pauses
 	// between those rounds add up to over 20 s, which outlasts an election or a node's restart.
-	maxIdleRounds        = 10
-	firstPause, maxPause = 50 * time.Millisecond, 5 * time.Second
+	maxIdleRounds = 10
+	firstPause    = 50 * time.Millisecond
+	maxPause      = 5 * time.Second
 	// NotSent is the reason for the rows that remain when an import stops early.
 	NotSent = "not_sent"
 )
@@ -208,7 +209,8 @@ func (u *Upload) round(ctx context.Context, send sendBatch, items []skucsv.Item)
 		for i, result := range results {
 			final := u.record(batch[i], result)
 			if !final {
-				undecided, last = append(undecided, batch[i]), result.Problem
+				undecided = append(undecided, batch[i])
+				last = result.Problem
 			}
 		}
 		items = items[len(batch):]

@@ -102,9 +102,15 @@ func configIn(t *testing.T, dir string, now func() time.Time) node.Config {
 	c := node.DefaultConfig()
 	c.DataDir, c.Access.APIKeys = filepath.Join(dir, "data"), filepath.Join(dir, "keys.yaml")
 	c.Access.JoinToken = filepath.Join(dir, "join.token")
-	c.HTTP, c.Admin, c.Peer = anyPort, anyPort, anyPort
-	c.Shards, c.WALSegmentBytes, c.DiskStallExit = 2, 1<<20, waittest.Patience
-	c.BootstrapWait, c.DrainGrace, c.MaxFlushDelay = 0, 0, 0
+	c.HTTP = anyPort
+	c.Admin = anyPort
+	c.Peer = anyPort
+	c.Shards = 2
+	c.WALSegmentBytes = 1 << 20
+	c.DiskStallExit = waittest.Patience
+	c.BootstrapWait = 0
+	c.DrainGrace = 0
+	c.MaxFlushDelay = 0
 	c.Logger = slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelError}))
 	c.World.Now = now
 	return c

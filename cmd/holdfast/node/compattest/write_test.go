@@ -137,7 +137,9 @@ func unrestored(r request) bool { return r.Caller == "rehearsal" || r.Path == "/
 
 // writeBackup also leaves the node with one round in its snapshots, and another in the log.
 func writeBackup(s *scenario, out string) {
-	t, dir, rec := s.t, s.t.TempDir(), s.record()
+	t := s.t
+	dir := s.t.TempDir()
+	rec := s.record()
 	rec.Answers = slices.DeleteFunc(rec.Answers, func(a answer) bool { return unrestored(a.Request) })
 	status, archive := s.send(asOperator("POST", "backup", ""))
 	if status != http.StatusOK {
@@ -156,7 +158,9 @@ func writeBackup(s *scenario, out string) {
 func writePromoted(s *scenario, out string) {
 	t, ctx := s.t, waittest.Context(s.t)
 	cfg := newConfig(t, s.cfg.World.Now)
-	cfg.NodeID, cfg.Site, cfg.Join = "n2", "west", []string{s.Addrs().Peer}
+	cfg.NodeID = "n2"
+	cfg.Site = "west"
+	cfg.Join = []string{s.Addrs().Peer}
 	standby := start(t, cfg)
 	catchUp := func() {
 		for shard := uint32(1); int(shard) <= s.cfg.Shards; shard++ {

@@ -238,7 +238,9 @@ func must(t *testing.T, err error) {
 // newPlace returns an order that a new shard accepts.
 func newPlace() *ledger.Place {
 	c := filled[ledger.Place]()
-	c.Meta, c.Ticket, c.Options = ledger.Meta{Caller: c.Caller, Key: c.Key}, nil, nil
+	c.Meta = ledger.Meta{Caller: c.Caller, Key: c.Key}
+	c.Ticket = nil
+	c.Options = nil
 	return c
 }
 

@@ -115,14 +115,16 @@ func Check(spec Spec, ops []Op, timeout time.Duration) error {
 
 // prepare copies the calls into steps, numbers keys and users, and maps order IDs to keys.
 func prepare(ops []Op) (steps []*step, keys int) {
-	number, user := make(map[string]int), make(map[string]int)
+	number := make(map[string]int)
+	user := make(map[string]int)
 	numberOf := func(in map[string]int, name string) int {
 		if _, ok := in[name]; !ok {
 			in[name] = len(in)
 		}
 		return in[name]
 	}
-	keyOf, idOf := make(map[string]string), make(map[string]string)
+	keyOf := make(map[string]string)
+	idOf := make(map[string]string)
 	for i := range ops {
 		if o := &ops[i]; o.Key != "" && o.Result.OrderID != "" {
 			keyOf[o.Result.OrderID] = o.Key
@@ -135,7 +137,8 @@ func prepare(ops []Op) (steps []*step, keys int) {
 		p := &step{Op: &o}
 		if o.Kind != ReadSKU {
 			key := cmp.Or(o.Key, keyOf[o.OrderID], "order "+o.OrderID)
-			p.key, p.id = numberOf(number, key), idOf[key]
+			p.key = numberOf(number, key)
+			p.id = idOf[key]
 		}
 		if o.Kind == Place {
 			p.user = numberOf(user, o.User)
@@ -252,7 +255,8 @@ func (k *evidence) observe(p *step) {
 	case a.State == "cancelled":
 		k.cancelled = min(k.cancelled, p.Return)
 	case a.State == "confirmed" && a.Payment != "":
-		k.paid, k.payment = min(k.paid, p.Return), a.Payment
+		k.paid = min(k.paid, p.Return)
+		k.payment = a.Payment
 	default:
 		if a.State == "held" {
 			k.held = max(k.held, p.Call)
@@ -265,16 +269,25 @@ func (k *evidence) observe(p *step) {
 
 // narrow shrinks the interval of p, and returns false if p cannot have had an effect.
 func (k *evidence) narrow(p *step) bool {
-	seen, later, excluded := int64(Never), int64(0), false
+	seen := int64(Never)
+	later := int64(0)
+	excluded := false
 	switch p.Kind {
 	case Place:
-		seen, later, excluded = k.exists, k.unseen, k.fenced != Never
+		seen = k.exists
+		later = k.unseen
+		excluded = k.fenced != Never
 	case Fence:
-		seen, later, excluded = k.fenced, k.unseen, k.exists != Never
+		seen = k.fenced
+		later = k.unseen
+		excluded = k.exists != Never
 	case Cancel:
-		seen, later, excluded = k.cancelled, k.held, k.paid != Never
+		seen = k.cancelled
+		later = k.held
+		excluded = k.paid != Never
 	case Confirm:
-		later, excluded = k.held, k.cancelled != Never
+		later = k.held
+		excluded = k.cancelled != Never
 		if k.payment == p.Payment {
 			seen = k.paid
 		} else if k.paid != Never {

@@ -377,7 +377,9 @@ func (w *generator) settle(k Kind, key string) Result {
 		return Result{Code: "invalid_state", State: o.state}
 	case k == Confirm && o.state == "held":
 		w.move("held", "confirmed", qty)
-		o.state, o.payment, o.version = "confirmed", "p", w.index
+		o.state = "confirmed"
+		o.payment = "p"
+		o.version = w.index
 	case k == Confirm && o.payment == "":
 		w.index++
 		o.payment, o.version = "p", w.index

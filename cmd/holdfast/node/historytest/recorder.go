@@ -107,7 +107,8 @@ func ResultOf(o client.Order) Result {
 }
 
 func (c *Client) begin(o Op) Op {
-	o.Caller, o.Call = c.caller, c.r.At(time.Now())
+	o.Caller = c.caller
+	o.Call = c.r.At(time.Now())
 	return o
 }
 
@@ -125,7 +126,8 @@ func (r *Recorder) Ended(o Op, err error) {
 		problem, replied := errors.AsType[*client.Problem](err)
 		switch {
 		case client.IsUnknown(err) && !o.Kind.IsRead():
-			o.Return, o.Result = Never, Result{Code: Unknown}
+			o.Return = Never
+			o.Result = Result{Code: Unknown}
 		case client.IsRefused(err) && replied:
 			o.Result = refusalResult(problem)
 		default:

@@ -56,7 +56,8 @@ func (c *client) offer(spec stock.Spec) {
 
 // drawOffers returns the settings of a round, with far less stock than demand.
 func (c *client) drawOffers(round int) [offersPerRound]stock.Spec {
-	rng, now := c.rng, stock.TimeOf(time.Now())
+	rng := c.rng
+	now := stock.TimeOf(time.Now())
 	base := func(prefix string, allocation stock.Allocation) stock.Spec {
 		return stock.Spec{
 			SKU: fmt.Sprint(prefix, round), Stock: 1 + rng.Int64N(4), Mode: stock.ModeHold, Allocation: allocation,
@@ -70,7 +71,8 @@ func (c *client) drawOffers(round int) [offersPerRound]stock.Spec {
 		raffle.PublicSource = "dice"
 	}
 	job := base(jobPrefix, stock.AllocationScore)
-	job.WindowMS, job.DeleteAfterMS = 500+rng.Int32N(3000), 1000+rng.Int64N(5000)
+	job.WindowMS = 500 + rng.Int32N(3000)
+	job.DeleteAfterMS = 1000 + rng.Int64N(5000)
 	job.Waves = stock.WavesOf(
 		stock.Wave{Name: "near", Relative: true, Cap: rng.Int64N(3)},
 		stock.Wave{Name: "far", Relative: true, AfterMS: rng.Int64N(3000), Incentive: 100},
@@ -92,7 +94,9 @@ func (c *client) pickOffer(ctx context.Context, pause time.Duration) (stock.Spec
 func (c *client) compete(ctx context.Context) {
 	const pause = 200 * time.Millisecond
 	for offer, ok := c.pickOffer(ctx, pause); ok; offer, ok = c.pickOffer(ctx, pause) {
-		sku, user, percent := offer.SKU, fmt.Sprint("entrant-", c.rng.IntN(entrants)), c.rng.IntN(100)
+		sku := offer.SKU
+		user := fmt.Sprint("entrant-", c.rng.IntN(entrants))
+		percent := c.rng.IntN(100)
 		if percent < 60 || len(c.orders[sku]) == 0 {
 			c.submit(ctx, c.entryFor(&offer, user))
 			continue

@@ -56,7 +56,8 @@ func (r *replay) checkAllocation(calls []call) {
 		r.fail("the events break \"Who is next\": %v", err)
 	}
 	for id, o := range r.orders {
-		got, want := resultOfEntry(&o), r.allocation.results[id]
+		got := resultOfEntry(&o)
+		want := r.allocation.results[id]
 		if got != want && (want != 0 || got != stock.ResultCancelled) {
 			r.fail("order %v has the result %v, but in the feed %v", id, got, want)
 		}
@@ -142,21 +143,24 @@ func (r *replay) checkEntryReply(c *call) {
 	if o == nil {
 		return
 	}
-	seen, final := resultOfEntry(o), r.allocation.results[o.ID]
+	seen := resultOfEntry(o)
+	final := r.allocation.results[o.ID]
 	_, placed := c.request.(*ledger.Place)
 	switch {
 	case final == 0 && (seen == 0 || seen == stock.ResultCancelled):
 	case final != 0 && seen == stock.ResultEntered:
 	case placed:
 		r.fail("the placement of %v returned %v, but its entry is %v", o.ID, o.State, final)
-	case seen != final || seen == stock.ResultWon && o.Entry.WonAt != r.orders[o.ID].Entry.WonAt:
+	case seen != final,
+		seen == stock.ResultWon && o.Entry.WonAt != r.orders[o.ID].Entry.WonAt:
 		r.fail("a client saw %v as %v with %+v, but the log has %v", o.ID, seen, o.Entry, final)
 	}
 }
 
 // checkDraw compares a reply with the only draw of its SKU, whichever leader has sent it.
 func (r *replay) checkDraw(c *call) {
-	d, drawn := c.out.Draw, r.allocation.drawn[c.SKU]
+	d := c.out.Draw
+	drawn := r.allocation.drawn[c.SKU]
 	switch {
 	case d.Commitment != r.commitment(c.SKU):
 		r.fail("a client saw another commitment of %s: %v", c.SKU, d.Commitment)
@@ -191,7 +195,9 @@ func (r *replay) checkDrawEntries(sku string, d *stock.Draw) {
 	}
 	digest := d.Commitment
 	for i, e := range d.Entries {
-		if final := r.allocation.results[e.ID]; e.ID != want[i] || e.Result != stock.ResultEntered && e.Result != final {
+		final := r.allocation.results[e.ID]
+		wrongResult := e.Result != stock.ResultEntered && e.Result != final
+		if e.ID != want[i] || wrongResult {
 			r.fail("a client saw the entry %+v, but the log has %v as %v", e, want[i], final)
 		}
 		digest = sha256.Sum256(fmt.Appendf(digest[:], "%v,%d,%d,%s", e.ID, e.Qty, e.Score, e.Wave))

@@ -31,7 +31,9 @@ func (c *client) openShelf(ctx context.Context, pool, seat, box, plain string, o
 		if spec.Stock == 0 {
 			spec.Stock = 4 + c.rng.Int64N(15)
 		}
-		spec.Mode, spec.MaxQty, spec.Hot = stock.ModeHold, 3, c.rng.IntN(3) == 0
+		spec.Mode = stock.ModeHold
+		spec.MaxQty = 3
+		spec.Hot = c.rng.IntN(3) == 0
 		spec.HoldTTLMS = 300 + c.rng.Int64N(1200)
 		spec.MaxHoldMS = 2 * spec.HoldTTLMS
 		if !c.create(ctx, spec) {
@@ -177,7 +179,8 @@ func (c *client) returnCart(ctx context.Context, o *stock.Order) {
 	case 0:
 		return
 	case 1:
-		back.SKU, back.Qty = o.SKU, 1
+		back.SKU = o.SKU
+		back.Qty = 1
 	}
 	c.retry(ctx, "", func(m ledger.Meta) ledger.Request {
 		back.Meta = m
@@ -194,7 +197,8 @@ func saleLines(lines []cart.Line) (list []sale.Line) {
 
 // logPlacement records the reply to a cart, and returns the order as package sale names it.
 func logPlacement(log *sale.Log, p *cart.Placement, out *stock.Outcome) sale.Order {
-	k, reply := sale.Cart{Key: p.Key, User: p.User, Lines: saleLines(p.Lines)}, sale.ReplyOf(out)
+	k := sale.Cart{Key: p.Key, User: p.User, Lines: saleLines(p.Lines)}
+	reply := sale.ReplyOf(out)
 	if out.Code == stock.IdempotencyKeyReused && isItem(p.Coordinator()) { // The user was erased.
 		reply.Status = sale.Unknown
 	}
@@ -220,7 +224,8 @@ func (r *replay) countCart(before, o *stock.Order) {
 	if o.Cart == nil {
 		return
 	}
-	first, isOrder := before.State == 0, !o.IsParticipant()
+	first := before.State == 0
+	isOrder := !o.IsParticipant()
 	for situation, happened := range map[string]bool{
 		"carts":         first && isOrder && o.Cart.Rows > 1,
 		"item_carts":    first && isOrder && isItem(o.SKU),
@@ -260,7 +265,9 @@ func (r *replay) checkSettled() {
 		}
 	})
 	type poolUser struct{ pool, user string }
-	held, sold, drawn := map[uint32]int64{}, map[uint32]int64{}, map[poolUser]int64{}
+	held := map[uint32]int64{}
+	sold := map[uint32]int64{}
+	drawn := map[poolUser]int64{}
 	for id, o := range r.orders {
 		switch o.State {
 		case stock.StateHeld:

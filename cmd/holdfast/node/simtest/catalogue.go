@@ -20,7 +20,8 @@ const (
 	// itemPrefix starts the names of the SKUs that can be deleted.
 	itemPrefix = "item-"
 	// Deletions of keptItem keep its orders, and deletions of purgedItem purge them.
-	keptItem, purgedItem = itemPrefix + "kept", itemPrefix + "purged"
+	keptItem   = itemPrefix + "kept"
+	purgedItem = itemPrefix + "purged"
 	// pooledItem draws from keptItem, whose deletions bypass the API's search for such SKUs.
 	pooledItem = itemPrefix + "seat"
 	// copyWindow is how long a delayed copy of a merchant's command is valid.
@@ -39,7 +40,8 @@ func shopper(i int) string { return fmt.Sprint("shopper-", i) }
 
 // catalogueTasks returns the workload as background tasks of a sale.
 func (s *sim) catalogueTasks() []func(context.Context) {
-	kept, purged := s.newClient(30), s.newClient(31)
+	kept := s.newClient(30)
+	purged := s.newClient(31)
 	return []func(context.Context){
 		func(ctx context.Context) { kept.manage(ctx, keptItem) },
 		func(ctx context.Context) { purged.manage(ctx, purgedItem) },
@@ -145,7 +147,8 @@ func (c *client) delete(ctx context.Context, sku string) *ledger.Delete {
 		if c.rng.IntN(2) == 0 {
 			out = c.do(ctx, sku, &deletion)
 		} else {
-			out, delayed = c.deliver(new(deletion)), &deletion
+			out = c.deliver(new(deletion))
+			delayed = &deletion
 		}
 		switch out.Code {
 		case stock.OK, stock.SKUNotFound:
@@ -188,7 +191,9 @@ func (c *client) shop(ctx context.Context) {
 			bought = append(bought, c.buyItem(ctx)...)
 			continue
 		}
-		switch old, recent := pick(c.rng, bought), pick(c.rng, lastN(bought, 2)); {
+		old := pick(c.rng, bought)
+		recent := pick(c.rng, lastN(bought, 2))
+		switch {
 		case percent < 70:
 			c.payItem(ctx, &recent.Order)
 		case percent < 75:

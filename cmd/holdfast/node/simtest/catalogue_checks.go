@@ -118,7 +118,11 @@ func (r *replay) noteDeletion(index uint64, c *ledger.Delete, deleted *stock.SKU
 
 // hasPredecessor reports whether an older ledger of the name may have kept a SKU from its actor.
 func (r *replay) hasPredecessor(k *stock.SKU) (found bool) {
-	r.book.Each(func(l *ledger.Ledger) { found = found || l.Name() == k.SKU && l.Number() < k.Number })
+	r.book.Each(func(l *ledger.Ledger) {
+		if l.Name() == k.SKU && l.Number() < k.Number {
+			found = true
+		}
+	})
 	return found
 }
 
@@ -127,7 +131,8 @@ func (r *replay) erase(index uint64, user string) {
 	for id, o := range r.orders {
 		if o.User == user {
 			o.User = ""
-			r.orders[id], r.catalogue.erased[id] = o, index
+			r.orders[id] = o
+			r.catalogue.erased[id] = index
 			r.stats.counts["erased_orders"]++
 		}
 	}

@@ -159,7 +159,7 @@ func (s *sim) restoreBackup() {
 	want := newTables()
 	for _, sku := range items {
 		was, is := c.decide(sku, &ledger.GetSKU{SKU: sku}), n.Inside().Forwarder.Do(ctx, &ledger.GetSKU{SKU: sku})
-		if was.Code != is.Code || was.SKU != nil && *was.SKU != *is.SKU {
+		if was.Code != is.Code || (was.SKU != nil && *was.SKU != *is.SKU) {
 			s.fail("%s was restored as %v %+v, want %v %+v", sku, is.Code, is.SKU, was.Code, was.SKU)
 		} else if was.SKU != nil {
 			want.skus[sku] = *was.SKU
@@ -170,8 +170,12 @@ func (s *sim) restoreBackup() {
 
 func (s *sim) restoredConfig() node.Config {
 	cfg := s.all()[0].cfg
-	cfg.NodeID, cfg.DataDir, cfg.Join = "restored", filepath.Join(s.dir, "restored"), nil
-	cfg.Peer, cfg.HTTP, cfg.Admin = "127.0.0.1:7100", "127.0.0.1:8100", "127.0.0.1:9100"
+	cfg.NodeID = "restored"
+	cfg.DataDir = filepath.Join(s.dir, "restored")
+	cfg.Join = nil
+	cfg.Peer = "127.0.0.1:7100"
+	cfg.HTTP = "127.0.0.1:8100"
+	cfg.Admin = "127.0.0.1:9100"
 	cfg.World.Entries = nil
 	cfg.World.Listen = func(address string) (net.Listener, error) { return s.net.listen("restored", address) }
 	return cfg

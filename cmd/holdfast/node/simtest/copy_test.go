@@ -28,7 +28,10 @@ func copyOf(t *testing.T, m *member) node.Config {
 	for _, name := range files.Names() {
 		files.WriteFile(cfg.DataDir+name[len(m.cfg.DataDir):], files.ReadFile(name))
 	}
-	cfg.LogFS, cfg.World.SnapshotFS, cfg.World.FeedFS, cfg.World.Entries = files, files, files, nil
+	cfg.LogFS = files
+	cfg.World.SnapshotFS = files
+	cfg.World.FeedFS = files
+	cfg.World.Entries = nil
 	return cfg
 }
 
@@ -185,7 +188,9 @@ func TestARefusedCopyDoesNotDisplaceTheOriginal(t *testing.T) {
 	simulate(t, 1, 3, nil, func(s *sim) {
 		_, unaware, original := s.roles()
 		cfg := copyOf(t, original)
-		cfg.Peer, cfg.HTTP, cfg.Admin = "127.0.0.1:7100", "127.0.0.1:8100", "127.0.0.1:9100"
+		cfg.Peer = "127.0.0.1:7100"
+		cfg.HTTP = "127.0.0.1:8100"
+		cfg.Admin = "127.0.0.1:9100"
 		cfg.World.PresenceTimeout = time.Minute
 		cfg.World.Listen = func(address string) (net.Listener, error) { return s.net.listen("copy", address) }
 		cfg.World.Dial = func(ctx context.Context, address string, timeout time.Duration) (net.Conn, error) {

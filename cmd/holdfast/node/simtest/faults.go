@@ -89,7 +89,9 @@ func (s *sim) injectFaults(total time.Duration, only ...string) {
 			active.Wait()
 			<-time.After(6 * time.Second) // expiry lag is checked only without faults
 		}
-		kind, target, duration := pick(rng, kinds), pick(rng, s.all()), millis(rng, 50, 50+400<<rng.IntN(4))
+		kind := pick(rng, kinds)
+		target := pick(rng, s.all())
+		duration := millis(rng, 50, 50+400<<rng.IntN(4))
 		if rng.IntN(2) == 0 {
 			target = cmp.Or(s.leader(), target)
 		}
@@ -141,7 +143,9 @@ func (s *sim) awaitFaultsOver() {
 
 // isolate delays all inbound or outbound traffic of the target until d has passed.
 func (f *fault) isolate(d time.Duration, in, out bool) {
-	n, id, members := f.sim.net, f.target.id, f.sim.all()
+	n := f.sim.net
+	id := f.target.id
+	members := f.sim.all()
 	set := func(in, out, blocked bool) {
 		for _, m := range members {
 			if in && m != f.target {
@@ -203,7 +207,8 @@ func (m *member) restart(powerCut bool, downtime time.Duration) {
 func (f *fault) restartAll() {
 	var all sync.WaitGroup
 	for _, m := range f.sim.all() {
-		powerCut, downtime := f.rng.IntN(2) == 0, millis(f.rng, 0, 1000)
+		powerCut := f.rng.IntN(2) == 0
+		downtime := millis(f.rng, 0, 1000)
 		all.Go(func() { m.restart(powerCut, downtime) })
 	}
 	all.Wait()
@@ -267,7 +272,8 @@ func (f *fault) snapshot() {
 
 // toggleHot moves a SKU back and forth between the shard's actor and a dedicated actor.
 func (f *fault) toggleHot() {
-	sku, operator := pick(f.rng, f.sim.onSale(1)).SKU, f.sim.newClient(1)
+	sku := pick(f.rng, f.sim.onSale(1)).SKU
+	operator := f.sim.newClient(1)
 	ctx, cancel := within(f.duration)
 	defer cancel()
 	for hot := true; ctx.Err() == nil; hot = !hot {
@@ -301,7 +307,9 @@ func (f *fault) rollBackDatabase() {
 func (s *sim) replaceNodes(ctx context.Context) {
 	const timeout = 5 * time.Minute
 	for rng := s.newRand(); sleep(ctx, millis(rng, 20_000, 60_000)); {
-		from, old, added := s.elapsed(), pick(rng, s.all()), s.addMember()
+		from := s.elapsed()
+		old := pick(rng, s.all())
+		added := s.addMember()
 		s.logf("replacing %s with %s", old.id, added.id)
 		added.start()
 		if !s.await(added.id+" has joined", timeout, func() bool { return s.joined(added) }) ||

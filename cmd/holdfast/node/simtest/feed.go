@@ -59,7 +59,8 @@ func (s *sim) readFeeds(final *finalState) {
 		if err != nil {
 			s.fail("%s: reading the feed up to entry %d: %v", m.id, final.index, err)
 		}
-		f.installed, f.syncFailed = m.gaps.installed.Load(), m.gaps.syncFailed.Load()
+		f.installed = m.gaps.installed.Load()
+		f.syncFailed = m.gaps.syncFailed.Load()
 		final.feeds[m.id] = f
 	}
 }
@@ -74,11 +75,13 @@ func readFeed(store *feed.Store, upTo uint64) (f replicaFeed, err error) {
 		}
 		page, err := store.Read(context.Background(), q)
 		if gap, ok := errors.AsType[*feed.GapError](err); ok {
-			f.gaps, page.Next = append(f.gaps, feedGap{q.From.Index, gap.Next.Index - 1}), gap.Next
+			f.gaps = append(f.gaps, feedGap{q.From.Index, gap.Next.Index - 1})
+			page.Next = gap.Next
 		} else if err != nil {
 			return f, err
 		}
-		f.events, q.From = append(f.events, page.Events...), page.Next
+		f.events = append(f.events, page.Events...)
+		q.From = page.Next
 	}
 	return f, nil
 }
@@ -102,7 +105,8 @@ func (r *replay) checkFeed(node string, f replicaFeed) {
 			r.fail("the feed of %s lost the entries %d to %d without a cause", node, gap.first, gap.last)
 		}
 	}
-	got, gaps := f.events, f.gaps
+	got := f.events
+	gaps := f.gaps
 	for _, want := range r.events {
 		for len(gaps) > 0 && gaps[0].last < want.Index {
 			gaps = gaps[1:]

@@ -73,7 +73,10 @@ func (n *network) update(change func()) {
 }
 
 func (n *network) setFaults(node string, f linkFaults) {
-	n.update(func() { n.faults[node], n.lastTrickle[node] = f, time.Now() })
+	n.update(func() {
+		n.faults[node] = f
+		n.lastTrickle[node] = time.Now()
+	})
 }
 
 // backlog returns the time until all messages that a node's faults have delayed are due. They stay
@@ -164,7 +167,8 @@ func (n *network) dial(ctx context.Context, from, address string, timeout time.D
 	defer cancel()
 	for backoff := time.Second; ; backoff *= 2 {
 		n.mu.Lock()
-		l, down := n.listeners[address], n.down[from]
+		l := n.listeners[address]
+		down := n.down[from]
 		blocked := l != nil && (n.blocked[link{from, l.node}] || n.blocked[link{l.node, from}])
 		delay := 2 * minDelay
 		if l != nil {
@@ -186,14 +190,17 @@ func (n *network) dial(ctx context.Context, from, address string, timeout time.D
 }
 
 func (n *network) connect(ctx context.Context, from string, l *listener) (net.Conn, error) {
-	out, in := &stream{link: link{from, l.node}, net: n}, &stream{link: link{l.node, from}, net: n}
-	out.reverse, in.reverse = in, out
+	out := &stream{link: link{from, l.node}, net: n}
+	in := &stream{link: link{l.node, from}, net: n}
+	out.reverse = in
+	in.reverse = out
 	n.mu.Lock()
 	if n.down[from] || n.down[l.node] { // also if the dial began before the kill
 		n.mu.Unlock()
 		return nil, errRefused
 	}
-	n.streams[out], n.streams[in] = true, true
+	n.streams[out] = true
+	n.streams[in] = true
 	n.mu.Unlock()
 	err := errRefused
 	select {
@@ -233,14 +240,16 @@ func (s *stream) wake() {
 // reset breaks both directions and discards their data.
 func (s *stream) reset() {
 	for _, s := range []*stream{s, s.reverse} {
-		s.broken, s.inTransit = true, nil
+		s.broken = true
+		s.inTransit = nil
 		delete(s.net.streams, s)
 		s.wake()
 	}
 }
 
 func (s *stream) send(data []byte) {
-	n, m := s.net, message{data: slices.Clone(data), arrival: time.Now().Add(s.net.delay(s.link))}
+	n := s.net
+	m := message{data: slices.Clone(data), arrival: time.Now().Add(s.net.delay(s.link))}
 	for _, node := range []string{s.from, s.to} {
 		f := n.faults[node]
 		if f.jitter > 0 {
@@ -261,7 +270,8 @@ func (s *stream) send(data []byte) {
 			n.lastArrival[node] = m.arrival
 		}
 	}
-	s.inTransit, s.bytes = append(s.inTransit, m), s.bytes+len(data)
+	s.inTransit = append(s.inTransit, m)
+	s.bytes += len(data)
 	if len(s.inTransit) == 1 && !n.blocked[s.link] {
 		s.reader.wakeAt(m.arrival)
 	}
@@ -370,7 +380,10 @@ func (c *conn) Close() error {
 	n := c.in.net
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	c.out.closed, c.in.closed, c.in.inTransit, c.in.bytes = true, true, nil, 0
+	c.out.closed = true
+	c.in.closed = true
+	c.in.inTransit = nil
+	c.in.bytes = 0
 	delete(n.streams, c.in)
 	c.in.wake()
 	c.out.wake()

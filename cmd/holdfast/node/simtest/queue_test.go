@@ -123,7 +123,9 @@ func (q *queueSale) issue(ctx context.Context, m *member, rng *rand.Rand) {
 			q.sim.fail("%s got the queue %+v after %+v", m.id, state.Queue, before.Queue)
 		}
 		if report.Queue != state.ID || report.Cohort != state.Open {
-			report.Queue, report.Cohort, report.Users = state.ID, state.Open, nil
+			report.Queue = state.ID
+			report.Cohort = state.Open
+			report.Users = nil
 		}
 		user := fmt.Sprint("u", rng.IntN(queueUsers))
 		ticket, _ := signer.Issue(queueSKU, user, &state.Queue)

@@ -58,7 +58,8 @@ func simulateRandom(t *testing.T, seed uint64, duration time.Duration, faults ..
 		}
 	}
 	return simulate(t, seed, pick(rng, []int{3, 3, 3, 5}), configure, func(s *sim) {
-		buyers, pause := 3+rng.IntN(4), millis(rng, 150, 500)
+		buyers := 3 + rng.IntN(4)
+		pause := millis(rng, 150, 500)
 		background := []func(context.Context){s.newClient(2).operate, s.runRounds, s.watchTerms, s.shortenSoldRetention}
 		background = slices.Concat(background, s.catalogueTasks(), s.allocationTasks())
 		for _, c := range []*client{s.newClient(20), s.newClient(21)} {
@@ -167,7 +168,8 @@ func (s *sim) checkLeadersKept(before []string) {
 
 // readHashes reports whether all replicas of a shard are at one index without pending requests.
 func (s *sim) readHashes(shard uint32, final *finalState) bool {
-	final.hashes, final.index = make(map[string]uint64), 0
+	final.hashes = make(map[string]uint64)
+	final.index = 0
 	ctx, cancel := within(time.Second)
 	defer cancel()
 	for _, m := range s.all() {
@@ -177,10 +179,12 @@ func (s *sim) readHashes(shard uint32, final *finalState) bool {
 		}
 		if r := n.Replica(shard); r != nil {
 			hash, index, err := r.Hash(ctx)
-			if err != nil || final.index != 0 && index != final.index || n.Gateway().Pending() != 0 {
+			otherIndex := final.index != 0 && index != final.index
+			if err != nil || otherIndex || n.Gateway().Pending() != 0 {
 				return false
 			}
-			final.hashes[m.id], final.index = hash, index
+			final.hashes[m.id] = hash
+			final.index = index
 		}
 	}
 	return len(final.hashes) > 0
@@ -203,7 +207,8 @@ func (s *sim) check(final *finalState) stats {
 	for id, f := range final.feeds {
 		r.checkFeed(id, f)
 	}
-	products, calls := s.products.all(), s.calls.all()
+	products := s.products.all()
+	calls := s.calls.all()
 	r.checkSale(products, calls)
 	r.checkAllocation(calls)
 	r.checkReturnsAndAdjustments(calls)

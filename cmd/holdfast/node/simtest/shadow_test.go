@@ -220,7 +220,9 @@ func (s *twinShop) must(r ledger.Request) {
 func (s *twinShop) open() {
 	for i, name := range slices.Backward(s.skus) {
 		spec := stock.DefaultSpec(name)
-		spec.Stock, spec.HoldTTLMS, spec.Hot = 30, time.Hour.Milliseconds(), i%2 == 0
+		spec.Stock = 30
+		spec.HoldTTLMS = time.Hour.Milliseconds()
+		spec.Hot = i%2 == 0
 		if i == 1 {
 			spec.Pools = stock.PoolsOf(s.skus[2:]...)
 		}

@@ -10,7 +10,10 @@ import (
 )
 
 // The founder is at firstSite, so secondSite is the standby site until a switch.
-const firstSite, secondSite = meta.DefaultSite, "second"
+const (
+	firstSite  = meta.DefaultSite
+	secondSite = "second"
+)
 
 // addStandbys starts machines at secondSite, and waits until they have joined. Messages between the
 // sites take delay longer in each direction. It returns nil after a violation.
@@ -23,7 +26,8 @@ func (s *sim) addStandbys(count int, delay time.Duration) []*member {
 	var added []*member
 	for range count {
 		m := s.addMember()
-		m.cfg.Site, m.cfg.Join = secondSite, join
+		m.cfg.Site = secondSite
+		m.cfg.Join = join
 		s.net.update(func() { s.net.remote[m.id] = true })
 		m.start()
 		added = append(added, m)
@@ -53,11 +57,13 @@ func (s *sim) atSite(site string) []*member {
 
 // cutSites blocks the link between the sites in both directions, or restores it.
 func (s *sim) cutSites(cut bool) {
-	first, second := s.atSite(firstSite), s.atSite(secondSite)
+	first := s.atSite(firstSite)
+	second := s.atSite(secondSite)
 	s.net.update(func() {
 		for _, a := range first {
 			for _, b := range second {
-				s.net.blocked[link{a.id, b.id}], s.net.blocked[link{b.id, a.id}] = cut, cut
+				s.net.blocked[link{a.id, b.id}] = cut
+				s.net.blocked[link{b.id, a.id}] = cut
 			}
 		}
 	})

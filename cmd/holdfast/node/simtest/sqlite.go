@@ -12,7 +12,10 @@ import (
 )
 
 // useSQLite replaces the shared database.
-func useSQLite(m *member) { m.cfg.Sink, m.cfg.World.Database = "sqlite", nil }
+func useSQLite(m *member) {
+	m.cfg.Sink = "sqlite"
+	m.cfg.World.Database = nil
+}
 
 // sqlRows has the main columns of a database as text, by table and primary key.
 type sqlRows map[string]string
@@ -82,7 +85,8 @@ func (s *sim) readDatabases(final *finalState) uint64 {
 		if err != nil {
 			s.logf("%s: reading the database: %v", m.id, err)
 		}
-		final.sqlite[m.id], least = rows, min(least, index)
+		final.sqlite[m.id] = rows
+		least = min(least, index)
 	}
 	return least
 }

@@ -70,7 +70,8 @@ func readMetadata(dir string) (metadata, error) {
 	for _, path := range paths {
 		data, readErr := os.ReadFile(path)
 		if !errors.Is(readErr, os.ErrNotExist) { // the process is still running
-			files[path], err = data, errors.Join(err, readErr)
+			files[path] = data
+			err = errors.Join(err, readErr)
 		}
 	}
 	return files, err
@@ -129,7 +130,8 @@ func (d *database) Verify(ctx context.Context) error { return d.Check(ctx) }
 func (d *database) Close() error                     { return nil }
 
 func (d *database) Check(ctx context.Context) error {
-	down, latency := d.down.Load(), time.Duration(d.latency.Load())
+	down := d.down.Load()
+	latency := time.Duration(d.latency.Load())
 	if latency > 0 && !sleep(ctx, latency) {
 		return ctx.Err()
 	}
@@ -189,7 +191,8 @@ func (d *database) commit(b *storage.Batch) error {
 			}
 		}
 	}
-	d.rows.term, d.rows.index = b.Term, b.UpTo
+	d.rows.term = b.Term
+	d.rows.index = b.UpTo
 	return nil
 }
 

@@ -95,7 +95,7 @@ func (w *switcher) run(s *sim, seed uint64) {
 	w.await("every node has the acknowledged promotions", time.Minute, func() bool {
 		return !slices.ContainsFunc(s.all(), func(m *member) bool {
 			t := m.table()
-			return t == nil || t.Promotions.Version <= w.promotions.Version && t.Promotions != w.promotions
+			return t == nil || (t.Promotions.Version <= w.promotions.Version && t.Promotions != w.promotions)
 		})
 	})
 }
@@ -262,7 +262,9 @@ func TestSiteOperations(t *testing.T) {
 		s.expectExit(cfg, 2, "--zone")
 		cfg.Site, cfg.Zone = firstSite, ""
 		s.expectExit(cfg, 1, "start with --site second")
-		cfg.Site, cfg.NodeID, cfg.DataDir = "third", "n9", cfg.DataDir+"-third"
+		cfg.Site = "third"
+		cfg.NodeID = "n9"
+		cfg.DataDir += "-third"
 		s.expectExit(cfg, 1, "at most two sites")
 
 		moved.cfg.Zone = "b"
