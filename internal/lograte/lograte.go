@@ -32,7 +32,8 @@ func (l *Limiter) Allow(now time.Time) (suppressed int64, ok bool) {
 		return 0, false
 	}
 	l.fullAt = now.Add(refill)
-	suppressed, l.suppressed = l.suppressed, 0
+	suppressed = l.suppressed
+	l.suppressed = 0
 	return suppressed, true
 }
 

@@ -25,7 +25,10 @@ func syncDir(dir string) error {
 	return cmp.Or(d.Sync(), d.Close())
 }
 
-const lockShared, lockExclusive = syscall.LOCK_SH, syscall.LOCK_EX
+const (
+	lockShared    = syscall.LOCK_SH
+	lockExclusive = syscall.LOCK_EX
+)
 
 func tryLock(f *os.File, kind int) error {
 	err := syscall.Flock(int(f.Fd()), kind|syscall.LOCK_NB)

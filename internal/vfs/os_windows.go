@@ -86,7 +86,10 @@ func syncDir(dir string) error {
 	return &os.PathError{Op: "sync", Path: dir, Err: err}
 }
 
-const lockShared, lockExclusive = 0, windows.LOCKFILE_EXCLUSIVE_LOCK
+const (
+	lockShared    = 0
+	lockExclusive = windows.LOCKFILE_EXCLUSIVE_LOCK
+)
 
 // lockedByte is far beyond the end of the file. Windows rejects reads of locked bytes, which would
 // fail a program that copies the directory.

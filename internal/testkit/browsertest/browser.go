@@ -81,7 +81,7 @@ func (b *Browser) observe(event any) {
 			b.faults = append(b.faults, e.Entry.Text)
 		}
 	case *cdpnet.EventRequestWillBeSent:
-		if u, err := url.Parse(e.Request.URL); err != nil || u.Host != "" && !slices.Contains(b.hosts, u.Host) {
+		if u, err := url.Parse(e.Request.URL); err != nil || (u.Host != "" && !slices.Contains(b.hosts, u.Host)) {
 			b.faults = append(b.faults, "request to "+e.Request.URL)
 		}
 	}

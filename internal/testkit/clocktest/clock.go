@@ -33,7 +33,10 @@ var wallEpoch = time.Date(1885, 1, 1, 0, 0, 0, 0, time.UTC).Unix()
 // times of a synctest bubble have none. The layout is that of time.Time since Go 1.9;
 // TestSetChangesOnlyWallTime fails should it change.
 func reading(wall time.Time, monotonic time.Duration) (t time.Time) {
-	const hasMonotonic, wallShift = 1 << 63, 30
+	const (
+		hasMonotonic = 1 << 63
+		wallShift    = 30
+	)
 	parts := (*struct {
 		wall uint64
 		ext  int64

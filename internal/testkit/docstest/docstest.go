@@ -100,7 +100,8 @@ func firstDifference(have, want string) string {
 		if haveLine != wantLine || !haveMore || !wantMore {
 			return fmt.Sprintf("line %d is %q\nwant %q", n, haveLine, wantLine)
 		}
-		have, want = haveRest, wantRest
+		have = haveRest
+		want = wantRest
 	}
 }
 

@@ -29,7 +29,8 @@ func checkSize(t *Tree) []Finding {
 			if !ok {
 				continue
 			}
-			from, to := f.fset.Position(fn.Type.Pos()).Line, f.endLine(fn)
+			from := f.fset.Position(fn.Type.Pos()).Line
+			to := f.endLine(fn)
 			if n := to - from + 1; n > maxFuncLines {
 				text := fmt.Sprintf("%s has %d lines, at most %d", fn.Name.Name, n, maxFuncLines)
 				found = append(found, Finding{Path: f.path, Line: from, Text: text})
@@ -281,7 +282,8 @@ func undocumented(f *goFile, d *ast.GenDecl) []Finding {
 		var documented bool
 		switch s := spec.(type) {
 		case *ast.TypeSpec:
-			names, documented = []*ast.Ident{s.Name}, s.Doc != nil || (d.Doc != nil && !d.Lparen.IsValid())
+			names = []*ast.Ident{s.Name}
+			documented = s.Doc != nil || (d.Doc != nil && !d.Lparen.IsValid())
 		case *ast.ValueSpec:
 			names = s.Names
 			documented = s.Doc != nil || s.Comment != nil || d.Doc != nil || sharedEnd+1 == f.line(s)

@@ -210,7 +210,8 @@ var promiseHeading = regexp.MustCompile(`^## (\d+)\. `)
 
 // checkPromises requires each promise once on its page, and at least one test named under each.
 func checkPromises(t *Tree) []Finding {
-	headings, tests := [promiseCount + 1]int{}, [promiseCount + 1]int{}
+	headings := [promiseCount + 1]int{}
+	tests := [promiseCount + 1]int{}
 	for _, f := range t.texts {
 		if f.path == promisePage {
 			countPromises(f.text, &headings, &tests)
@@ -277,7 +278,8 @@ const resourcePage = "docs/operating/security.md"
 func checkSharedResources(t *Tree) []Finding {
 	const headerRows = 2
 	var found []Finding
-	inSection, rows := false, 0
+	inSection := false
+	rows := 0
 	eachLine(t, func(f textFile, n int, line string) {
 		switch {
 		case f.path != resourcePage:

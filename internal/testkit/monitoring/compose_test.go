@@ -110,7 +110,7 @@ func (c *composition) references(s *service, there func(string) bool) (wrong []s
 	}
 	for _, mount := range s.Volumes {
 		from, _, _ := strings.Cut(mount, ":")
-		if strings.HasPrefix(from, "./") && !there(from) || !strings.HasPrefix(from, "./") && c.Volumes[from] == nil {
+		if (strings.HasPrefix(from, "./") && !there(from)) || (!strings.HasPrefix(from, "./") && c.Volumes[from] == nil) {
 			wrong = append(wrong, "no volume or file "+from)
 		}
 	}
@@ -242,7 +242,7 @@ fi
 		for name, secret := range c.Secrets {
 			file, _ := secret["file"].(string)
 			b, err := os.ReadFile(filepath.Join(dir, file))
-			if err != nil || len(b) == 0 || made[name] != "" && made[name] != string(b) {
+			if err != nil || len(b) == 0 || (made[name] != "" && made[name] != string(b)) {
 				t.Errorf("%s: %d bytes, %v, or made again", name, len(b), err)
 			}
 			made[name] = string(b)

@@ -87,7 +87,8 @@ func mutations(source, from, to string) (copies []string) {
 	for ; len(tokens) >= len(pattern); tokens = tokens[1:] {
 		clear(bound)
 		if slices.EqualFunc(pattern, tokens[:len(pattern)], matches) {
-			first, last := tokens[0], tokens[len(pattern)-1]
+			first := tokens[0]
+			last := tokens[len(pattern)-1]
 			expanded := os.Expand(to, func(name string) string { return bound[name] })
 			copies = append(copies, source[:first.offset]+expanded+source[last.offset+len(last.text):])
 		}
@@ -111,7 +112,8 @@ func (m mutant) apply(root string) (path, mutated string, err error) {
 			return "", "", err
 		}
 		for _, text := range mutations(string(source), m.from, m.to) {
-			path, mutated = file, text
+			path = file
+			mutated = text
 			matches++
 		}
 	}
@@ -131,7 +133,8 @@ func (m mutant) kill(ctx context.Context, root, scratch string, timeout time.Dur
 	if err != nil {
 		return "", err
 	}
-	source, overlay := filepath.Join(scratch, "mutant.go"), filepath.Join(scratch, "overlay.json")
+	source := filepath.Join(scratch, "mutant.go")
+	overlay := filepath.Join(scratch, "overlay.json")
 	mapping, err := json.Marshal(map[string]map[string]string{"Replace": {path: source}})
 	err = errors.Join(err, os.WriteFile(source, []byte(mutated), 0o600), os.WriteFile(overlay, mapping, 0o600))
 	if err != nil {

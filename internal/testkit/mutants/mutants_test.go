@@ -140,7 +140,7 @@ func TestKillDistinguishesSurvivedInvalidAndKilled(t *testing.T) {
 	for to, want := range map[string]error{"return $f[0+1]": errSurvived, "return func": errInvalid, "return $f[0]": nil} {
 		m := mutant{dir: "internal/testkit/mutants", from: "return $f[1]", to: to, testDir: "internal/testkit/mutants", tests: "TestFirstFailure"}
 		test, err := m.kill(t.Context(), absolute(t), t.TempDir(), waittest.Patience)
-		if !errors.Is(err, want) || err == nil && test != m.tests {
+		if !errors.Is(err, want) || (err == nil && test != m.tests) {
 			t.Errorf("%s: killed by %q, error %v, want %v", to, test, err, want)
 		}
 	}

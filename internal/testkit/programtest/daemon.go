@@ -63,7 +63,8 @@ func (d *Daemon) Addr() string { return "127.0.0.1:" + d.port }
 // Command returns a command that runs as the daemon's user, in its directory.
 func (d *Daemon) Command(program string, args ...string) *exec.Cmd {
 	cmd := exec.Command(program, args...)
-	cmd.Dir, cmd.SysProcAttr = d.dir, d.processAttributes()
+	cmd.Dir = d.dir
+	cmd.SysProcAttr = d.processAttributes()
 	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "LC_ALL=C", "TZ=UTC"}
 	return cmd
 }
@@ -105,8 +106,10 @@ func freePort(t testing.TB) string {
 func (d *Daemon) spawn(t testing.TB, cmd *exec.Cmd) {
 	log, err := os.Create(d.Dir("log"))
 	must(t, err)
-	cmd.Stdout, cmd.Stderr = log, log
-	started, exited := make(chan error), make(chan struct{})
+	cmd.Stdout = log
+	cmd.Stderr = log
+	started := make(chan error)
+	exited := make(chan struct{})
 	go func() {
 		runtime.LockOSThread() // see processAttributes
 		defer runtime.UnlockOSThread()
@@ -115,7 +118,8 @@ func (d *Daemon) spawn(t testing.TB, cmd *exec.Cmd) {
 		close(exited)
 	}()
 	must(t, errors.Join(<-started, log.Close()))
-	d.process, d.exited = cmd.Process, exited
+	d.process = cmd.Process
+	d.exited = exited
 }
 
 // Running reports whether the process was launched, and not ended by Kill or End since.

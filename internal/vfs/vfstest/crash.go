@@ -17,7 +17,7 @@ func (s *FS) Crash(r *rand.Rand) *FS {
 	names := maps.Clone(s.synced)
 	policy := r.IntN(3) // unsynced name changes: lose all, keep all, or keep some
 	for _, c := range s.unsynced {
-		if policy == 1 || policy == 2 && r.IntN(2) == 0 {
+		if policy == 1 || (policy == 2 && r.IntN(2) == 0) {
 			c.do(names)
 		}
 	}
@@ -37,7 +37,8 @@ func (s *FS) Kill() *FS {
 		return c
 	}
 	f := NewFS()
-	f.names, f.synced = copied(s.names), copied(s.synced)
+	f.names = copied(s.names)
+	f.synced = copied(s.synced)
 	for _, c := range s.unsynced {
 		if c.node != nil {
 			c.node = c.node.copyInto(copies)
@@ -86,7 +87,8 @@ func (n *inode) crash(r *rand.Rand) []byte {
 func (w write) lacksOneBit(left, now []byte) bool {
 	lost := 0
 	for i := range bytes.TrimRight(w.bytes, "\x00") {
-		at, was := int(w.offset)+i, byte(0)
+		at := int(w.offset) + i
+		was := byte(0)
 		if at < len(left) {
 			was = left[at]
 		}

@@ -94,7 +94,9 @@ func (s *FS) run(op Op, do func(name string, fault error) error) (err error) {
 	if hook != nil {
 		err = hook(op)
 	}
-	partial := op.Kind == OpWrite && errors.Is(err, ErrShort) || op.Kind == OpSync && errors.Is(err, ErrForgotten)
+	shortWrite := op.Kind == OpWrite && errors.Is(err, ErrShort)
+	forgottenSync := op.Kind == OpSync && errors.Is(err, ErrForgotten)
+	partial := shortWrite || forgottenSync
 	if err != nil && !partial {
 		return err
 	}
@@ -175,7 +177,9 @@ func (c change) do(names map[string]*inode) {
 func (s *FS) SyncDir(dir string) error {
 	return s.run(Op{Kind: OpSyncDir, Name: dir}, func(dir string, _ error) error {
 		s.unsynced = slices.DeleteFunc(s.unsynced, func(c change) bool {
-			inDir := c.to != "" && path.Dir(c.to) == dir || c.from != "" && path.Dir(c.from) == dir
+			toDir := c.to != "" && path.Dir(c.to) == dir
+			fromDir := c.from != "" && path.Dir(c.from) == dir
+			inDir := toDir || fromDir
 			if inDir {
 				c.do(s.synced)
 			}
@@ -191,7 +195,8 @@ func (s *FS) Lock(name string) (lock io.Closer, err error) {
 		if s.locks[name] {
 			return fmt.Errorf("lock %s: %w", name, vfs.ErrLocked)
 		}
-		s.locks[name], lock = true, &unlock{s, name}
+		s.locks[name] = true
+		lock = &unlock{s, name}
 		return nil
 	})
 	return lock, err
@@ -330,7 +335,8 @@ func (s *FS) WriteFile(name string, content []byte) {
 	defer s.mu.Unlock()
 	name = clean(name)
 	node := &inode{name: name, now: content, synced: slices.Clone(content)}
-	s.names[name], s.synced[name] = node, node
+	s.names[name] = node
+	s.synced[name] = node
 }
 
 // run is FS.run for an open file.
@@ -346,4 +352,7 @@ func (f *file) run(op Op, do func(fault error) error) error {
 	})
 }
 
-func (n *inode) write(w write) { n.writes, n.now = append(n.writes, w), w.do(n.now) }
+func (n *inode) write(w write) {
+	n.writes = append(n.writes, w)
+	n.now = w.do(n.now)
+}
