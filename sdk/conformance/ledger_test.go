@@ -57,7 +57,7 @@ func (l *ledger) record(call, result object) {
 			l.log.Changed(change, sale.Accepted, lines)
 		}
 	case "confirm", "report_payment", "settle":
-		if text(result, "value.result") == "confirmed" || op == "confirm" && result["outcome"] == "ok" {
+		if text(result, "value.result") == "confirmed" || (op == "confirm" && result["outcome"] == "ok") {
 			id, payment := text(call, "order_id"), cmp.Or(text(call, "payment_id"), text(call, "body.payment_id"))
 			l.log.Reported(sale.Update{Order: l.byID[id], ID: id, Step: sale.Pay, Payment: payment}, sale.Accepted, "")
 		}

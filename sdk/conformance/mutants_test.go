@@ -97,7 +97,11 @@ func (r request) send(t *testing.T, p *proxy) {
 
 // Our clients keep these rules, so only this test shows that the proxy would notice a breach.
 func TestProxyReportsBrokenRules(t *testing.T) {
-	const short, long, tooLong = 1000, 3_000_000, 4_000_000
+	const (
+		short   = 1000
+		long    = 3_000_000
+		tooLong = 4_000_000
+	)
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusConflict) }))
 	defer node.Close()
 	for want, requests := range map[string][]request{
@@ -114,7 +118,7 @@ func TestProxyReportsBrokenRules(t *testing.T) {
 			r.send(t, p)
 		}
 		_, _ = p.deliver() // Some cases delay no request.
-		if findings, _ := found.result(); !strings.Contains(findings, want) || want == "" && findings != "" {
+		if findings, _ := found.result(); !strings.Contains(findings, want) || (want == "" && findings != "") {
 			t.Errorf("%v: the findings are %q, want %q", requests, findings, want)
 		}
 	}

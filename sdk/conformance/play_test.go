@@ -85,7 +85,7 @@ func play(t *testing.T, c *sdktest.Cluster, d *driver, s *scenario, variant obje
 		p, completed := playOnce(t, c, d, s, variant)
 		findings, transcript = p.result()
 		// A scenario that kills a node is always disturbed, and is written for that.
-		if completed || s.Alone || run == maxRuns || !p.proxy.nodeFailed.Load() && leadership(t, c) == before {
+		if completed || s.Alone || run == maxRuns || (!p.proxy.nodeFailed.Load() && leadership(t, c) == before) {
 			return findings, transcript
 		}
 		t.Logf("the cluster was disturbed, so this run does not count:\n%s", findings)
@@ -320,7 +320,9 @@ func (p *player) start(s *step, timeout time.Duration) (*pendingCall, error) {
 		return nil, err
 	}
 	fields := p.expand(s.With).(object)
-	fields["op"], fields["client"], fields["timeout_ms"] = s.Call, p.prefix+client, timeout.Milliseconds()
+	fields["op"] = s.Call
+	fields["client"] = p.prefix + client
+	fields["timeout_ms"] = timeout.Milliseconds()
 	if s.Sign != nil {
 		fields["headers"] = p.sign(s.Sign, text(fields, "payload"))
 	}
@@ -344,7 +346,9 @@ func (p *player) open(client string) error {
 		return nil
 	}
 	p.opened[client] = true
-	nodes, key, timeout := p.proxy.public, p.cluster.OrderKey, attemptTimeout
+	nodes := p.proxy.public
+	key := p.cluster.OrderKey
+	timeout := attemptTimeout
 	switch client {
 	case "shop", "restarted":
 	case "ops":

@@ -225,7 +225,7 @@ func (p *proxy) conclude(x *exchange, fault string, r *response) {
 	if path, ok := strings.CutSuffix(x.uri, "/fence"); ok && r.status == http.StatusOK {
 		p.key(path[strings.LastIndexByte(path, '/')+1:]).fenced = true
 	}
-	unknown := r.foreign || r.truncated || r.status >= http.StatusInternalServerError && r.status != http.StatusServiceUnavailable
+	unknown := r.foreign || r.truncated || (r.status >= http.StatusInternalServerError && r.status != http.StatusServiceUnavailable)
 	decided := r.status/100 == 2 || r.status == http.StatusConflict
 	seconds, _ := strconv.Atoi(r.header.Get("Retry-After"))
 	for _, key := range x.keys {

@@ -174,7 +174,7 @@ func mismatch(path string, got, want any) error {
 		s, _ := got.(string)
 		ok = s != "" && (want == "*" || slices.Contains(strings.Split(want, "|"), s))
 	default:
-		ok = got == want || got == nil && want == false
+		ok = got == want || (got == nil && want == false)
 	}
 	if !ok {
 		return fmt.Errorf("%s is %s, want %s", path, show(got), show(want))

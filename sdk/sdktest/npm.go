@@ -73,7 +73,7 @@ func requireNode(t testing.TB) {
 	var major, minor int
 	_, err := fmt.Sscanf(version, "v%d.%d", &major, &minor)
 	failOn(t, err)
-	if major < 20 || major == 20 && minor < 11 {
+	if major < 20 || (major == 20 && minor < 11) {
 		programtest.Missing(t, "Node.js is "+version+"; put version 20.11 or later into PATH")
 	}
 }

@@ -58,7 +58,9 @@ func BenchmarkOrdersAgainstFetch(b *testing.B) {
 func startDefaultNodes(b *testing.B) (string, *client.Client) {
 	addrs, err := child.FreeAddrs(9)
 	must(b, err)
-	public, admins, peers := addrs[:3], addrs[3:6], addrs[6:]
+	public := addrs[:3]
+	admins := addrs[3:6]
+	peers := addrs[6:]
 	ctx, started := waittest.Context(b), make(chan error, len(peers))
 	for i := range peers {
 		args := []string{

@@ -48,7 +48,8 @@ var (
 )
 
 func main() {
-	input, output := json.NewDecoder(os.Stdin), log.New(os.Stdout, "", 0)
+	input := json.NewDecoder(os.Stdin)
+	output := log.New(os.Stdout, "", 0)
 	for {
 		var k call
 		if err := input.Decode(&k); errors.Is(err, io.EOF) {
@@ -89,12 +90,15 @@ func (k *call) open() (any, error) {
 func (k *call) result(value any, err error) object {
 	r := object{"id": k.ID, "code": client.CodeOf(err), "message": fmt.Sprintf("%+v", err)}
 	if q, ok := value.(client.Quoted); ok {
-		r["total"], r["quote"], r["excluded"] = q.Total(), q.Quote, q.Excluded
+		r["total"] = q.Total()
+		r["quote"] = q.Quote
+		r["excluded"] = q.Excluded
 		value = q.Placed
 	}
 	placed, isOrder := value.(client.Placed)
 	if isOrder {
-		r["key"], r["replayed"] = placed.Key, placed.Replayed
+		r["key"] = placed.Key
+		r["replayed"] = placed.Replayed
 	}
 	if placed.ID != "" {
 		r["order"] = placed.Order
@@ -107,7 +111,8 @@ func (k *call) result(value any, err error) object {
 	case err == nil && isOrder:
 		r["outcome"] = "accepted"
 	case err == nil:
-		r["outcome"], r["value"] = "ok", value
+		r["outcome"] = "ok"
+		r["value"] = value
 	case client.IsUnknown(err):
 		r["outcome"] = "unknown"
 	case isOrder && client.IsRefused(err) && !isMistake(err):

@@ -65,7 +65,9 @@ func startShop(t *testing.T, project *sdktest.Project) *shop {
 	s.launch(t, project, "PORT=0", "SHOP_NODES=http://"+proxy.Listener.Addr().String(), "SHOP_TIMEOUT_MS=120000",
 		"HOLDFAST_BODY_TIMEOUT=1m", "HOLDFAST_DISK_STALL_EXIT=2m")
 	printed := s.awaitOutput(t, `(?s)Node: +(\S+) \(process (\d+)\).*Console: +(\S+)/ \(key in (.+?)\).*Shop: +(\S+)/\n`)
-	s.nodeURL, s.keyFile, s.url = printed[1], printed[4], printed[5]
+	s.nodeURL = printed[1]
+	s.keyFile = printed[4]
+	s.url = printed[5]
 	s.nodePID, _ = strconv.Atoi(printed[2]) // The pattern matches only digits.
 
 	target, err := url.Parse(s.nodeURL)

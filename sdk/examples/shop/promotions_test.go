@@ -47,7 +47,10 @@ func (s *shop) freeze(t *testing.T, sku string) (unfreeze func()) {
 // The returns refund what the provider has charged, and give the coupon back.
 func stackPromotions(t *testing.T, s *shop) {
 	v, ctx := s.newVisitor(t), waittest.Context(t)
-	coupons, gifts, caps, socks := s.watch(t, coupon), s.watch(t, gift), s.watch(t, "cap"), s.watch(t, "socks")
+	coupons := s.watch(t, coupon)
+	gifts := s.watch(t, gift)
+	caps := s.watch(t, "cap")
+	socks := s.watch(t, "socks")
 	v.add("cap", 3)
 	v.expect(v.submit("/cart/code", "code=WRONG"), "This code does not exist.", "€55.00")
 	receipt := []string{"€75.00", "−€15.00", "−€3.45", "−€5.00", "1 × Stickers", "€60.55"}

@@ -100,7 +100,9 @@ func buyInChromium(t *testing.T, s *shop) {
 
 // The second click arrives while the first order is in flight.
 func clickTwice(t *testing.T, s *shop) {
-	v, socks, release := s.newVisitor(t), s.watch(t, "socks"), make(chan struct{})
+	v := s.newVisitor(t)
+	socks := s.watch(t, "socks")
+	release := make(chan struct{})
 	s.inject(t, func(w http.ResponseWriter, r *http.Request, node http.Handler) {
 		select {
 		case <-release:
@@ -121,7 +123,9 @@ func clickTwice(t *testing.T, s *shop) {
 }
 
 func refuseCart(t *testing.T, s *shop) {
-	ada, bob, socks := s.newVisitor(t), s.newVisitor(t), s.watch(t, "socks")
+	ada := s.newVisitor(t)
+	bob := s.newVisitor(t)
+	socks := s.watch(t, "socks")
 	held := ada.buy("cap", 3)
 	bob.await("/", "2 left")
 	bob.add("socks", 1)
@@ -174,7 +178,9 @@ func delayFirstAttempt(t *testing.T, s *shop) (deliver func() string) {
 }
 
 func resolveLostResponse(t *testing.T, s *shop) {
-	v, socks, deliver := s.newVisitor(t), s.watch(t, "socks"), delayFirstAttempt(t, s)
+	v := s.newVisitor(t)
+	socks := s.watch(t, "socks")
+	deliver := delayFirstAttempt(t, s)
 	order := v.buy("socks", 1)
 	v.expect(order, "may or may not exist")
 	deliver()
@@ -188,7 +194,9 @@ func resolveLostResponse(t *testing.T, s *shop) {
 }
 
 func abandonDelayedRequest(t *testing.T, s *shop) {
-	v, socks, deliver := s.newVisitor(t), s.watch(t, "socks"), delayFirstAttempt(t, s)
+	v := s.newVisitor(t)
+	socks := s.watch(t, "socks")
+	deliver := delayFirstAttempt(t, s)
 	order := v.submit("/orders", v.buyForm(v.cartWithCode())) // The coupon's SKU scopes the key.
 	v.expect(order, "may or may not exist")
 	v.expect(v.submit(order.path+"/cancel", ""), "Not ordered", "You have cancelled this order.")
@@ -271,7 +279,9 @@ func discardUsedTicket(t *testing.T, s *shop) {
 }
 
 func rejectBadRequests(t *testing.T, s *shop) {
-	ada, eve, socks := s.newVisitor(t), s.newVisitor(t), s.watch(t, "socks")
+	ada := s.newVisitor(t)
+	eve := s.newVisitor(t)
+	socks := s.watch(t, "socks")
 	order := ada.buy("socks", 1)
 	outdated := eve.add("socks", 1)
 	eve.add("socks", 2)

@@ -57,7 +57,9 @@ func TestReceiverAppliesEachPageOnce(t *testing.T) {
 			{"type":"order.confirmed","data":{"order":"venue","qty":1,"pool":true}},
 			{"type":"order.confirmed","data":{"order":"removed line","qty":0}}]}}`, c.from, c.to, c.order)
 		signer, _ := webhooks.NewWebhookRaw([]byte(c.secret))
-		now, w, r := time.Now(), httptest.NewRecorder(), httptest.NewRequest("POST", "/", strings.NewReader(body))
+		now := time.Now()
+		w := httptest.NewRecorder()
+		r := httptest.NewRequest("POST", "/", strings.NewReader(body))
 		signature, _ := signer.Sign("id", now, []byte(body))
 		r.Header.Set("Webhook-Id", "id")
 		r.Header.Set("Webhook-Timestamp", fmt.Sprint(now.Unix()))
