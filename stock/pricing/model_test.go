@@ -92,7 +92,7 @@ func (m *model) bid(p Promotion, free []string) (bid, bool) {
 			quantities = append(quantities, m.qty[sku])
 		}
 	}
-	if b.skus == nil || p.Scope == "bundle" && len(b.skus) < len(p.SKUs) {
+	if b.skus == nil || (p.Scope == "bundle" && len(b.skus) < len(p.SKUs)) {
 		return b, false
 	}
 	for _, sku := range b.skus {

@@ -124,7 +124,8 @@ func (p *Promotion) saving(amount int64) (off, minAmount int64) {
 	case Threshold:
 		for _, tier := range p.Tiers {
 			if minAmount <= tier.MinAmount && tier.MinAmount <= amount {
-				off, minAmount = min(tier.Off, amount), tier.MinAmount
+				off = min(tier.Off, amount)
+				minAmount = tier.MinAmount
 			}
 		}
 	case Gift:

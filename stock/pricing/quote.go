@@ -212,7 +212,8 @@ func (q *Quote) apply(o offer) {
 // summarize fills in the total, the lists of promotions and the lines of the order.
 func (q *Quote) summarize(results []result) {
 	q.Total = q.Subtotal - q.Discount
-	gifts, coupons := map[string]int64{}, map[string]int64{}
+	gifts := map[string]int64{}
+	coupons := map[string]int64{}
 	for _, r := range results {
 		if !r.applied {
 			q.Skipped = append(q.Skipped, r.explain())

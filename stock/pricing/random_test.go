@@ -91,7 +91,7 @@ func checkRandomQuote(t *rapid.T) {
 	for _, p := range promotions {
 		applied := slices.Contains(q.Applied, p.ID)
 		skipped := slices.ContainsFunc(q.Skipped, func(s Skipped) bool { return s.Promotion == p.ID })
-		if applied != want.applied[p.ID] || applied && skipped {
+		if applied != want.applied[p.ID] || (applied && skipped) {
 			t.Fatalf("%s: the model applies %v: %+v", p.ID, want.applied, q)
 		}
 		if p.Code != "" && (applied || skipped) != hasCode(r, p.Code) {

@@ -19,7 +19,10 @@ func TestCreate(t *testing.T) {
 	g.buy("a", "u", 2)
 	g.update(stock.Patch{MaxQty: new(int64(7))})
 	got := g.do(&ledger.Create{Meta: ledger.Meta{Key: "again"}, Spec: spec})
-	want.Available, want.Held, want.MaxQty, want.Version = 3, 2, 7, 4
+	want.Available = 3
+	want.Held = 2
+	want.MaxQty = 7
+	want.Version = 4
 	g.same(got, stock.Outcome{Code: stock.OK, Replayed: true, SKU: &want})
 
 	other := stock.Spec{

@@ -82,8 +82,15 @@ func changed(was, is stock.Order, at stock.Position) string {
 	case is.State == stock.StateExpired && is.ExpiresAt > at.Now:
 		return "expired before its deadline"
 	}
-	was.State, was.PaymentID, was.ReturnedQty, was.UpdatedAt, was.Version = is.State, is.PaymentID, is.ReturnedQty, is.UpdatedAt, is.Version
-	was.ConfirmedAt, was.CancelledAt, was.ExpiredAt, was.ReturnedAt = is.ConfirmedAt, is.CancelledAt, is.ExpiredAt, is.ReturnedAt
+	was.State = is.State
+	was.PaymentID = is.PaymentID
+	was.ReturnedQty = is.ReturnedQty
+	was.UpdatedAt = is.UpdatedAt
+	was.Version = is.Version
+	was.ConfirmedAt = is.ConfirmedAt
+	was.CancelledAt = is.CancelledAt
+	was.ExpiredAt = is.ExpiredAt
+	was.ReturnedAt = is.ReturnedAt
 	if was != is {
 		return "changed in what never changes"
 	}
@@ -182,7 +189,9 @@ func TestAuditNoticesAWrongHistory(t *testing.T) {
 		}, "another payment"},
 		"created in the past": {func(_ *audit, o *stock.Order, _ *stock.SKU, more *[]stock.Order) {
 			old := *o
-			old.ID.Counter, old.Key, old.Version = 2, "other", 1
+			old.ID.Counter = 2
+			old.Key = "other"
+			old.Version = 1
 			*more = append(*more, old)
 		}, "not of now"},
 	} {
@@ -190,7 +199,11 @@ func TestAuditNoticesAWrongHistory(t *testing.T) {
 			a := newAudit()
 			a.seen[held.ID] = held
 			paid := held
-			paid.State, paid.PaymentID, paid.ConfirmedAt, paid.UpdatedAt, paid.Version = stock.StateConfirmed, "p", later.Now, later.Now, later.Index
+			paid.State = stock.StateConfirmed
+			paid.PaymentID = "p"
+			paid.ConfirmedAt = later.Now
+			paid.UpdatedAt = later.Now
+			paid.Version = later.Index
 			row := stock.SKU{Spec: stock.Spec{SKU: "tea", Stock: 5}, Number: 1, Available: 3, Sold: 2, Version: 2}
 			var more []stock.Order
 			tc.wrong(a, &paid, &row, &more)

@@ -42,11 +42,13 @@ func (s *sku) enforce(at stock.Position, limits stock.AutoFreeze) {
 			units += n
 		}
 	}
-	orders, percent := s.history.paid+s.history.abandoned, int64(limits.MaxAbandonedPercent)
+	orders := s.history.paid + s.history.abandoned
+	percent := int64(limits.MaxAbandonedPercent)
 	tooFast := limits.MaxUnitsPerMinute > 0 && units > int64(limits.MaxUnitsPerMinute)
 	tooFewPaid := percent > 0 && orders >= int64(limits.MinOrders) && s.history.abandoned > orders*percent/100
 	if tooFast || tooFewPaid {
-		s.row.Frozen, s.history = true, history{}
+		s.row.Frozen = true
+		s.history = history{}
 		s.touch(at)
 	}
 }
@@ -63,7 +65,8 @@ func RandomAutoFreezes(seed uint64, n int) []Step {
 func (g *generator) autoFreeze() stock.AutoFreeze {
 	limits := stock.AutoFreeze{MaxUnitsPerMinute: oneOf[int32](g, 0, 0, 1, 2, 4, 8)}
 	if g.roll(3) != 0 {
-		limits.MinOrders, limits.MaxAbandonedPercent = oneOf[int32](g, 1, 2, 3), oneOf[int32](g, 50, 1, 66, 99)
+		limits.MinOrders = oneOf[int32](g, 1, 2, 3)
+		limits.MaxAbandonedPercent = oneOf[int32](g, 50, 1, 66, 99)
 	}
 	return limits
 }

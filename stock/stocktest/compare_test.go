@@ -76,7 +76,7 @@ func TestCompareNoticesEveryField(t *testing.T) {
 	} {
 		n := eachField(t, v, func(name string) {
 			for _, d := range []string{stocktest.Compare(want, got), stocktest.Compare(got, want)} {
-				if !strings.HasPrefix(d, part) || part != "Order." && !strings.HasPrefix(d, part+name+":") {
+				if !strings.HasPrefix(d, part) || (part != "Order." && !strings.HasPrefix(d, part+name+":")) {
 					t.Errorf("%s%s changed: %q", part, name, d)
 				}
 			}

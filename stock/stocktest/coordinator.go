@@ -97,7 +97,9 @@ func (o *Oracle) beginPlace(s *sku, at stock.Position, c *ledger.BeginPlace) sto
 		}
 		order := stock.Order{SKU: c.SKU, User: c.User, Caller: c.Caller, Key: c.Key, ClientRef: c.ClientRef, Mode: stock.ModeHold}
 		r := s.add(o.issuer, order, false)
-		r.placing, r.lines, d.order = true, c.Lines, r.order.ID
+		r.placing = true
+		r.lines = c.Lines
+		d.order = r.order.ID
 		return s.begin(r, at, &transaction{Plan: c.Plan}, d)
 	})
 }
@@ -227,7 +229,8 @@ func (r *row) shortenedBy(p *ledger.Plan, now stock.Time) stock.Time {
 
 func (s *sku) begin(r *row, at stock.Position, t *transaction, d demand) stock.Outcome {
 	r.seq++
-	r.open, r.until = t, at.Now+5000
+	r.open = t
+	r.until = at.Now + 5000
 	s.reserve(at, d, r.seq, r.until)
 	if out := r.join(); out.Transaction.Voters != nil {
 		return out
@@ -276,7 +279,8 @@ func (s *sku) decide(at stock.Position, c *ledger.Decide) stock.Outcome {
 }
 
 func (s *sku) commit(r *row, at stock.Position) stock.Outcome {
-	t, order := r.open, &r.order
+	t := r.open
+	order := &r.order
 	own := partOf(t.Parts, s.address())
 	link := stock.Link{Cart: order.Link().Cart, Rows: 1 + len(r.participants(t.Parts)), Pool: own.Pool, Revision: order.Link().Revision + 1}
 	if link.Rows > 1 {
@@ -286,8 +290,10 @@ func (s *sku) commit(r *row, at stock.Position) stock.Outcome {
 	r.noteFormer(r.parts(), t.Parts)
 	if r.placing {
 		link.Revision = 1
-		order.State, order.CreatedAt = stock.StateHeld, at.Now
-		order.ExpiresAt, r.latest = at.Now.Add(t.HoldTTLMS), at.Now.Add(t.MaxHoldMS)
+		order.State = stock.StateHeld
+		order.CreatedAt = at.Now
+		order.ExpiresAt = at.Now.Add(t.HoldTTLMS)
+		r.latest = at.Now.Add(t.MaxHoldMS)
 	} else {
 		order.ExpiresAt = max(r.shortenedBy(&t.Plan, at.Now), t.expiresAt)
 		if t.MaxHoldMS > 0 {
@@ -301,7 +307,9 @@ func (s *sku) commit(r *row, at stock.Position) stock.Outcome {
 	if r.placing {
 		r.first = r.order
 	}
-	r.placing, r.open, r.lastChange = false, nil, t.change
+	r.placing = false
+	r.open = nil
+	r.lastChange = t.change
 	s.addDecision(r, at)
 	return r.outcome()
 }
@@ -368,7 +376,9 @@ func (r *row) status() (s stock.Status) {
 			CreatedAt: o.CreatedAt, ExpiresAt: o.ExpiresAt, ConfirmedAt: o.ConfirmedAt, EndedAt: max(o.CancelledAt, o.ExpiredAt, o.ReturnedAt),
 		}
 	}
-	s.Order, s.Seq, s.Until = r.order.ID, r.seq, r.until
+	s.Order = r.order.ID
+	s.Seq = r.seq
+	s.Until = r.until
 	return s
 }
 
@@ -380,7 +390,8 @@ func (s *sku) finish(at stock.Position, c *ledger.Done) stock.Outcome {
 	case r.placing:
 		s.evict(r)
 	default:
-		r.since, r.former = 0, nil
+		r.since = 0
+		r.former = nil
 	}
 	return stock.Outcome{Code: stock.OK}
 }

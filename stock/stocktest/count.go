@@ -37,7 +37,8 @@ func (o *Oracle) upsertNew(at stock.Position, c *ledger.Upsert) stock.Outcome {
 	o.create(at, &ledger.Create{Meta: c.Meta, Spec: spec, Seed: c.Seed})
 	s, _ := o.find(c.SKU)
 	if c.Count != nil {
-		s.lastCount, s.row.CountedAt = *c.Count, max(at.Now, c.Count.At)
+		s.lastCount = *c.Count
+		s.row.CountedAt = max(at.Now, c.Count.At)
 	}
 	out := stock.Outcome{Code: stock.OK, Result: stock.Created}
 	s.done[scopeOf(&c.Meta)] = remember(out, c.Deadline)
@@ -69,7 +70,8 @@ func (o *Oracle) upsertExisting(s *sku, at stock.Position, c *ledger.Upsert) sto
 	}
 	changed := s.row.Available != before.Available || s.row.Shortfall != before.Shortfall
 	if spec.Effective() != before.Spec.Effective() {
-		changed, spec.Stock = true, s.row.Stock
+		changed = true
+		spec.Stock = s.row.Stock
 		s.switchFeatures(at, &spec)
 		s.row.Spec = spec
 	}
@@ -98,10 +100,13 @@ func (s *sku) count(at stock.Position, c ledger.Count) stock.Outcome {
 	case -left > stock.MaxStock, left+s.row.Held+s.row.Sold > stock.MaxStock:
 		return overflow("on_hand")
 	}
-	s.lastCount, s.row.CountedAt = c, c.At
-	s.row.Available, s.row.Shortfall = left, 0
+	s.lastCount = c
+	s.row.CountedAt = c.At
+	s.row.Available = left
+	s.row.Shortfall = 0
 	if left < 0 {
-		s.row.Available, s.row.Shortfall = 0, -left
+		s.row.Available = 0
+		s.row.Shortfall = -left
 	}
 	s.row.Stock = s.row.Available + s.row.Held + s.row.Sold
 	return stock.Outcome{}

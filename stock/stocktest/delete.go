@@ -77,8 +77,13 @@ func (o *Oracle) delete(s *sku, at stock.Position, c *ledger.Delete) stock.Outco
 		case s.hadOrders && !s.row.Frozen && !s.ended(at.Now):
 			return refuseWith(stock.SKUInUse, stock.Detail{Reason: "selling"})
 		}
-		s.row.Hot, s.row.Queue, s.row.ClosesAt, s.row.LatePaymentMS = false, false, 0, 0
-		s.row.DeletedAt, s.deletion, s.queue = at.Now, *c, nil
+		s.row.Hot = false
+		s.row.Queue = false
+		s.row.ClosesAt = 0
+		s.row.LatePaymentMS = 0
+		s.row.DeletedAt = at.Now
+		s.deletion = *c
+		s.queue = nil
 		if c.Purge {
 			s.maybeSold = s.last
 		}

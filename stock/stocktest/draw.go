@@ -45,7 +45,8 @@ func (g *generator) settings() stock.Settings {
 		EvictBatch:    oneOf[int64](g, 16384, 16384, 1, 2),
 	}
 	if g.carts {
-		s.RetentionMS, s.MaxOpenOrders = oneOf(g, s.RetentionMS, 6000), oneOf(g, s.MaxOpenOrders, 1000)
+		s.RetentionMS = oneOf(g, s.RetentionMS, 6000)
+		s.MaxOpenOrders = oneOf(g, s.MaxOpenOrders, 1000)
 	}
 	s.SoldRetentionMS = 1 // sold orders leave memory with the others
 	if g.payments {
@@ -277,7 +278,8 @@ func (g *generator) create() ledger.Command {
 	case 3:
 		spec.Stock++
 	case 4:
-		spec.HoldTTLMS, spec.Hot = 77, !spec.Hot
+		spec.HoldTTLMS = 77
+		spec.Hot = !spec.Hot
 		if spec.MaxHoldMS != 0 { // stays valid, because a copy may arrive after the SKU is deleted
 			spec.MaxHoldMS = max(spec.MaxHoldMS, spec.HoldTTLMS)
 		}
@@ -362,7 +364,8 @@ func (g *generator) update() ledger.Command {
 	case 4:
 		p.ClosesAt = new(oneOf(g, 0, 0, 0, g.at.Now+30, g.at.Now, g.at.Now-10))
 	case 5:
-		p.OpensAt, p.ClosesAt = new(g.opening()), new(oneOf(g, 0, 0, g.at.Now+stock.Time(g.roll(40))))
+		p.OpensAt = new(g.opening())
+		p.ClosesAt = new(oneOf(g, 0, 0, g.at.Now+stock.Time(g.roll(40))))
 	}
 	return c
 }

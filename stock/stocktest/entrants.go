@@ -28,16 +28,21 @@ func (g *generator) suitEntries(spec *stock.Spec) {
 	}
 	start := max(g.at.Now, spec.OpensAt)
 	spec.LatePaymentMS = min(oneOf[int64](g, 60, 0), g.oracle.settings.RetentionMS)
-	spec.Mode, spec.Queue = stock.ModeHold, false
-	spec.HoldTTLMS, spec.MaxHoldMS = oneOf[int64](g, 20, 8, 60), oneOf[int64](g, 0, 100)
-	spec.Stock, spec.MaxQty = int64(g.roll(7)), oneOf[int64](g, 20, 20, 5, 2)
+	spec.Mode = stock.ModeHold
+	spec.Queue = false
+	spec.HoldTTLMS = oneOf[int64](g, 20, 8, 60)
+	spec.MaxHoldMS = oneOf[int64](g, 0, 100)
+	spec.Stock = int64(g.roll(7))
+	spec.MaxQty = oneOf[int64](g, 20, 20, 5, 2)
 	spec.LimitPerUser = oneOf[int64](g, 40, 40, 5, 2)
 	spec.MaxUnpaid = oneOf[int32](g, 0, 0, 0, 2, 1)
 	spec.ClosesAt = start + oneOf[stock.Time](g, 400, 150, 2000, 80)
 	spec.DeleteAfterMS = oneOf[int64](g, 0, 1000)
 	if g.carts { // Lines need SKUs without ranks and waves, and more time.
 		spec.ClosesAt = start + oneOf[stock.Time](g, 30_000, 6000)
-		spec.Stock, spec.HoldTTLMS, spec.MaxHoldMS = spec.Stock+3, oneOf[int64](g, 20_000, 300), 0
+		spec.Stock += 3
+		spec.HoldTTLMS = oneOf[int64](g, 20_000, 300)
+		spec.MaxHoldMS = 0
 		if g.roll(6) != 5 {
 			return
 		}
@@ -68,7 +73,8 @@ func (g *generator) waves() stock.Waves {
 	for _, name := range []string{"near", "far", "all"}[:1+g.roll(3)] {
 		w := stock.Wave{Name: name, Cap: oneOf[int64](g, 0, 2, 3, 1), Incentive: oneOf[int64](g, 0, 100, stock.MaxIncentive)}
 		if after := int64(len(waves)) * oneOf[int64](g, 15, 0, 60); g.roll(2) == 0 {
-			w.Relative, w.AfterMS = true, after
+			w.Relative = true
+			w.AfterMS = after
 		} else {
 			w.OpensAt = g.at.Now.Add(after)
 		}
@@ -227,7 +233,8 @@ func (g *generator) timePatch(s *sku) (p stock.Patch) {
 	case 5:
 		p.LimitPerUser = new(oneOf[int64](g, 1, 0, 40))
 	case 6:
-		p.DrawAt, p.WindowMS = new(s.row.DrawsAt), new(s.row.WindowMS)
+		p.DrawAt = new(s.row.DrawsAt)
+		p.WindowMS = new(s.row.WindowMS)
 	default:
 		p.HoldTTLMS = new(oneOf[int64](g, 20, 5))
 	}

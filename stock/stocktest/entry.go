@@ -101,7 +101,10 @@ func (s *sku) best(units int64) *row {
 
 // keptForEntries reports whether no other order may take stock.
 func (s *sku) keptForEntries() bool {
-	return s.ranked() && !s.draw.decided() || s.best(s.row.Available+s.row.Held) != nil
+	if s.ranked() && !s.draw.decided() {
+		return true
+	}
+	return s.best(s.row.Available+s.row.Held) != nil
 }
 
 // lacksStock returns the refusal of an order that cannot take its units now, or zero.
@@ -124,7 +127,8 @@ func forStock(code stock.Code) bool {
 
 // checkOptions checks the score, the wave and the waitlist of an order.
 func (s *sku) checkOptions(now stock.Time, d demand) stock.Outcome {
-	spec, wave := &s.row.Spec, s.wave(d.Wave)
+	spec := &s.row.Spec
+	wave := s.wave(d.Wave)
 	switch {
 	case hasRanksOrWaves(spec) && (!d.single || d.Line):
 		return checkLine(d)
@@ -176,7 +180,8 @@ func notInCart() stock.Outcome {
 
 // entryOf returns what a new order records of its options, or nil.
 func (s *sku) entryOf(c *ledger.Place, enters bool) *stock.Entry {
-	o, scored := optionsOf(c), s.row.Allocation == stock.AllocationScore
+	o := optionsOf(c)
+	scored := s.row.Allocation == stock.AllocationScore
 	if !enters && !scored && o.Wave == "" {
 		return nil
 	}
@@ -185,7 +190,8 @@ func (s *sku) entryOf(c *ledger.Place, enters bool) *stock.Entry {
 
 func (s *sku) enter(issuer stock.Issuer, at stock.Position, c *ledger.Place) stock.Outcome {
 	order := s.orderOf(at, c)
-	order.State, order.Entry = stock.StateEntered, s.entryOf(c, true)
+	order.State = stock.StateEntered
+	order.Entry = s.entryOf(c, true)
 	r := s.add(issuer, order, false)
 	if s.entering(at.Now) {
 		s.draw.entrants = append(s.draw.entrants, r)
@@ -202,7 +208,8 @@ func (s *sku) win(r *row, at stock.Position) {
 	s.row.Held += r.order.Qty
 	s.noteTaken(at, r.order.Qty)
 	s.touch(at)
-	r.order.State, r.order.ExpiresAt = stock.StateHeld, at.Now.Add(s.row.HoldTTLMS)
+	r.order.State = stock.StateHeld
+	r.order.ExpiresAt = at.Now.Add(s.row.HoldTTLMS)
 	r.changeEntry(func(e *stock.Entry) { e.WonAt = at.Now })
 	r.touch(at)
 }
@@ -222,7 +229,8 @@ func (s *sku) winner(now stock.Time) *row {
 	if s.ended(now) {
 		r = s.best(s.row.Available)
 	}
-	if r == nil || r.order.Qty > s.row.Available || s.row.Frozen || s.ranked() && !s.draw.decided() {
+	awaitsDraw := s.ranked() && !s.draw.decided()
+	if r == nil || r.order.Qty > s.row.Available || s.row.Frozen || awaitsDraw {
 		return nil
 	}
 	return r

@@ -44,7 +44,8 @@ func (g *generator) send(c ledger.Command) {
 	if g.roll(30) == 29 {
 		c.Head().Deadline = g.deadline()
 	}
-	g.inFlight, g.sent = append(g.inFlight, c), append(g.sent, c)
+	g.inFlight = append(g.inFlight, c)
+	g.sent = append(g.sent, c)
 }
 
 // react sends the steps that follow an outcome.
@@ -180,7 +181,9 @@ func (g *generator) contend() ledger.Command {
 				return &ledger.Pay{Meta: g.nodeMeta(), Order: r.order.ID, PaymentID: g.numbered("p", len(g.steps))}
 			}
 		}
-		c.SKU, c.Qty, c.Ticket = s.row.SKU, oneOf(g, 1, s.row.Available+1), g.ticket(s.row.SKU)
+		c.SKU = s.row.SKU
+		c.Qty = oneOf(g, 1, s.row.Available+1)
+		c.Ticket = g.ticket(s.row.SKU)
 	}
 	return c
 }
@@ -242,7 +245,7 @@ func (g *generator) beginChange() ledger.Command {
 			wanted[p.SKU] = ledger.Line{SKU: p.SKU, Qty: max(1, min(p.Qty, 9)+oneOf[int64](g, 0, 1, -1)), Optional: g.roll(5) == 4}
 		}
 	}
-	if line := g.line(); len(wanted) == 0 || g.roll(2) == 1 && !slices.Contains(g.pools(), o.SKU) {
+	if line := g.line(); len(wanted) == 0 || (g.roll(2) == 1 && !slices.Contains(g.pools(), o.SKU)) {
 		wanted[line.SKU] = line
 	}
 	lines := g.pricedLines(wanted)
@@ -256,14 +259,16 @@ func (g *generator) beginChange() ledger.Command {
 	case 13, 12:
 		c.ExpiresAt = o.ExpiresAt + oneOf[stock.Time](g, 5, 20_000, -1)
 	}
-	c.Caller, c.Key = o.Caller, fmt.Sprint(c.Order, c.Revision, lines, c.ExpiresAt)
+	c.Caller = o.Caller
+	c.Key = fmt.Sprint(c.Order, c.Revision, lines, c.ExpiresAt)
 	return g.sendBegin(c)
 }
 
 // plan is step 1 for an order, which has no ID if it is new. Some plans skip the checks, as if the
 // SKUs had changed since.
 func (g *generator) plan(o *stock.Order, lines []ledger.Line) ledger.Plan {
-	p, checked := ledger.Plan{Ticket: g.ticket(o.SKU)}, g.roll(4) != 3
+	p := ledger.Plan{Ticket: g.ticket(o.SKU)}
+	checked := g.roll(4) != 3
 	parts := map[string]stock.Part{}
 	for _, line := range lines {
 		row := g.oracle.Counters(line.SKU)
@@ -274,7 +279,8 @@ func (g *generator) plan(o *stock.Order, lines []ledger.Line) ledger.Plan {
 		case !line.Optional:
 			return ledger.Plan{Refusal: no}
 		default:
-			p.Dropped, line.Qty = append(p.Dropped, stock.DroppedLine{SKU: line.SKU, Code: no.Code}), has
+			p.Dropped = append(p.Dropped, stock.DroppedLine{SKU: line.SKU, Code: no.Code})
+			line.Qty = has
 		}
 		if line.Qty == 0 {
 			continue
@@ -286,9 +292,12 @@ func (g *generator) plan(o *stock.Order, lines []ledger.Line) ledger.Plan {
 		own := parts[line.SKU]
 		own.Amount = line.Amount
 		parts[line.SKU] = own
-		p.Optional = p.Optional || line.Optional && line.SKU == o.SKU
+		if line.Optional && line.SKU == o.SKU {
+			p.Optional = true
+		}
 		if has == 0 {
-			p.HoldTTLMS, p.MaxHoldMS = min(cmp.Or(p.HoldTTLMS, math.MaxInt64), row.HoldTTLMS), min(cmp.Or(p.MaxHoldMS, math.MaxInt64), row.MaxHold())
+			p.HoldTTLMS = min(cmp.Or(p.HoldTTLMS, math.MaxInt64), row.HoldTTLMS)
+			p.MaxHoldMS = min(cmp.Or(p.MaxHoldMS, math.MaxInt64), row.MaxHold())
 		}
 	}
 	names := slices.Sorted(maps.Keys(parts))
@@ -321,7 +330,8 @@ func (g *generator) checkLine(o *stock.Order, line ledger.Line, has int64, parts
 // settleCart draws a payment, a cancellation or an extension of an unpaid order.
 func (g *generator) settleCart() ledger.Command {
 	o := g.oracle.Read(&ledger.GetOrder{Order: oneOf(g, g.orders(heldOrder)...)}).Order
-	payment, revision := g.numbered("p", g.roll(3)), oneOf(g, o.Link().Revision, 0, 1, 2)
+	payment := g.numbered("p", g.roll(3))
+	revision := oneOf(g, o.Link().Revision, 0, 1, 2)
 	switch g.roll(6) {
 	case 0, 1:
 		return &ledger.Pay{Meta: g.nodeMeta(), Order: o.ID, PaymentID: payment, Revision: revision}
@@ -347,8 +357,11 @@ func (g *generator) suitCarts(spec *stock.Spec) {
 	if g.roll(12) == 11 {
 		return
 	}
-	spec.Mode, spec.Stock, spec.OpensAt = stock.ModeHold, oneOf[int64](g, 8, 3, 5, 20), 0
-	spec.MaxQty, spec.LimitPerUser = oneOf[int64](g, 9, 9, 2), oneOf[int64](g, 0, 0, 4, 7)
+	spec.Mode = stock.ModeHold
+	spec.Stock = oneOf[int64](g, 8, 3, 5, 20)
+	spec.OpensAt = 0
+	spec.MaxQty = oneOf[int64](g, 9, 9, 2)
+	spec.LimitPerUser = oneOf[int64](g, 0, 0, 4, 7)
 	spec.HoldTTLMS = oneOf[int64](g, 20_000, 20_000, 7000, 300, 40)
 	spec.MaxHoldMS = spec.HoldTTLMS * oneOf[int64](g, 2, 0, 500)
 	spec.MaxUnpaid = oneOf[int32](g, 0, 0, 0, 2, 1)
@@ -359,6 +372,7 @@ func (g *generator) suitCarts(spec *stock.Spec) {
 	if slices.Contains(g.pools(), spec.SKU) {
 		spec.Stock *= 2
 	} else if pools := oneOf(g, nil, nil, g.pools()[:1], g.pools()); pools != nil {
-		spec.Pools, spec.LatePaymentMS = stock.PoolsOf(pools...), 0
+		spec.Pools = stock.PoolsOf(pools...)
+		spec.LatePaymentMS = 0
 	}
 }

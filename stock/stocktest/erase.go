@@ -40,7 +40,9 @@ func (s *sku) erase(user, alias string) {
 		if r.fence || r.buyer != user {
 			continue
 		}
-		r.buyer, r.first.User, r.order.User = alias, "", ""
+		r.buyer = alias
+		r.first.User = ""
+		r.order.User = ""
 		for i := range r.returns {
 			r.returns[i].order.User = ""
 		}

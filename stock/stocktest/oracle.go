@@ -65,7 +65,8 @@ func (m remembered) replay() stock.Outcome { return cloneOutcome(m.outcome) }
 
 // cloneOutcome returns a deep copy.
 func cloneOutcome(outcome stock.Outcome) stock.Outcome {
-	outcome.Order, outcome.SKU = clonePointer(outcome.Order), clonePointer(outcome.SKU)
+	outcome.Order = clonePointer(outcome.Order)
+	outcome.SKU = clonePointer(outcome.SKU)
 	outcome.Detail = clonePointer(outcome.Detail)
 	if outcome.Detail != nil {
 		outcome.Detail.Differs = slices.Clone(outcome.Detail.Differs)
@@ -100,7 +101,10 @@ func (o *Oracle) apply(at stock.Position, c ledger.Command) (stock.Outcome, bool
 	o.now = at.Now
 	switch c := c.(type) {
 	case *ledger.Init:
-		o.epoch, o.issuer, o.settings, o.owned = c.Epoch, c.Issuer, c.Settings, c.Partitions
+		o.epoch = c.Epoch
+		o.issuer = c.Issuer
+		o.settings = c.Settings
+		o.owned = c.Partitions
 	case *ledger.FlushSpan:
 		o.mark(at, c)
 		o.dropErasures(c.Index)
@@ -248,7 +252,8 @@ func (o *Oracle) unlessRefused(s *sku, at stock.Position, c ledger.Command, run 
 		return seen.replay()
 	}
 	out := run()
-	if m.Retry && (out.Code.Refused() || out.Code == stock.Overloaded && c.Kind() == ledger.KindPlace) {
+	shedPlacement := out.Code == stock.Overloaded && c.Kind() == ledger.KindPlace
+	if m.Retry && (out.Code.Refused() || shedPlacement) {
 		s.refused[key] = remember(out, m.Deadline)
 	}
 	return out
@@ -432,7 +437,8 @@ func comparePointers[T any](name string, want, got *T) string {
 func firstField(name string, want, got reflect.Value) string {
 	for i := range want.NumField() {
 		field := want.Type().Field(i)
-		a, b := want.Field(i), got.Field(i)
+		a := want.Field(i)
+		b := got.Field(i)
 		switch {
 		case reflect.DeepEqual(a.Interface(), b.Interface()), a.Kind() == reflect.Slice && a.Len()+b.Len() == 0:
 			continue

@@ -21,8 +21,10 @@ func (o *Oracle) place(s *sku, at stock.Position, c *ledger.Place) stock.Outcome
 		if options := optionsOf(c); s.row.Pools != "" && options == (ledger.PlaceOptions{Line: options.Line}) {
 			return refuse(stock.HasPools)
 		}
-		d := demand{caller: c.Caller, buyer: c.User, qty: c.Qty, units: c.Qty, holdTTLMS: c.HoldTTLMS, ticket: c.Ticket}
-		d.PlaceOptions, d.single = optionsOf(c), true
+		d := demand{
+			caller: c.Caller, buyer: c.User, qty: c.Qty, units: c.Qty, holdTTLMS: c.HoldTTLMS, ticket: c.Ticket,
+			PlaceOptions: optionsOf(c), single: true,
+		}
 		switch no := o.refusal(s, at, d); {
 		case no.Code == 0 && s.entering(at.Now), forStock(no.Code) && d.Waitlist:
 			return s.enter(o.issuer, at, c)
@@ -80,7 +82,9 @@ func (o *Oracle) refusal(s *sku, at stock.Position, d demand) stock.Outcome {
 }
 
 func (s *sku) checkSale(now stock.Time, d demand) stock.Outcome {
-	spec, ticket, options := &s.row.Spec, s.checkTicket(d.ticket), s.checkOptions(now, d)
+	spec := &s.row.Spec
+	ticket := s.checkTicket(d.ticket)
+	options := s.checkOptions(now, d)
 	switch {
 	case s.row.Frozen || s.row.Broken:
 		return refuse(stock.Frozen)
@@ -104,7 +108,9 @@ func (s *sku) checkSale(now stock.Time, d demand) stock.Outcome {
 
 // blocked runs the checks that releasing a due order can change.
 func (o *Oracle) blocked(s *sku, now stock.Time, d demand) stock.Outcome {
-	limit, used, short := s.row.LimitPerUser, s.used(d.buyer), s.lacksStock(d.Wave, d.units)
+	limit := s.row.LimitPerUser
+	used := s.used(d.buyer)
+	short := s.lacksStock(d.Wave, d.units)
 	switch {
 	case !d.rise && s.queue != nil && int(d.ticket.Cohort) < s.queue.gaveBack[d.buyer]:
 		return refuse(stock.TicketUsed)
@@ -157,19 +163,22 @@ func (s *sku) accept(issuer stock.Issuer, at stock.Position, c *ledger.Place) st
 	expires := at.Now.Add(cmp.Or(c.HoldTTLMS, s.row.HoldTTLMS))
 	switch order.Mode {
 	case stock.ModeHold:
-		order.State, order.ExpiresAt = stock.StateHeld, expires
+		order.State = stock.StateHeld
+		order.ExpiresAt = expires
 		s.row.Available -= c.Qty
 		s.noteTaken(at, c.Qty)
 		s.row.Held += c.Qty
 		s.touch(at)
 	case stock.ModeOnOrder:
-		order.State, order.ConfirmedAt = stock.StateConfirmed, at.Now
+		order.State = stock.StateConfirmed
+		order.ConfirmedAt = at.Now
 		s.row.Available -= c.Qty
 		s.noteTaken(at, c.Qty)
 		s.addSold(c.Qty)
 		s.touch(at)
 	case stock.ModeOnPayment:
-		order.State, order.ExpiresAt = stock.StateOpen, expires
+		order.State = stock.StateOpen
+		order.ExpiresAt = expires
 	}
 	return s.add(issuer, order, false).outcome()
 }
@@ -259,7 +268,9 @@ func (s *sku) sell(r *row, at stock.Position, payment string) stock.Outcome {
 	s.addDecision(r, at)
 	s.addSold(r.order.Qty)
 	s.touch(at)
-	r.order.State, r.order.PaymentID, r.order.ConfirmedAt = stock.StateConfirmed, payment, at.Now
+	r.order.State = stock.StateConfirmed
+	r.order.PaymentID = payment
+	r.order.ConfirmedAt = at.Now
 	r.touch(at)
 	return r.outcome()
 }
@@ -294,7 +305,8 @@ func (s *sku) markCancelled(r *row, at stock.Position, when stock.Time) {
 		s.row.Entries--
 		s.touch(at)
 	}
-	r.order.State, r.order.CancelledAt = stock.StateCancelled, when
+	r.order.State = stock.StateCancelled
+	r.order.CancelledAt = when
 	r.touch(at)
 }
 
@@ -317,7 +329,8 @@ func (s *sku) applyReturn(r *row, at stock.Position, c *ledger.Return) stock.Out
 	case c.Qty > left, left == 0:
 		return invalidState(r, left)
 	}
-	before, after := partOf(r.parts(), s.address()), partOf(parts, s.address())
+	before := partOf(r.parts(), s.address())
+	after := partOf(parts, s.address())
 	refund := refundAmount(r.parts(), parts)
 	whole := !slices.ContainsFunc(parts, func(p stock.Part) bool { return p.Returned < p.Qty })
 	if cart := r.order.Cart; cart != nil {
@@ -350,7 +363,8 @@ func refundAmount(before, after []stock.Part) (sum stock.Amount) {
 func afterReturn(before []stock.Part, c *ledger.Return) (after []stock.Part, lines int, left int64) {
 	after = slices.Clone(before)
 	for i, line := range before {
-		if line.Pool || c.SKU != "" && c.SKU != line.SKU {
+		otherSKU := c.SKU != "" && c.SKU != line.SKU
+		if line.Pool || otherSKU {
 			continue
 		}
 		lines++
@@ -375,7 +389,8 @@ func (s *sku) takeBack(r *row, at stock.Position, units, discarded int64, whole 
 	s.giveBack(r, units)
 	r.order.ReturnedQty += units
 	if whole {
-		r.order.State, r.order.ReturnedAt = stock.StateReturned, at.Now
+		r.order.State = stock.StateReturned
+		r.order.ReturnedAt = at.Now
 	}
 	r.touch(at)
 }

@@ -92,7 +92,9 @@ func TestOnOrderRecordsItsPayment(t *testing.T) {
 
 func TestConfirmOpenTakesStock(t *testing.T) {
 	g := newFixture(t, tea(stock.ModeOnPayment, 3))
-	a, b, c := g.buy("a", "u", 2), g.buy("b", "u", 2), g.buy("c", "u", 1)
+	a := g.buy("a", "u", 2)
+	b := g.buy("b", "u", 2)
+	c := g.buy("c", "u", 1)
 	g.units(3, 0, 0)
 	g.freeze(true)
 	g.refused(g.confirm(a, "p"), stock.Frozen, stock.Detail{})

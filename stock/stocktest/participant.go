@@ -62,7 +62,10 @@ func (s *sku) votes() (n int64) {
 // rowOf returns the order itself, or else the SKU's newest row for it, or else an empty row.
 func (s *sku) rowOf(id stock.OrderID) *row {
 	for _, r := range slices.Backward(s.rows) {
-		if r.order.ID == id || r.participant && r.order.Cart.Cart == id {
+		if r.order.ID == id {
+			return r
+		}
+		if r.participant && r.order.Cart.Cart == id {
 			return r
 		}
 	}
@@ -78,7 +81,8 @@ func (r *row) units() int64 {
 }
 
 func (s *sku) demandOf(caller string, a ledger.Ask) demand {
-	r, v := s.rowOf(a.Order), s.recordOf(a.Order)
+	r := s.rowOf(a.Order)
+	v := s.recordOf(a.Order)
 	has := r.units() + v.units
 	d := demand{order: a.Order, caller: caller, buyer: a.User, qty: a.Qty, units: max(0, a.Qty-has), ticket: a.Ticket, rise: has > 0, pool: a.Pool}
 	if v.voted {
@@ -105,7 +109,9 @@ func (o *Oracle) Check(now stock.Time, q *ledger.Check) stock.Outcome {
 	if d.units == 0 {
 		return stock.Outcome{Code: stock.OK}
 	}
-	switch no, next := o.blocked(s, now, d), s.earliest(); {
+	no = o.blocked(s, now, d)
+	next := s.earliest()
+	switch {
 	case no.Code == 0:
 		return stock.Outcome{Code: stock.OK}
 	case next != nil && next.deadline() <= now, o.waits(s, now, d):
@@ -123,7 +129,8 @@ func (s *sku) withoutPrepared(now stock.Time, order stock.OrderID) *sku {
 	for i := range other.records {
 		if v := &other.records[i]; v.order != order && now-v.at < 1000 {
 			other.unhold(stock.Position{}, v.units)
-			v.units, v.unpaid = 0, false
+			v.units = 0
+			v.unpaid = false
 		}
 	}
 	return &other
@@ -135,7 +142,8 @@ func (o *Oracle) waits(s *sku, now stock.Time, d demand) bool {
 }
 
 func (o *Oracle) prepare(s *sku, at stock.Position, c *ledger.Prepare) stock.Outcome {
-	d, seq := s.demandOf(c.Caller, c.Ask), max(s.rowOf(c.Order).seq, s.recordOf(c.Order).seq)
+	d := s.demandOf(c.Caller, c.Ask)
+	seq := max(s.rowOf(c.Order).seq, s.recordOf(c.Order).seq)
 	switch {
 	case s.deleted() || c.To != s.address():
 		return refuse(stock.SKUNotFound)
@@ -163,7 +171,7 @@ func (s *sku) reserve(at stock.Position, d demand, seq uint64, until stock.Time)
 	s.hadOrders = true
 	s.records = append(s.records, record{
 		order: d.order, seq: seq, until: until, at: at.Now, voted: true, caller: d.caller, buyer: d.buyer,
-		units: v.units + d.units, unpaid: v.unpaid || d.units > 0 && !d.rise,
+		units: v.units + d.units, unpaid: v.unpaid || (d.units > 0 && !d.rise),
 	})
 	if s.row.Mode == stock.ModeHold && d.units > 0 {
 		s.row.Available -= d.units
@@ -184,7 +192,8 @@ func (s *sku) unhold(at stock.Position, units int64) {
 
 // follow applies a Resolve.
 func (o *Oracle) follow(s *sku, at stock.Position, c *ledger.Resolve) stock.Outcome {
-	r, v := s.rowOf(c.Order), s.recordOf(c.Order)
+	r := s.rowOf(c.Order)
+	v := s.recordOf(c.Order)
 	switch {
 	case c.Part.Address != s.address():
 		return refuse(stock.OrderNotFound)
@@ -202,14 +211,16 @@ func (o *Oracle) follow(s *sku, at stock.Position, c *ledger.Resolve) stock.Outc
 }
 
 func (o *Oracle) applyStatus(s *sku, at stock.Position, c *ledger.Resolve) {
-	r, v := s.rowOf(c.Order), s.takeRecord(c.Order)
+	r := s.rowOf(c.Order)
+	v := s.takeRecord(c.Order)
 	s.unhold(at, v.units-max(0, c.Part.Qty-r.units()))
 	if c.Part.Qty > 0 && r.units() == 0 {
 		r = s.add(o.issuer, stock.Order{
 			SKU: s.row.SKU, User: v.buyer, Caller: v.caller, ClientRef: c.ClientRef, State: stock.StateHeld, Mode: stock.ModeHold,
 			CreatedAt: min(max(c.CreatedAt, s.row.CreatedAt), at.Now), Version: at.Index,
 		}, false)
-		r.participant, r.keyless = true, true
+		r.participant = true
+		r.keyless = true
 		if strings.HasPrefix(v.buyer, erasedPrefix) {
 			r.order.User = ""
 		}
@@ -229,7 +240,8 @@ func (s *sku) keepSeq(now stock.Time, id stock.OrderID, seq uint64, until stock.
 }
 
 func (s *sku) followOrder(r *row, at stock.Position, c *ledger.Resolve) {
-	r.seq, r.until = c.Seq, c.Until
+	r.seq = c.Seq
+	r.until = c.Until
 	r.touch(at)
 	link := stock.Link{Cart: c.Order, Rows: c.Rows, Pool: c.Part.Pool, Revision: c.Revision}
 	switch {
@@ -237,7 +249,8 @@ func (s *sku) followOrder(r *row, at stock.Position, c *ledger.Resolve) {
 	case c.Part.Qty == 0:
 		s.markCancelled(r, at, at.Now)
 	default:
-		r.order.Cart, r.order.ExpiresAt = &stock.Cart{Link: link}, c.ExpiresAt
+		r.order.Cart = &stock.Cart{Link: link}
+		r.order.ExpiresAt = c.ExpiresAt
 		s.setQty(r, at, c.Part.Qty)
 		r.order.Amount = c.Part.Amount
 	}

@@ -84,11 +84,13 @@ type payment struct {
 func (s *sku) payment(r *row, caller string, id stock.OrderID, paymentID string) payment {
 	blank := refund{Refund: stock.Refund{Order: id, PaymentID: paymentID, Owner: caller}, declined: true}
 	if r != nil {
-		blank.Owner, blank.ownsOrder = r.order.Caller, true
+		blank.Owner = r.order.Caller
+		blank.ownsOrder = true
 	}
 	for _, f := range s.refundsOf(id) {
 		if f.ownsOrder {
-			blank.Owner, blank.ownsOrder = f.Owner, true
+			blank.Owner = f.Owner
+			blank.ownsOrder = true
 		}
 	}
 	owned := slices.DeleteFunc(s.refundsOf(id), func(f *refund) bool { return f.Owner != blank.Owner })
@@ -106,7 +108,9 @@ func (s *sku) decline(p payment, reason stock.RefundReason) *refund {
 // refundDue reports a refund, which is due from now on if it was only declined.
 func refundDue(r *row, f *refund, at stock.Position) stock.Outcome {
 	if f.declined {
-		f.declined, f.DueAt, f.Version = false, at.Now, at.Index
+		f.declined = false
+		f.DueAt = at.Now
+		f.Version = at.Index
 	}
 	out := stock.Outcome{Code: stock.OK, Refund: new(f.Refund)}
 	if r != nil {
@@ -223,7 +227,8 @@ func (s *sku) markRefunded(r *row, p payment, at stock.Position, m *ledger.Meta)
 			return refuse(stock.DeadlineExceeded)
 		}
 		refundDue(nil, f, at)
-		f.RefundedAt, f.Version = at.Now, at.Index
+		f.RefundedAt = at.Now
+		f.Version = at.Index
 	}
 	return refundDue(nil, p.known[0], at)
 }
@@ -266,7 +271,8 @@ func (o *Oracle) evictRefunds(s *sku, now stock.Time, flushed uint64) {
 	slices.SortStableFunc(paid, func(a, b *refund) int { return cmp.Compare(a.RefundedAt, b.RefundedAt) })
 	_, retention := o.retentions(s)
 	for n, f := range paid {
-		if int64(n) >= o.settings.EvictBatch || f.Version > flushed && !s.shadow() || f.RefundedAt.Add(retention) > now {
+		awaitsFlush := f.Version > flushed && !s.shadow()
+		if int64(n) >= o.settings.EvictBatch || awaitsFlush || f.RefundedAt.Add(retention) > now {
 			return
 		}
 		s.refunds = slices.DeleteFunc(s.refunds, func(other *refund) bool { return other == f })
@@ -334,7 +340,8 @@ func (g *generator) aboutRefund() ledger.Command {
 		}
 	}
 	c := &ledger.MarkRefunded{Meta: g.nodeMeta(), Order: f.Order, PaymentID: f.PaymentID}
-	c.Caller, c.Admin = oneOf(g, f.Owner, f.Owner, "partner"), g.roll(3) == 2
+	c.Caller = oneOf(g, f.Owner, f.Owner, "partner")
+	c.Admin = g.roll(3) == 2
 	return c
 }
 
@@ -351,7 +358,9 @@ func (g *generator) amend() ledger.Command {
 		return c
 	}
 	line := o.Parts()[0]
-	line.Qty, line.Returned, line.Discarded = int64(1+g.roll(3)), 0, 0
+	line.Qty = int64(1 + g.roll(3))
+	line.Returned = 0
+	line.Discarded = 0
 	return &ledger.BeginChange{
 		Meta: c.Meta, Order: c.Order, Revision: o.Link().Revision, ExpiresAt: c.ExpiresAt,
 		Plan: ledger.Plan{Contents: stock.Contents{Parts: []stock.Part{line}}},

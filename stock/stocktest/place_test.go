@@ -111,7 +111,9 @@ func TestKnownKeyIsAnsweredFirst(t *testing.T) {
 	again := &ledger.Place{Meta: ledger.Meta{Key: "k", Deadline: t0 - 1}, SKU: "tea", User: "u", Qty: 1}
 	g.replayedOrder(g.do(again), first, stock.StateReturned)
 
-	again.User, again.Qty, again.ClientRef = "v", 2, "x"
+	again.User = "v"
+	again.Qty = 2
+	again.ClientRef = "x"
 	g.refused(g.do(again), stock.IdempotencyKeyReused, stock.Detail{Differs: []string{"user", "qty", "client_ref"}})
 	again.User, again.ClientRef = "u", ""
 	g.refused(g.do(again), stock.IdempotencyKeyReused, stock.Detail{Differs: []string{"qty"}})

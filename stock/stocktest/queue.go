@@ -41,7 +41,8 @@ func (o *Oracle) advanceQueue(at stock.Position, c *ledger.AdvanceQueue) {
 	if s == nil || s.row.Broken || s.queue == nil || s.queue.id != c.Queue {
 		return
 	}
-	q, opened := s.queue, at.Now >= s.row.OpensAt
+	q := s.queue
+	opened := at.Now >= s.row.OpensAt
 	if int(c.Cohort) == len(q.sizes)-1 {
 		q.sizes[c.Cohort] = max(q.sizes[c.Cohort], c.Size)
 		if c.Close && opened {
@@ -121,7 +122,8 @@ func (g *generator) queueCommand() ledger.Command {
 	switch k := g.roll(20); {
 	case k < 11:
 		c := g.place().(*ledger.Place)
-		c.SKU, c.Ticket = name, &stock.Ticket{Queue: id, QueuePosition: g.near(q.serving)}
+		c.SKU = name
+		c.Ticket = &stock.Ticket{Queue: id, QueuePosition: g.near(q.serving)}
 		return c
 	case k < 17:
 		return &ledger.AdvanceQueue{

@@ -84,7 +84,8 @@ func (s *sku) moveDraw(at stock.Position, state stock.DrawState) {
 
 // drawStep returns the draw's next step at a time, or nil.
 func (s *sku) drawStep(at stock.Position) func() {
-	d, drawsAt := &s.draw, s.row.DrawsAt
+	d := &s.draw
+	drawsAt := s.row.DrawsAt
 	moveTo := func(state stock.DrawState) func() { return func() { s.moveDraw(at, state) } }
 	switch {
 	case !s.ranked():
@@ -146,7 +147,8 @@ func (s *sku) publicDraw() *stock.Draw {
 		view.Digest = stock.Hash(d.digest())
 	}
 	if d.state == stock.DrawDrawn {
-		view.Seed, view.PublicValue = d.seed, d.publicValue
+		view.Seed = d.seed
+		view.PublicValue = d.publicValue
 	}
 	return view
 }

@@ -57,7 +57,9 @@ func TestDrawnSequencesKeepThePromises(t *testing.T) {
 }
 
 func TestRandomDependsOnTheSeedAlone(t *testing.T) {
-	a, b, other := stocktest.Random(7, 80), stocktest.Random(7, 80), stocktest.Random(8, 80)
+	a := stocktest.Random(7, 80)
+	b := stocktest.Random(7, 80)
+	other := stocktest.Random(8, 80)
 	if !reflect.DeepEqual(a, b) || reflect.DeepEqual(a, other) || len(a) != 80 {
 		t.Fatal("want 80 steps, the same for the same seed, others for another")
 	}
@@ -154,7 +156,7 @@ func TestSequencesVaryTimeSteps(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		steps := stocktest.Sequence(200).Draw(t, "steps")
 		for i, s := range steps[1:] {
-			if was, p := steps[i].At, s.At; p.Index < was.Index || p.Now < was.Now || p.Index == was.Index && p.Now != was.Now {
+			if was, p := steps[i].At, s.At; p.Index < was.Index || p.Now < was.Now || (p.Index == was.Index && p.Now != was.Now) {
 				t.Fatalf("%+v after %+v", p, was)
 			}
 		}

@@ -58,7 +58,9 @@ func (s *sku) repairOrder(r *row, at stock.Position, c *ledger.Repair) {
 	case r.open != nil:
 		s.abort(r, at)
 	}
-	r.seq, r.since, r.former = c.Seq, 0, nil
+	r.seq = c.Seq
+	r.since = 0
+	r.former = nil
 	if r.placing {
 		s.evict(r)
 	}
@@ -66,7 +68,8 @@ func (s *sku) repairOrder(r *row, at stock.Position, c *ledger.Repair) {
 
 // undoSale leaves returned units where they are.
 func (s *sku) undoSale(r *row, at stock.Position, to stock.State) {
-	order, cart := &r.order, *r.order.Cart
+	order := &r.order
+	cart := *r.order.Cart
 	units := order.Qty - order.ReturnedQty
 	s.row.Sold -= units
 	s.row.Held += units
@@ -75,10 +78,17 @@ func (s *sku) undoSale(r *row, at stock.Position, to stock.State) {
 	}
 	cart.Parts = slices.Clone(cart.Parts)
 	for i := range cart.Parts {
-		cart.Parts[i].Returned, cart.Parts[i].Discarded = 0, 0
+		cart.Parts[i].Returned = 0
+		cart.Parts[i].Discarded = 0
 	}
-	order.State, order.PaymentID, order.ReturnedQty, order.ConfirmedAt, order.ReturnedAt, order.Cart = to, "", 0, 0, 0, &cart
-	r.returns, r.discarded = nil, 0
+	order.State = to
+	order.PaymentID = ""
+	order.ReturnedQty = 0
+	order.ConfirmedAt = 0
+	order.ReturnedAt = 0
+	order.Cart = &cart
+	r.returns = nil
+	r.discarded = 0
 	if to == stock.StateCancelled {
 		order.CancelledAt = at.Now
 		s.unhold(at, units)
@@ -102,7 +112,8 @@ func (g *generator) restore() ledger.Command {
 		return g.beginPlace()
 	}
 	r := oneOf(g, carts...)
-	status, parts := r.status(), r.participants(r.parts())
+	status := r.status()
+	parts := r.participants(r.parts())
 	for _, other := range g.oracle.skus {
 		if other.address() != r.address() && partOf(parts, other.address()).Qty == 0 {
 			parts = append(parts, stock.Part{Address: other.address()})
@@ -110,11 +121,16 @@ func (g *generator) restore() ledger.Command {
 	}
 	if r.pending() && parts != nil && g.roll(2) == 1 { // A newer shard has the sale.
 		sale := status
-		sale.State, sale.PaymentID, sale.ConfirmedAt = stock.StateConfirmed, "newer", g.at.Now
+		sale.State = stock.StateConfirmed
+		sale.PaymentID = "newer"
+		sale.ConfirmedAt = g.at.Now
 		g.emit(&ledger.Repair{Status: sale, Part: parts[0]})
 	}
 	if (r.pending() || sold(&r.order)) && g.roll(2) == 1 {
-		status.State, status.EndedAt, status.PaymentID, status.ConfirmedAt = stock.StateCancelled, g.at.Now, "", 0
+		status.State = stock.StateCancelled
+		status.EndedAt = g.at.Now
+		status.PaymentID = ""
+		status.ConfirmedAt = 0
 	}
 	last := &ledger.Repair{Status: status, Part: stock.Part{Address: r.address()}}
 	for _, part := range parts {

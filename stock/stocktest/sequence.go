@@ -160,7 +160,10 @@ func (g *generator) any() ledger.Command {
 	if g.deletions && g.roll(3) == 0 {
 		return g.deletionCommand()
 	}
-	if g.erasures && g.roll(10) == 9 || g.queues && g.roll(50) == 49 {
+	if g.erasures && g.roll(10) == 9 {
+		return g.eraseUser()
+	}
+	if g.queues && g.roll(50) == 49 {
 		return g.eraseUser()
 	}
 	if g.queues && g.roll(2) == 0 {
@@ -304,7 +307,8 @@ func (g *generator) repeat() ledger.Command {
 	c := ledger.Clone(g.steps[g.keyed[i]].Command).(ledger.Command)
 	switch g.roll(4) {
 	case 2:
-		c.Head().Deadline, c.Head().Retry = g.deadline(), true
+		c.Head().Deadline = g.deadline()
+		c.Head().Retry = true
 	case 3:
 		g.alter(c)
 	}
@@ -321,13 +325,15 @@ func (g *generator) alter(c ledger.Command) {
 		}
 		switch g.roll(4) {
 		case 0:
-			c.Qty, c.Amount = g.qty(1), g.amount(0)
+			c.Qty = g.qty(1)
+			c.Amount = g.amount(0)
 		case 1:
 			c.User = "u0"
 		case 2:
 			c.ClientRef += "x"
 			if c.HoldTTLMS != 0 { // not part of the comparison
-				c.ClientRef, c.HoldTTLMS = "", c.HoldTTLMS+1
+				c.ClientRef = ""
+				c.HoldTTLMS++
 			}
 		case 3:
 			c.SKU = g.sku()
@@ -337,7 +343,8 @@ func (g *generator) alter(c ledger.Command) {
 	case *ledger.Confirm:
 		// A node creates the key of a confirm, so another payment never has the same key.
 		if other := g.numbered("p", g.roll(3)); other != c.PaymentID {
-			c.PaymentID, c.Key = other, c.Key+"/"+other
+			c.PaymentID = other
+			c.Key = c.Key + "/" + other
 		}
 	case *ledger.Return:
 		switch g.roll(3) {
@@ -354,7 +361,8 @@ func (g *generator) alter(c ledger.Command) {
 	case *ledger.Adjust:
 		c.Delta++
 		if c.Delta == 0 || g.roll(2) == 1 {
-			c.Delta, c.Reason = 1, c.Reason+"x"
+			c.Delta = 1
+			c.Reason += "x"
 		}
 	}
 }

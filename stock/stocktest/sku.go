@@ -193,7 +193,10 @@ func (r *row) sold() bool {
 
 func (r *row) due(now stock.Time) bool { return r.pending() && r.order.ExpiresAt <= now }
 
-func (r *row) touch(at stock.Position) { r.order.UpdatedAt, r.order.Version = at.Now, at.Index }
+func (r *row) touch(at stock.Position) {
+	r.order.UpdatedAt = at.Now
+	r.order.Version = at.Index
+}
 
 func (r *row) outcome() stock.Outcome {
 	return stock.Outcome{Code: stock.OK, Order: new(r.order)}
@@ -229,7 +232,8 @@ func (o *Oracle) create(at stock.Position, c *ledger.Create) stock.Outcome {
 		evictedWaveUnits: map[string]int64{},
 	}
 	if s.ranked() {
-		s.draw, s.row.Commitment = draw{state: stock.DrawEntering, seed: c.Seed}, stock.Hash(hashOf(c.Seed[:]))
+		s.draw = draw{state: stock.DrawEntering, seed: c.Seed}
+		s.row.Commitment = stock.Hash(hashOf(c.Seed[:]))
 	}
 	return once(s.done, at, &c.Meta, func() stock.Outcome {
 		if c.Spec.LatePaymentMS > o.settings.RetentionMS {
@@ -453,7 +457,7 @@ func (o *Oracle) keptUntil(s *sku, r *row, early bool) stock.Time {
 func (o *Oracle) settled(s *sku, early bool) []*row {
 	var rows []*row
 	for _, r := range s.rows {
-		if r.fence || r.order.State.Settled() && !r.inProgress() {
+		if r.fence || (r.order.State.Settled() && !r.inProgress()) {
 			rows = append(rows, r)
 		}
 	}

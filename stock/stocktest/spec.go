@@ -20,15 +20,22 @@ func ExampleOf(s *stock.SKUSetting, name string) stock.Spec {
 	spec := EverySetting(name)
 	switch s.Name {
 	case "pools":
-		spec.Mode, spec.LatePaymentMS, spec.Pools = stock.ModeHold, 0, stock.PoolsOf("venue", "stalls")
+		spec.Mode = stock.ModeHold
+		spec.LatePaymentMS = 0
+		spec.Pools = stock.PoolsOf("venue", "stalls")
 	case "allocation", "draw_at", "public_source":
-		spec.Mode, spec.Queue = stock.ModeHold, false
-		spec.Allocation, spec.DrawAt, spec.PublicSource = stock.AllocationRaffle, spec.OpensAt+1000, "drand round 5000000"
+		spec.Mode = stock.ModeHold
+		spec.Queue = false
+		spec.Allocation = stock.AllocationRaffle
+		spec.DrawAt = spec.OpensAt + 1000
+		spec.PublicSource = "drand round 5000000"
 	case "shadow_ttl_ms":
 		spec.ShadowTTLMS = 90_000
 	case "window_ms":
-		spec.Mode, spec.Queue = stock.ModeHold, false
-		spec.Allocation, spec.WindowMS = stock.AllocationScore, 3000
+		spec.Mode = stock.ModeHold
+		spec.Queue = false
+		spec.Allocation = stock.AllocationScore
+		spec.WindowMS = 3000
 	case "waves":
 		spec.Queue = false
 		spec.Waves = stock.WavesOf(

@@ -20,7 +20,10 @@ type Item struct {
 
 // Before orders items by time, and then by counter.
 func (a Item) Before(b Item) bool {
-	return a.At < b.At || a.At == b.At && a.Counter < b.Counter
+	if a.At != b.At {
+		return a.At < b.At
+	}
+	return a.Counter < b.Counter
 }
 
 // Queue is a sorted set of (time, counter) in pointer-free chunks, 8 bytes per item. Most
@@ -100,7 +103,8 @@ func (q *Queue) Pop() {
 func (q *Queue) removeChunk(k int) {
 	switch {
 	case len(q.chunks) == 1:
-		q.chunks, q.cursor = nil, compactCursor{}
+		q.chunks = nil
+		q.cursor = compactCursor{}
 		return
 	case k == 0:
 		q.chunks[0] = nil
@@ -182,7 +186,8 @@ func (q *Queue) overflow(k, i int, e Item) {
 	q.insertChunk(k+1, &chunk{base: c.base, items: slices.Clone(c.items[half:])})
 	c.items = slices.Clone(c.items[:half])
 	if i >= half {
-		k, i = k+1, i-half
+		k++
+		i -= half
 	}
 	q.chunks[k].items = slices.Insert(q.chunks[k].items, i, packed)
 }
@@ -232,7 +237,8 @@ func (q *Queue) Compact(valid int64, current func(Item) bool) {
 func (q *Queue) nextChunk() {
 	t := &q.cursor
 	c := q.chunks[t.chunk]
-	t.chunk, t.item = t.chunk+1, 0
+	t.chunk++
+	t.item = 0
 	if len(c.items) > chunkSize/2 {
 		return
 	}

@@ -182,7 +182,8 @@ func (p *Probe) Next() uint32 {
 		if b[bucketSlots-1] == 0 {
 			break
 		}
-		p.at, p.seen = p.table.nextBucket(p.at), 0
+		p.at = p.table.nextBucket(p.at)
+		p.seen = 0
 	}
 	return 0
 }
@@ -248,7 +249,8 @@ func (t *indexTable) removeAt(at, i int) {
 	for {
 		b := t.bucket(at)
 		last := usedSlots(b) - 1
-		b[i], b[last] = b[last], 0
+		b[i] = b[last]
+		b[last] = 0
 		if last < bucketSlots-1 {
 			return
 		}
@@ -257,7 +259,8 @@ func (t *indexTable) removeAt(at, i int) {
 			return
 		}
 		b[last] = t.slots[from+k]
-		at, i = from, k
+		at = from
+		i = k
 	}
 }
 
@@ -314,10 +317,14 @@ func (x *Index) grow(t *indexTable, hash uint32) {
 
 // split divides t by the next hash bit, unless one half would be empty or the directory too large.
 func (x *Index) split(t *indexTable, hash uint32) bool {
-	if t.depth >= indexDepth || t.depth == x.depth && x.n < indexSparse<<(x.depth+1) {
+	if t.depth >= indexDepth {
 		return false
 	}
-	bit, ones := 63-t.depth, 0
+	if t.depth == x.depth && x.n < indexSparse<<(x.depth+1) {
+		return false
+	}
+	bit := 63 - t.depth
+	ones := 0
 	for _, s := range t.slots {
 		ones += int(s >> bit & 1)
 	}
@@ -327,7 +334,8 @@ func (x *Index) split(t *indexTable, hash uint32) bool {
 	halves := [2]*indexTable{{n: t.n - ones, depth: t.depth + 1}, {n: ones, depth: t.depth + 1}}
 	low := 0 // t is discarded, so its slots can be partitioned in place
 	for i, s := range t.slots {
-		t.slots[i], t.slots[low] = t.slots[low], s
+		t.slots[i] = t.slots[low]
+		t.slots[low] = s
 		low += int(^s >> bit & 1)
 	}
 	for i, entries := range [][]uint64{t.slots[:low], t.slots[low:]} {
@@ -346,7 +354,8 @@ func (x *Index) replaceTable(t *indexTable, hash uint32, halves [2]*indexTable) 
 	if t.depth == x.depth {
 		wider := make([]*indexTable, 2*len(x.tables))
 		for i, t := range x.tables {
-			wider[2*i], wider[2*i+1] = t, t
+			wider[2*i] = t
+			wider[2*i+1] = t
 		}
 		x.tables = wider
 		x.depth++

@@ -93,7 +93,8 @@ func (t *Multimap[T]) Remove(at int) {
 	for i := t.after(at); t.slots[i].hash != 0; i = t.after(i) {
 		// The entry stays if its home slot is between the gap and i.
 		if home := t.home(t.slots[i].hash); (i-home+size)%size >= (i-at+size)%size {
-			t.slots[at], at = t.slots[i], i
+			t.slots[at] = t.slots[i]
+			at = i
 		}
 	}
 	t.slots[at] = probeSlot[T]{}

@@ -43,7 +43,8 @@ func (p *Prefetcher) Fetch() (seen uint64) {
 			seen ^= *slot
 		}
 	}
-	p.queued, p.orders = 0, 0
+	p.queued = 0
+	p.orders = 0
 	return seen
 }
 

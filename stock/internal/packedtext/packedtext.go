@@ -113,7 +113,10 @@ func (t Text) Equal(p *Prefix, s []byte) bool {
 		return string(s) == string(t[1:1+n])
 	}
 	shared := int(t[0] >> 4)
-	if len(s) < shared || shared > 0 && string(s[:shared]) != string(p.bytes[:shared]) {
+	if len(s) < shared {
+		return false
+	}
+	if shared > 0 && string(s[:shared]) != string(p.bytes[:shared]) {
 		return false
 	}
 	rest := s[shared:]
@@ -150,10 +153,12 @@ func packUUID(s *[uuidChars]byte) (low, high uint64, ok bool) {
 		return 0, 0, false
 	}
 	le := binary.LittleEndian
-	a, d := le.Uint64(s[0:]), le.Uint64(s[28:])
+	a := le.Uint64(s[0:])
+	d := le.Uint64(s[28:])
 	b := uint64(le.Uint32(s[9:])) | uint64(le.Uint32(s[14:]))<<32
 	c := uint64(le.Uint32(s[19:])) | uint64(le.Uint32(s[24:]))<<32
-	low, high = hexValues(a)|hexValues(b)<<4, hexValues(c)|hexValues(d)<<4
+	low = hexValues(a) | hexValues(b)<<4
+	high = hexValues(c) | hexValues(d)<<4
 	return low, high, hexDigits(low) == a && hexDigits(low>>4) == b && hexDigits(high) == c && hexDigits(high>>4) == d
 }
 

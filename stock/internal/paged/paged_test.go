@@ -22,7 +22,7 @@ func (want plain) differs(got *Table[cell]) string {
 	live := uint64(0)
 	for i, c := range want {
 		r := got.At(uint64(i))
-		if r == nil && c.v != 0 || r != nil && *r != c {
+		if (r == nil && c.v != 0) || (r != nil && *r != c) {
 			return fmt.Sprintf("row %d is %v, want %v", i, r, c)
 		}
 		if c.v != 0 {

@@ -85,7 +85,9 @@ func (r Ranking) First(fits func(Class) bool) (c Class, best Rank, found bool) {
 			continue
 		}
 		if head, _ := k.tree.Min(); !found || head.before(best) {
-			c, best, found = k.class, head, true
+			c = k.class
+			best = head
+			found = true
 		}
 	}
 	return c, best, found
@@ -95,7 +97,8 @@ func (r Ranking) First(fits func(Class) bool) (c Class, best Rank, found bool) {
 func (r Ranking) Last() (c Class, worst Rank) {
 	for i, k := range r {
 		if tail, _ := k.tree.Max(); i == 0 || worst.before(tail) {
-			c, worst = k.class, tail
+			c = k.class
+			worst = tail
 		}
 	}
 	return c, worst

@@ -53,7 +53,8 @@ func (c *Chain) Shift(hash uint64, n int) { *c -= Chain(hash * power(n-1)) }
 
 // power returns chainBase^n.
 func power(n int) uint64 {
-	p, square := uint64(1), uint64(chainBase)
+	p := uint64(1)
+	square := uint64(chainBase)
 	for ; n > 0; n >>= 1 {
 		if n&1 == 1 {
 			p *= square
