@@ -200,13 +200,15 @@ type SinkReport struct {
 // ProbeSQLite inspects a SQLite sink without creating or changing any file. inUse must be true if a
 // node has the file open. It returns the errors of Open, or fs.ErrNotExist.
 func ProbeSQLite(ctx context.Context, path, clusterID string, inUse bool) (SinkReport, error) {
-	r, mode := SinkReport{Where: path}, readOnly
+	r := SinkReport{Where: path}
+	mode := readOnly
 	if _, err := os.Stat(path); err != nil {
 		return r, fmt.Errorf("storage: %w", err)
 	}
 	if !inUse {
 		wal, err := os.Stat(path + "-wal")
-		mode, r.Unread = immutable, err == nil && wal.Size() > 0
+		mode = immutable
+		r.Unread = err == nil && wal.Size() > 0
 	}
 	db, err := beginRead(ctx, path, mode)
 	if err != nil {

@@ -32,7 +32,8 @@ func (f *shardFlusher) read(ctx context.Context) (stock.Changes, error) {
 		if chunk.UpTo < all.UpTo {
 			return stock.Changes{}, fmt.Errorf("the source is at index %d, behind %d", chunk.UpTo, all.UpTo)
 		}
-		last := chunk.UpTo == all.UpTo || !chunk.More && 2*chunk.Rows() < chunkRows
+		smallRest := !chunk.More && 2*chunk.Rows() < chunkRows
+		last := chunk.UpTo == all.UpTo || smallRest
 		all.add(&chunk)
 		if last || all.Rows() >= f.cfg.batchRows {
 			return all.Changes, nil
@@ -81,7 +82,10 @@ func (c *collector) add(chunk *stock.Changes) {
 // each page of its index on id once. The orders of one SKU stay in the order of the log, in which
 // their counters were issued.
 func keyOrder(orders []stock.Order) []uint64 {
-	const positionBits, skuBits = 32, 22 // SKUs whose numbers differ only in higher bits interleave
+	const (
+		positionBits = 32
+		skuBits      = 22 // SKUs whose numbers differ only in higher bits interleave
+	)
 	keys := make([]uint64, len(orders))
 	for i := range orders {
 		id := orders[i].ID

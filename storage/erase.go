@@ -22,9 +22,11 @@ func (s *sqlSession) erase(ctx context.Context, erasures []stock.Erasure, partit
 	if len(erasures) == 0 {
 		return nil
 	}
-	before, last := make(map[string]uint64), uint64(0)
+	before := make(map[string]uint64)
+	last := uint64(0)
 	for _, e := range erasures {
-		before[e.User], last = max(before[e.User], e.Index), max(last, e.Index)
+		before[e.User] = max(before[e.User], e.Index)
+		last = max(last, e.Index)
 	}
 	var names []any
 	var list, cases []string

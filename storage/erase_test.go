@@ -64,7 +64,9 @@ func TestSeedingCarriesAnErasure(t *testing.T) {
 	t.Parallel()
 	for _, pending := range []bool{false, true} {
 		t.Run(fmt.Sprint("pending=", pending), func(t *testing.T) {
-			theirs, ours, m := dbPath(t), dbPath(t), newModel(97, 1)
+			theirs := dbPath(t)
+			ours := dbPath(t)
+			m := newModel(97, 1)
 			m.change(100)
 			mustClose(t, mustOpen(t, config(ours, m)))
 			m.change(100)
@@ -137,7 +139,10 @@ func TestErasureAfterABackupLosesNoOrder(t *testing.T) {
 		mustClose(t, mustOpen(t, config(sink, lost)))
 		restored.erase("user-1", "user-2", "user-3")
 		c := config(sink, restored)
-		c.ClusterID, c.Epoch, c.Ancestors, c.AdoptSink = "cluster-b", 1, []string{"cluster-a"}, true
+		c.ClusterID = "cluster-b"
+		c.Epoch = 1
+		c.Ancestors = []string{"cluster-a"}
+		c.AdoptSink = true
 		mustClose(t, mustOpen(t, c))
 		orders, err := ReadOrders(t.Context(), sink)
 		if err != nil || len(orders) != len(lost.orders)+len(lost.gone) {

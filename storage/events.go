@@ -47,7 +47,8 @@ func (e *eventLog) failed(shard uint32, index uint64, err error) {
 		e.logFailures()
 		return
 	}
-	e.failing[shard], e.failures[shard] = err, index
+	e.failing[shard] = err
+	e.failures[shard] = index
 	e.logIfAllReported()
 }
 

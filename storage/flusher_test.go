@@ -220,7 +220,10 @@ func TestBacklogBounds(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			registry := prometheus.NewRegistry()
 			inBubble(t, func(c *Config) {
-				c.BacklogOrders, c.backlogAge, c.Registerer, c.batchRows = tc.orders, tc.age, registry, 16
+				c.BacklogOrders = tc.orders
+				c.backlogAge = tc.age
+				c.Registerer = registry
+				c.batchRows = 16
 			}, func(t *testing.T, f *Flusher, m *model, sink *memory) {
 				sink.set(errDisk)
 				m.changeAt(time.Now(), 300)
@@ -418,7 +421,9 @@ func TestNoneCountsAsFlushed(t *testing.T) {
 	m := newModel(1, 1)
 	m.change(100)
 	c := config("", m)
-	c.Sink, c.ClusterID, c.Logger = "none", "", slog.New(slog.DiscardHandler)
+	c.Sink = "none"
+	c.ClusterID = ""
+	c.Logger = slog.New(slog.DiscardHandler)
 	mustClose(t, mustOpen(t, c))
 	if m.lastFlushed() != m.at() {
 		t.Errorf("reported %d, want %d", m.lastFlushed(), m.at())

@@ -68,11 +68,13 @@ func (l *Laggards) Mark(now time.Time, sinks map[string]SinkIndex) {
 	goals := make(map[string]goal, len(sinks))
 	for name, s := range sinks {
 		g, seen := l.goals[name]
-		if !seen || s.Known && (s.Index >= g.index || s.Index == furthest) {
+		reached := s.Known && (s.Index >= g.index || s.Index == furthest)
+		if !seen || reached {
 			g = goal{index: furthest, since: now}
 		}
 		s.Late = now.Sub(g.since) > l.Timeout
-		goals[name], sinks[name] = g, s
+		goals[name] = g
+		sinks[name] = s
 	}
 	l.goals = goals
 }
@@ -133,7 +135,8 @@ func (f *shardFlusher) compareWithLog(ctx context.Context) error {
 	if err := f.recordGap(ctx, g); err != nil {
 		return err
 	}
-	f.compared, f.newCursor = true, false
+	f.compared = true
+	f.newCursor = false
 	return nil
 }
 

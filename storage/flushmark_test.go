@@ -67,7 +67,7 @@ func TestFlushMarkWaitsForRequiredSinks(t *testing.T) {
 				rt.Errorf("%d is beyond %+v", least, s)
 			}
 		}
-		if least < mark || least > mark && 2*have <= len(sinks) {
+		if least < mark || (least > mark && 2*have <= len(sinks)) {
 			rt.Errorf("from %d to %d, which %d of %d sinks have", mark, least, have, len(sinks))
 		}
 		slices.Reverse(sinks)

@@ -39,7 +39,9 @@ type gate struct {
 func (g *gate) arm(at step) (held <-chan struct{}, let func()) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.at, g.held, g.open = at, make(chan struct{}), make(chan struct{})
+	g.at = at
+	g.held = make(chan struct{})
+	g.open = make(chan struct{})
 	open := g.open
 	return g.held, sync.OnceFunc(func() { close(open) })
 }
@@ -81,7 +83,9 @@ func leaderChangesNeverRegress(t *testing.T, sink string, triggers []string) {
 	stop := stream(m)
 	late := 0
 	for n := range *handovers {
-		old, next, term := n%2, (n+1)%2, uint64(n+2)
+		old := n % 2
+		next := (n + 1) % 2
+		term := uint64(n + 2)
 		held, let := gates[old].arm(step(rng.IntN(int(stepCommitted))))
 		<-held
 		// otherwise the old leader is unaware of the change

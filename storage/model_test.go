@@ -54,7 +54,9 @@ func newModel(seed uint64, shard uint32) *model {
 		m.skus = append(m.skus, &stock.SKU{Spec: spec, Number: uint32(i), Available: spec.Stock, Version: m.index})
 	}
 	// A window has set the time of this SKU's draw, so the time is not in its spec.
-	m.skus[0].Allocation, m.skus[0].WindowMS, m.skus[0].DrawsAt = stock.AllocationScore, 1000, m.clock+1000
+	m.skus[0].Allocation = stock.AllocationScore
+	m.skus[0].WindowMS = 1000
+	m.skus[0].DrawsAt = m.clock + 1000
 	return m
 }
 
@@ -250,11 +252,15 @@ func (m *model) place(s *stock.SKU) {
 			o.Entry.Wave, o.Entry.Incentive = "far", int64(number%3)*100
 		}
 	case stock.ModeOnOrder:
-		o.State, o.ExpiresAt, o.ConfirmedAt = stock.StateConfirmed, 0, m.clock
+		o.State = stock.StateConfirmed
+		o.ExpiresAt = 0
+		o.ConfirmedAt = m.clock
 	case stock.ModeOnPayment:
 		o.State, o.ClientRef = stock.StateOpen, "ref"
 	}
-	s.Available, s.Held, s.Version = s.Available-o.Qty, s.Held+o.Qty, m.index
+	s.Available -= o.Qty
+	s.Held += o.Qty
+	s.Version = m.index
 	m.orders = append(m.orders, o)
 }
 
@@ -262,18 +268,24 @@ func (m *model) advance(o *stock.Order) {
 	o.Version, o.UpdatedAt = m.index, m.clock
 	switch pick := m.rng.IntN(3); {
 	case o.State == stock.StateConfirmed:
-		o.State, o.ReturnedQty, o.ReturnedAt = stock.StateReturned, o.Qty, m.clock
+		o.State = stock.StateReturned
+		o.ReturnedQty = o.Qty
+		o.ReturnedAt = m.clock
 	case hasEnded(o):
 	case o.State == stock.StateEntered:
 		entry := *o.Entry // a batch may still refer to the old value
 		if pick == 0 {
 			o.State, entry.LostAt = stock.StateLost, m.clock
 		} else {
-			o.State, entry.WonAt, o.ExpiresAt = stock.StateHeld, m.clock, m.clock+1000
+			o.State = stock.StateHeld
+			entry.WonAt = m.clock
+			o.ExpiresAt = m.clock + 1000
 		}
 		o.Entry = &entry
 	case pick == 0:
-		o.State, o.ConfirmedAt, o.PaymentID = stock.StateConfirmed, m.clock, "pay-"+o.Key
+		o.State = stock.StateConfirmed
+		o.ConfirmedAt = m.clock
+		o.PaymentID = "pay-" + o.Key
 	case pick == 1:
 		o.State, o.CancelledAt = stock.StateCancelled, m.clock
 	default:
@@ -466,7 +478,9 @@ func config(sink string, models ...*model) Config {
 		lockTimeout: 20 * time.Millisecond, batchRows: 64, openTimeout: waittest.Patience, closeGrace: waittest.Patience,
 	}
 	if SharedSink(sink) {
-		c.Sink, c.Path, c.lockTimeout = sink, "", 100*time.Millisecond
+		c.Sink = sink
+		c.Path = ""
+		c.lockTimeout = 100 * time.Millisecond
 	}
 	for i, m := range models {
 		c.Shards = append(c.Shards, ShardConfig{ID: uint32(i + 1), Source: m, Partitions: m.partitions(), Restored: m.history.Restored})

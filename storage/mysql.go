@@ -33,7 +33,8 @@ const maxStatementBytes = 1 << 20
 
 func (s *mysqlServer) connect(ctx context.Context) (_ *mysqlConn, err error) {
 	c := &mysqlConn{server: s}
-	c.location, c.schema = "mysql://"+s.addr+"/"+s.database, backquote(s.database)
+	c.location = "mysql://" + s.addr + "/" + s.database
+	c.schema = backquote(s.database)
 	c.rebind = positional
 	c.pool = sql.OpenDB(s.connector)
 	// The driver's own timeout would cover only the dial, and not the handshake.
@@ -266,7 +267,8 @@ func (c *mysqlConn) upsert(ctx context.Context, t *table, n int, rowAt func(int)
 	if n == 0 {
 		return nil
 	}
-	head, tail := c.qualify(fmt.Sprintf("insert into {schema}.%s (%s) values ", t.name, t.columnList())), t.onDuplicateKey()
+	head := c.qualify(fmt.Sprintf("insert into {schema}.%s (%s) values ", t.name, t.columnList()))
+	tail := t.onDuplicateKey()
 	tuple := "(?" + strings.Repeat(",?", len(t.columns)-1) + ")"
 	var values []any
 	free := c.statementBytes - len(head) - len(tail)
@@ -286,9 +288,11 @@ func (c *mysqlConn) upsert(ctx context.Context, t *table, n int, rowAt func(int)
 			if err := send(); err != nil {
 				return err
 			}
-			values, used = values[:0], 0
+			values = values[:0]
+			used = 0
 		}
-		values, used = append(values, r...), used+size
+		values = append(values, r...)
+		used += size
 	}
 	return send()
 }

@@ -51,7 +51,8 @@ func parseMySQL(sink string) (*mysqlServer, error) {
 	}
 	params := u.Query()
 	for name, values := range params {
-		if name != "tls" && name != "connect_timeout" || len(values) > 1 {
+		unknown := name != "tls" && name != "connect_timeout"
+		if unknown || len(values) > 1 {
 			return invalid("takes only the parameters tls and connect_timeout, each at most once")
 		}
 	}
@@ -63,8 +64,10 @@ func parseMySQL(sink string) (*mysqlServer, error) {
 
 	cfg := mysql.NewConfig()
 	password, _ := u.User.Password()
-	cfg.Addr, cfg.DBName = s.addr, s.database
-	cfg.User, cfg.Passwd = u.User.Username(), cmp.Or(password, os.Getenv("MYSQL_PWD"))
+	cfg.Addr = s.addr
+	cfg.DBName = s.database
+	cfg.User = u.User.Username()
+	cfg.Passwd = cmp.Or(password, os.Getenv("MYSQL_PWD"))
 	cfg.TLSConfig = cmp.Or(params.Get("tls"), "preferred")
 	if !slices.Contains([]string{"true", "skip-verify", "preferred", "false"}, cfg.TLSConfig) {
 		return invalid("has an invalid tls: use true, skip-verify, preferred or false")
@@ -85,7 +88,10 @@ func parseMySQL(sink string) (*mysqlServer, error) {
 }
 
 func (c *mysqlConn) probe(ctx context.Context, r *SinkReport, clusterID string) (err error) {
-	r.Where, r.Server, r.Schema, r.FlushLogAtCommit = c.location, c.version, c.server.database, c.flushLog
+	r.Where = c.location
+	r.Server = c.version
+	r.Schema = c.server.database
+	r.FlushLogAtCommit = c.flushLog
 	if err := r.measureRoundTrip(ctx, c); err != nil {
 		return err
 	}
@@ -112,7 +118,9 @@ func (c *mysqlConn) probeServer(ctx context.Context, r *SinkReport) error {
 		return err
 	}
 	err = c.queryRow(ctx, "show global status like 'Threads_connected'").Scan(new(string), &connected)
-	r.Free, r.UnderLimit, r.UnderDatabaseLimit = limit-connected, -1, -1
+	r.Free = limit - connected
+	r.UnderLimit = -1
+	r.UnderDatabaseLimit = -1
 	if userLimit > 0 {
 		r.UnderLimit = max(0, userLimit-own)
 	}

@@ -51,7 +51,9 @@ func (p *Page) check(partitions []stock.Partition) error {
 			if v, ok := r[len(r)-1].(int64); !ok || v < 0 || version(v).epoch() > p.Epoch {
 				return fmt.Errorf("%w: row %q of %s has version %d", ErrBadPage, r.key(), t.name, v)
 			}
-			if partition, ok := t.partition(r); !ok || partitions != nil && !slices.Contains(partitions, partition) {
+			partition, ok := t.partition(r)
+			foreign := partitions != nil && !slices.Contains(partitions, partition)
+			if !ok || foreign {
 				return fmt.Errorf("%w: row %q of %s does not belong to the shard", ErrBadPage, r.key(), t.name)
 			}
 		}

@@ -246,7 +246,8 @@ func (c *postgresConn) upsert(ctx context.Context, t *table, n int, rowAt func(i
 	if n == 0 {
 		return nil
 	}
-	staging, key := pgx.Identifier{"pg_temp", fmt.Sprintf("holdfast_%s_%d", t.name, currentSchema)}, t.key()
+	staging := pgx.Identifier{"pg_temp", fmt.Sprintf("holdfast_%s_%d", t.name, currentSchema)}
+	key := t.key()
 	const create = "create temporary table if not exists %s (like {schema}.%s) on commit delete rows"
 	if err := c.exec(ctx, fmt.Sprintf(create, staging.Sanitize(), t.name)); err != nil {
 		return fmt.Errorf("create a temporary table: %w", err)

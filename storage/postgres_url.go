@@ -55,15 +55,18 @@ func splitURL(sink string) (u sinkURL, err error) {
 	rest, query, _ = strings.Cut(rest, "?")
 	authority := rest
 	if i := strings.IndexByte(rest, '/'); i >= 0 {
-		authority, u.path = rest[:i], rest[i:]
+		authority = rest[:i]
+		u.path = rest[i:]
 	}
 	userinfo, hosts, found := strings.Cut(authority, "@")
 	if !found {
-		userinfo, hosts = "", authority
+		userinfo = ""
+		hosts = authority
 	}
 	u.hosts = hosts
 	if user, password, has := strings.Cut(userinfo, ":"); has {
-		u.user, u.password = user, &password
+		u.user = user
+		u.password = &password
 	} else {
 		u.user = user
 	}
@@ -124,7 +127,9 @@ func Redacted(sink string) bool {
 	if err != nil {
 		return false
 	}
-	if u.password != nil && *u.password == hidden || u.hosts == hidden && u.user == "" && u.path == "" {
+	passwordHidden := u.password != nil && *u.password == hidden
+	allHidden := u.hosts == hidden && u.user == "" && u.path == ""
+	if passwordHidden || allHidden {
 		return true
 	}
 	for name, values := range u.params {

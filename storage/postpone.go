@@ -77,7 +77,8 @@ func (f *Flusher) runPostponer() {
 
 // plan samples the load and the shards, and sets each shard's dueTo.
 func (p *postponer) plan(shards []*shardFlusher) {
-	now, busy := time.Now(), p.speed.busyTime()
+	now := time.Now()
+	busy := p.speed.busyTime()
 	elapsed := max(now.Sub(p.plannedAt), time.Millisecond).Seconds()
 	var changes int64
 	for _, s := range shards {
@@ -88,13 +89,15 @@ func (p *postponer) plan(shards []*shardFlusher) {
 		changes: float64(changes) / elapsed, cpu: p.cfg.CPULoad(),
 		flush: (busy - p.busy).Seconds() / elapsed / float64(runtime.GOMAXPROCS(0)),
 	})
-	p.plannedAt, p.busy = now, busy
+	p.plannedAt = now
+	p.busy = busy
 	if p.peak.active && p.cfg.Urgent() {
 		p.peak.suspend(now, math.Inf(1))
 	}
 	if p.peak.active && !wasPeak {
 		p.speed.age(float64(p.cfg.batchRows) / 4)
-		p.wroteAt, p.peakSince = now, now
+		p.wroteAt = now
+		p.peakSince = now
 	}
 	var dueTo map[*shardFlusher]uint64
 	if p.peak.active {
@@ -126,9 +129,11 @@ func (p *postponer) schedule(now time.Time, shards []*shardFlusher) map[*shardFl
 		if !known || !st.connected || !st.compared || st.Err != nil {
 			return nil
 		}
-		dueTo[s], parts = st.Index, append(parts, pending...)
+		dueTo[s] = st.Index
+		parts = append(parts, pending...)
 		if n := changesIn(pending); n > most {
-			fullest, most = s, n
+			fullest = s
+			most = n
 		}
 	}
 	allowed := p.cfg.MaxDelay - margin(p.cfg.MaxDelay, now.Sub(p.peakSince))
@@ -198,7 +203,9 @@ func (l load) saturated() bool { return l.cpu-l.flush >= 0.7 || l.cpu >= 0.9 }
 const (
 	// A peak begins after this many intervals in a row with heavy traffic and saturated processors.
 	// It ends after this many with less than half of that traffic, or with idle processors.
-	intervalsToBegin, intervalsOfQuiet, intervalsOfRoom = 2, 4, 8
+	intervalsToBegin = 2
+	intervalsOfQuiet = 4
+	intervalsOfRoom  = 8
 	// suspension gives the flush time to catch up, which saturates the processors by itself.
 	suspension = 30 * time.Second
 	// regrowth is the rise in traffic that shows a new peak during a suspension.
@@ -239,8 +246,10 @@ func (d *peakDetector) observe(now time.Time, l load) {
 
 // suspend ends the peak. For a while, only traffic above the given rate begins another.
 func (d *peakDetector) suspend(now time.Time, below float64) {
-	d.active, d.high = false, 0
-	d.suspendedTo, d.suspendedBelow = now.Add(suspension), below
+	d.active = false
+	d.high = 0
+	d.suspendedTo = now.Add(suspension)
+	d.suspendedBelow = below
 }
 
 func streak(n int, continues bool) int {
@@ -304,7 +313,8 @@ func (m *speedMeter) stop(rows int) {
 func (m *speedMeter) age(rows float64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.seconds, m.rows = m.seconds/m.rows*rows, rows
+	m.seconds = m.seconds / m.rows * rows
+	m.rows = rows
 }
 
 func (m *speedMeter) secondsPerRow() float64 {

@@ -82,7 +82,10 @@ func TestRestoreKeepsRefunds(t *testing.T) {
 		lost.addRefunds(1)
 		mustClose(t, mustOpen(t, config(sink, lost)))
 		c := config(sink, restored)
-		c.ClusterID, c.Epoch, c.Ancestors, c.AdoptSink = "cluster-b", 1, []string{"cluster-a"}, true
+		c.ClusterID = "cluster-b"
+		c.Epoch = 1
+		c.Ancestors = []string{"cluster-a"}
+		c.AdoptSink = true
 		mustClose(t, mustOpen(t, c))
 		want := refundRows(lost.refunds)
 		want[2].Reason = lostInRestore
@@ -91,7 +94,10 @@ func TestRestoreKeepsRefunds(t *testing.T) {
 }
 
 func TestEvictedRefundsAreSeeded(t *testing.T) {
-	theirs, ours, m, other := dbPath(t), dbPath(t), newModel(93, 1), newModel(94, 2)
+	theirs := dbPath(t)
+	ours := dbPath(t)
+	m := newModel(93, 1)
+	other := newModel(94, 2)
 	m.addRefunds(20)
 	m.markRefunded(7)
 	other.addRefunds(9)

@@ -85,6 +85,26 @@ func afterRestore(lost, restored *model) []string {
 	return all
 }
 
+// checkMarkedRows requires equal rows, of which at least 20 are marked as lost.
+func checkMarkedRows(t *testing.T, have, want []string) {
+	t.Helper()
+	if len(have) != len(want) {
+		t.Fatalf("%d rows, want %d", len(have), len(want))
+	}
+	marked := 0
+	for i := range want {
+		if have[i] != want[i] {
+			t.Fatalf("row %d:\nstored %s\nwant   %s", i, have[i], want[i])
+		}
+		if strings.Contains(have[i], lostInRestore) {
+			marked++
+		}
+	}
+	if marked < 20 {
+		t.Errorf("%d rows are marked", marked)
+	}
+}
+
 // After adoption the restored state is rewritten despite failures and restarts. Rows from after the
 // backup are marked, except in other shards.
 func TestRestoreMarksRowsNewerThanBackup(t *testing.T) {
@@ -107,7 +127,10 @@ func TestRestoreMarksRowsNewerThanBackup(t *testing.T) {
 
 		restored.change(30) // reuses log indexes
 		c := config(sink, restored)
-		c.ClusterID, c.Epoch, c.batchRows, c.Ancestors = "cluster-b", 1, 16, []string{"cluster-a"}
+		c.ClusterID = "cluster-b"
+		c.Epoch = 1
+		c.batchRows = 16
+		c.Ancestors = []string{"cluster-a"}
 		if _, err := Open(c); !errors.Is(err, ErrOtherCluster) {
 			t.Fatalf("open: %v, want ErrOtherCluster", err)
 		}
@@ -135,22 +158,7 @@ func TestRestoreMarksRowsNewerThanBackup(t *testing.T) {
 		}
 		want := slices.Concat(afterRestore(lost, restored), untouched)
 		slices.Sort(want)
-		have := stored(t, sink)
-		if len(have) != len(want) {
-			t.Fatalf("%d rows, want %d", len(have), len(want))
-		}
-		marked := 0
-		for i := range want {
-			if have[i] != want[i] {
-				t.Fatalf("row %d:\nstored %s\nwant   %s", i, have[i], want[i])
-			}
-			if strings.Contains(have[i], lostInRestore) {
-				marked++
-			}
-		}
-		if marked < 20 {
-			t.Errorf("%d rows are marked", marked)
-		}
+		checkMarkedRows(t, stored(t, sink), want)
 		c = config(sink, lost)
 		if _, err := Open(c); !errors.Is(err, ErrOtherCluster) {
 			t.Errorf("the lost cluster: %v, want ErrOtherCluster", err)
@@ -167,13 +175,18 @@ func TestRestoreKeepsPayments(t *testing.T) {
 		restores := []*model{lost.restored(), lost.restored()}
 		lost.index++
 		paid := lost.orders[0]
-		paid.State, paid.PaymentID, paid.Version = stock.StateConfirmed, "pay-after-backup", lost.index
+		paid.State = stock.StateConfirmed
+		paid.PaymentID = "pay-after-backup"
+		paid.Version = lost.index
 		mustClose(t, mustOpen(t, config(sink, lost)))
 		for i, restored := range restores {
 			restored.index++
 			restored.orders[0].State, restored.orders[0].Version = stock.StateExpired, restored.index
 			c := config(sink, restored)
-			c.ClusterID, c.Epoch, c.Ancestors, c.AdoptSink = fmt.Sprint("restore-", i), 1, []string{"cluster-a"}, true
+			c.ClusterID = fmt.Sprint("restore-", i)
+			c.Epoch = 1
+			c.Ancestors = []string{"cluster-a"}
+			c.AdoptSink = true
 			mustClose(t, mustOpen(t, c))
 			have := stored(t, sink)
 			kept := func(row string) bool {
@@ -198,7 +211,10 @@ func TestSecondRestoreMarksRowsOfTheFirst(t *testing.T) {
 		first, second := original.restored(), original.restored()
 		adopt := func(m *model, id string) {
 			c := config(sink, m)
-			c.ClusterID, c.Epoch, c.Ancestors, c.AdoptSink = id, 1, []string{"00000000"}, true
+			c.ClusterID = id
+			c.Epoch = 1
+			c.Ancestors = []string{"00000000"}
+			c.AdoptSink = true
 			f := mustOpen(t, c)
 			flushedAll(t, f, m)
 			if g := f.Status()[0].Gap; g.Missing() {
@@ -258,7 +274,10 @@ func TestSecondRestoreSparesRemovedSKUs(t *testing.T) {
 			restored := original.restored()
 			restored.change(10)
 			c := config(sink, restored)
-			c.ClusterID, c.Epoch, c.Ancestors, c.AdoptSink = id, 1, []string{"cluster-a"}, true
+			c.ClusterID = id
+			c.Epoch = 1
+			c.Ancestors = []string{"cluster-a"}
+			c.AdoptSink = true
 			mustClose(t, mustOpen(t, c))
 			have := dump(t, sink, "", "select mode from skus where deleted_at is not null")
 			if !slices.Equal(have, []string{"[hold]"}) {
@@ -278,7 +297,10 @@ func TestRestoreReportsGapOfLaggingSink(t *testing.T) {
 		m.evict(m.at())
 		restored := m.restored()
 		c := config(sink, restored)
-		c.ClusterID, c.Epoch, c.Ancestors, c.AdoptSink = "cluster-b", 1, []string{"cluster-a"}, true
+		c.ClusterID = "cluster-b"
+		c.Epoch = 1
+		c.Ancestors = []string{"cluster-a"}
+		c.AdoptSink = true
 		f := mustOpen(t, c)
 		waittest.Until(t, "reported", func() bool { return f.Status()[0].Gap.Found() })
 		if g := f.Status()[0].Gap; g.From != at || g.Mark != m.at() {

@@ -200,7 +200,9 @@ func TestAPageNeverWritesOverANewerRow(t *testing.T) {
 			t.Fatal(err)
 		}
 		p.Index = 1 << 40 // makes the stale page acceptable
-		old[after], after, more = p, p.Next, p.Next != ""
+		old[after] = p
+		after = p.Next
+		more = p.Next != ""
 	}
 	m.change(300)
 	f := mustOpen(t, config(ours, m))
@@ -256,7 +258,9 @@ func TestSeedRejectsUnsuitablePages(t *testing.T) {
 
 func TestPagesHoldTheRowsOfOneShard(t *testing.T) {
 	t.Parallel()
-	path, one, two := dbPath(t), newModel(75, 1), newModel(76, 2)
+	path := dbPath(t)
+	one := newModel(75, 1)
+	two := newModel(76, 2)
 	f := mustOpen(t, config(path, one, two))
 	one.change(100)
 	two.change(100)

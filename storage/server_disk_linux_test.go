@@ -57,7 +57,7 @@ func fillDisk(t *testing.T, sink string, isFull func(error) bool) (*Flusher, *mo
 	wasFull := false // a retry can succeed in the space of a rolled-back transaction
 	full := func() bool {
 		err := f.Status()[0].Err
-		wasFull = wasFull || err != nil && isFull(err)
+		wasFull = wasFull || (err != nil && isFull(err))
 		return wasFull
 	}
 	for range 50 {

@@ -91,7 +91,7 @@ func requireNoGap(t *testing.T, sink string, models ...*model) {
 		m.mu.Lock()
 		for _, o := range m.orders {
 			stored, there := have[o.ID.String()]
-			if o.Version <= cursor && stored != int64(o.Version) || there && stored > int64(cursor) {
+			if (o.Version <= cursor && stored != int64(o.Version)) || (there && stored > int64(cursor)) {
 				t.Errorf("shard %d at %d: order %s of version %d is stored (%t) with %d", i+1, cursor, o.ID, o.Version, there, stored)
 			}
 			delete(have, o.ID.String())

@@ -122,7 +122,8 @@ func (s *sqlSession) claim(ctx context.Context) (err error) {
 	s.cursor, err = s.readCursor(ctx)
 	switch {
 	case errors.Is(err, errNoCursor):
-		s.cursor, s.newCursor = s.epochStart(), true
+		s.cursor = s.epochStart()
+		s.newCursor = true
 		const insert = "insert into {schema}.cursor (shard, log_index, term, cluster_id) values ($1, $2, 0, $3)"
 		err = s.db.exec(ctx, insert, s.shard, s.cursor, s.cfg.ClusterID)
 	case err != nil:

@@ -159,7 +159,8 @@ func (f *shardFlusher) connect(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	f.session, f.indexKnown = session, true
+	f.session = session
+	f.indexKnown = true
 	f.sql, _ = session.(*sqlSession)
 	if f.sql != nil {
 		f.newCursor = f.newCursor || f.sql.newCursor
@@ -227,7 +228,10 @@ func (f *shardFlusher) disconnect() {
 	if err := f.session.Close(); err != nil {
 		f.cfg.Logger.Debug("storage: closing the session failed", "shard", f.ID, "error", err)
 	}
-	f.session, f.sql, f.compared, f.checkedMark = nil, nil, false, 0
+	f.session = nil
+	f.sql = nil
+	f.compared = false
+	f.checkedMark = 0
 }
 
 // pause waits until the next round is due.
@@ -235,11 +239,14 @@ func (f *shardFlusher) pause(ctx context.Context, p progress, err error) {
 	if err == nil && p != notLeader { // flapping leadership must not reset the backoff
 		f.retryPause = 0
 	}
-	wait, draining, wake := f.cfg.pollInterval, f.draining, f.wake
+	wait := f.cfg.pollInterval
+	draining := f.draining
+	wake := f.wake
 	switch {
 	case err != nil:
 		f.retryPause = min(max(2*f.retryPause, f.cfg.retryMin), f.cfg.retryMax)
-		wait, wake = f.retryPause, nil
+		wait = f.retryPause
+		wake = nil
 		if isClosed(draining) {
 			draining = nil // only the start of draining interrupts a backoff
 		}

@@ -90,7 +90,9 @@ func TestAFlusherWithoutShards(t *testing.T) {
 
 func TestARemovalDoesNotWaitForAStuckDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m, sink, registry := newModel(1, 1), &stuck{release: make(chan struct{})}, prometheus.NewRegistry()
+		m := newModel(1, 1)
+		sink := &stuck{release: make(chan struct{})}
+		registry := prometheus.NewRegistry()
 		c, err := Config{Shards: []ShardConfig{{ID: 1, Source: m}}, Term: func(uint32) uint64 { return 1 }, Registerer: registry}.withDefaults()
 		if err != nil {
 			t.Fatal(err)

@@ -21,7 +21,9 @@ import (
 func TestKilledBetweenAnyTwoSteps(t *testing.T) {
 	for s := range stepCommitted + 1 {
 		t.Run(fmt.Sprintf("step=%d", s), func(t *testing.T) {
-			path, left, m := dbPath(t), dbPath(t), newModel(uint64(s), 1)
+			path := dbPath(t)
+			left := dbPath(t)
+			m := newModel(uint64(s), 1)
 			m.change(300)
 			c, err := config(path, m).withDefaults()
 			if err != nil {

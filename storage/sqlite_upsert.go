@@ -153,7 +153,8 @@ func (p *parameter) holds(value any) bool {
 }
 
 func (s *upsertStatement) bind(i int, value any) error {
-	p, number := &s.parameters[i], int32(i+1)
+	p := &s.parameters[i]
+	number := int32(i + 1)
 	p.value = value
 	switch v := value.(type) {
 	case nil:

@@ -85,7 +85,8 @@ func (f *shardFlusher) sample(now time.Time) int64 {
 func (f *shardFlusher) pending() (st Status, parts []part, known bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	st, samples := f.status, f.timeline.samples
+	st = f.status
+	samples := f.timeline.samples
 	if len(samples) == 0 || st.Index < samples[0].Index {
 		return st, nil, false
 	}

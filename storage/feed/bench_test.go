@@ -28,7 +28,9 @@ func BenchmarkOrder(b *testing.B) {
 			w, err := store.Writer(1)
 			must(b, err)
 			var book *ledger.Book
-			at, bytes, began := stock.Position{Index: 1, Now: stock.TimeOf(time.Now())}, 0, platform.CPUTime()
+			at := stock.Position{Index: 1, Now: stock.TimeOf(time.Now())}
+			bytes := 0
+			began := platform.CPUTime()
 			for i := 0; b.Loop(); i++ {
 				if i%ordersPerBook == 0 {
 					book = benchBook(at, on)

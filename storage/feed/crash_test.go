@@ -118,7 +118,9 @@ func TestCrashAfterFailedSyncLeavesGap(t *testing.T) {
 // A power cut brings back a deleted segment whose entries were written again.
 func TestCrashRestoresOverlappingSegment(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		log, old, disk := newHistory(t, 30, 4), vfstest.NewFS(), vfstest.NewFS()
+		log := newHistory(t, 30, 4)
+		old := vfstest.NewFS()
+		disk := vfstest.NewFS()
 		open(t, config(old), log).write(0, 4)
 		f := open(t, config(disk), log)
 		f.writer.Skip(2)

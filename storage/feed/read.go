@@ -61,7 +61,8 @@ func (s *Store) Bounds(shard uint32) (Bounds, error) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	w, list := s.writers[shard], s.segments[shard]
+	w := s.writers[shard]
+	list := s.segments[shard]
 	if w == nil {
 		return Bounds{}, ErrNoShard
 	}
@@ -108,7 +109,10 @@ func (s *Store) Read(ctx context.Context, q Query) (Page, error) {
 	limit := cmp.Or(q.Limit, defaultLimit)
 	r := reader{store: s, shard: q.Shard, next: q.From, text: []byte(q.SKU), budget: maxReadBytes}
 	r.visit = func(e *stock.Event) bool {
-		if !q.Types.Has(e.Type) || q.SKU != "" && e.SKU != q.SKU {
+		if !q.Types.Has(e.Type) {
+			return true
+		}
+		if q.SKU != "" && e.SKU != q.SKU {
 			return true
 		}
 		if len(page.Events) >= limit {
@@ -121,7 +125,8 @@ func (s *Store) Read(ctx context.Context, q Query) (Page, error) {
 	if err != nil && (r.next == q.From || !errors.Is(err, ErrGap)) {
 		return Page{}, err
 	}
-	page.Next, page.More = r.next, r.stopped || err != nil
+	page.Next = r.next
+	page.More = r.stopped || err != nil
 	return page, nil
 }
 
@@ -133,7 +138,8 @@ func (s *Store) Wait(ctx context.Context, from map[uint32]Position) error {
 	}
 	for {
 		s.mu.Lock()
-		changed, ready := s.changed, false
+		changed := s.changed
+		ready := false
 		for shard, p := range from {
 			w := s.writers[shard]
 			ready = ready || w == nil || w.written >= max(p.Index, 1)
@@ -170,7 +176,8 @@ func (s *Store) Scan(ctx context.Context, shard uint32, text string, visit func(
 		if !ok {
 			return Coverage{Complete: complete, Since: r.since}, err
 		}
-		r.next, r.since = gap.Next, 0
+		r.next = gap.Next
+		r.since = 0
 	}
 }
 
@@ -213,10 +220,12 @@ func (r *reader) run(ctx context.Context) error {
 // locate returns the segment with the next position, a copy of it, and the end of its range. The
 // segment is nil if the position is not written yet.
 func (r *reader) locate() (g *segment, view segment, end uint64, err error) {
-	s, index := r.store, max(r.next.Index, 1)
+	s := r.store
+	index := max(r.next.Index, 1)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	w, list := s.writers[r.shard], s.segments[r.shard]
+	w := s.writers[r.shard]
+	list := s.segments[r.shard]
 	switch {
 	case w == nil:
 		return nil, view, 0, ErrNoShard
@@ -289,7 +298,8 @@ func (r *reader) addMark(g *segment, m mark) {
 }
 
 func (r *reader) readFrame(f frame) error {
-	at, from := f.at(), r.next
+	at := f.at()
+	from := r.next
 	switch {
 	case at.Index < from.Index:
 		return nil
@@ -299,7 +309,8 @@ func (r *reader) readFrame(f frame) error {
 	case at.Index > from.Index:
 		from = Position{Index: at.Index}
 	}
-	r.since, r.budget = cmp.Or(r.since, at.Now), r.budget-int64(len(f))
+	r.since = cmp.Or(r.since, at.Now)
+	r.budget -= int64(len(f))
 	if bytes.Contains(f.events(), r.text) || bytes.Contains(f.events(), []byte(stock.EvictedOrderMark)) {
 		err := stock.ReadEvents(f.events(), at, from.Number, func(e *stock.Event) bool {
 			if e.Number == from.Number && e.Seq < from.Seq {

@@ -90,7 +90,8 @@ func (s *Store) recoverSegment(g *segment, name string) (err error) {
 	}
 	r := newFrameReader(f, 0, g.bytes)
 	for err = r.next(); err == nil && r.frame.at().Index > g.last; err = r.next() {
-		g.last, g.newest = r.frame.at().Index, max(g.newest, r.frame.at().Now)
+		g.last = r.frame.at().Index
+		g.newest = max(g.newest, r.frame.at().Now)
 	}
 	if err != nil && !errors.Is(err, errDamaged) {
 		return err

@@ -102,7 +102,8 @@ const (
 
 // Open recovers the files in cfg.Dir. If cfg.Bytes is 0, it deletes them and returns nil.
 func Open(cfg Config) (*Store, error) {
-	cfg.FS, cfg.Logger = cmp.Or[vfs.FS](cfg.FS, vfs.OS{}), cmp.Or(cfg.Logger, slog.Default())
+	cfg.FS = cmp.Or[vfs.FS](cfg.FS, vfs.OS{})
+	cfg.Logger = cmp.Or(cfg.Logger, slog.Default())
 	cfg.PendingBytes = cmp.Or(cfg.PendingBytes, DefaultPendingBytes)
 	if cfg.Now == nil {
 		cfg.Now = time.Now
@@ -313,7 +314,10 @@ func (s *Store) takeOldest(expiry stock.Time) (oldest *segment) {
 			oldest = list[0]
 		}
 	}
-	if oldest == nil || s.bytes <= s.cfg.Bytes && oldest.newest > expiry {
+	if oldest == nil {
+		return nil
+	}
+	if s.bytes <= s.cfg.Bytes && oldest.newest > expiry {
 		return nil
 	}
 	s.segments[oldest.shard] = s.segments[oldest.shard][1:]

@@ -21,7 +21,8 @@ const (
 	ageChecks = 64
 	// Without a free file descriptor, the writer retries at this interval. It gives up after
 	// maxDescriptorWait, because a snapshot waits for it.
-	descriptorPause, maxDescriptorWait = 100 * time.Millisecond, 30 * time.Second
+	descriptorPause   = 100 * time.Millisecond
+	maxDescriptorWait = 30 * time.Second
 )
 
 // batch holds the frames of the log entries in (after, last]. If after is above the last entry of
@@ -67,7 +68,8 @@ func (s *Store) startWriter(shard uint32) *Writer {
 	if list := s.segments[shard]; len(list) > 0 {
 		w.accepted = list[len(list)-1].last
 	}
-	w.written, w.active = w.accepted, &segment{shard: shard, after: w.accepted, last: w.accepted}
+	w.written = w.accepted
+	w.active = &segment{shard: shard, after: w.accepted, last: w.accepted}
 	s.segments[shard] = append(s.segments[shard], w.active)
 	go w.run()
 	return w
@@ -91,7 +93,8 @@ func (w *Writer) Append(at stock.Position, events []byte) {
 		b.frames = appendFrame(b.frames, at, events)
 		w.store.pendingBytes.Add(size)
 	}
-	b.last, w.accepted = at.Index, at.Index
+	b.last = at.Index
+	w.accepted = at.Index
 }
 
 // Skip reports that the replica continues from a snapshot at index. The entries up to index that
@@ -106,7 +109,10 @@ func (w *Writer) Skip(index uint64) {
 
 func (w *Writer) skip(index uint64, cause string) {
 	b := w.lastBatch(1)
-	b.after, b.last, b.cause, w.accepted = index, index, cause, index
+	b.after = index
+	b.last = index
+	b.cause = cause
+	w.accepted = index
 }
 
 // lastBatch returns the last pending batch, or a new batch if that has at least limit bytes.
@@ -171,7 +177,8 @@ func (w *Writer) run() {
 func (w *Writer) take() (pending []*batch) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	pending, w.pending = w.pending, nil
+	pending = w.pending
+	w.pending = nil
 	return pending
 }
 
@@ -201,7 +208,8 @@ func (w *Writer) write(frames []byte, last uint64) {
 			w.rotate(last)
 			break
 		}
-		frames, w.failing = frames[n:], false
+		frames = frames[n:]
+		w.failing = false
 		if w.active.bytes >= s.segmentBytes {
 			w.rotate(w.active.last)
 			s.trim() // One frame can exceed the limit for all files.
@@ -215,12 +223,14 @@ func (w *Writer) write(frames []byte, last uint64) {
 
 // writeSome writes frames until the active segment is full, and returns their size.
 func (w *Writer) writeSome(frames []byte) (n int, err error) {
-	s, g := w.store, w.active
+	s := w.store
+	g := w.active
 	var last stock.Position
 	for n < len(frames) && g.bytes+int64(n) < s.segmentBytes {
 		f := frame(frames[n:])
 		f.sign()
-		last, n = f.at(), n+f.size()
+		last = f.at()
+		n += f.size()
 	}
 	size := int64(n)
 	s.addBytes(size)
@@ -245,7 +255,9 @@ func (w *Writer) writeSome(frames []byte) (n int, err error) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	g.last, g.newest, g.bytes = last.Index, max(g.newest, last.Now), g.bytes+size
+	g.last = last.Index
+	g.newest = max(g.newest, last.Now)
+	g.bytes += size
 	w.written = last.Index
 	return n, nil
 }
@@ -268,7 +280,8 @@ func (w *Writer) sync() {
 
 // rotate seals the active segment and starts a segment for the entries above after.
 func (w *Writer) rotate(after uint64) {
-	s, old := w.store, w.active
+	s := w.store
+	old := w.active
 	if w.file != nil {
 		w.report(w.seal(old))
 		w.file = nil
@@ -281,7 +294,8 @@ func (w *Writer) rotate(after uint64) {
 		list = list[:len(list)-1]
 	}
 	w.active = &segment{shard: w.shard, after: after, last: after}
-	s.segments[w.shard], w.written = append(list, w.active), max(w.written, after)
+	s.segments[w.shard] = append(list, w.active)
+	w.written = max(w.written, after)
 }
 
 func (w *Writer) seal(g *segment) error {

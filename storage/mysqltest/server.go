@@ -82,13 +82,15 @@ func (s *Server) options(more ...string) []string {
 
 func (s *Server) create(t testing.TB) {
 	program := os.Getenv("MYSQLD")
-	installer, args := program, []string{"--initialize-insecure"}
+	installer := program
+	args := []string{"--initialize-insecure"}
 	if program == "" {
 		program = programtest.Find(t, "mariadbd", "mariadb-server")
 		installer = programtest.Find(t, "mariadb-install-db", "mariadb-server")
 		args = []string{"--skip-test-db", "--skip-name-resolve", "--auth-root-authentication-method=normal"}
 	}
-	s.UID, s.GID = os.Geteuid(), os.Getegid()
+	s.UID = os.Geteuid()
+	s.GID = os.Getegid()
 	s.MakeDir(t)
 	if out, err := s.Command(installer, s.options(args...)...).CombinedOutput(); err != nil {
 		t.Fatalf("%s: %v\n%s", installer, err, out)
@@ -146,7 +148,9 @@ func Connect(t testing.TB, sink string) (conn *sql.Conn, disconnect func()) {
 	u, err := url.Parse(sink)
 	must(t, err)
 	cfg := mysql.NewConfig()
-	cfg.Addr, cfg.DBName, cfg.User = u.Host, strings.TrimPrefix(u.Path, "/"), u.User.Username()
+	cfg.Addr = u.Host
+	cfg.DBName = strings.TrimPrefix(u.Path, "/")
+	cfg.User = u.User.Username()
 	cfg.Passwd, _ = u.User.Password()
 	cfg.Logger = &mysql.NopLogger{}
 	connector, err := mysql.NewConnector(cfg)
@@ -155,7 +159,10 @@ func Connect(t testing.TB, sink string) (conn *sql.Conn, disconnect func()) {
 	t.Cleanup(func() { _ = db.Close() })
 	conn, err = db.Conn(context.Background())
 	must(t, err)
-	disconnect = func() { _, _ = conn.Close(), db.Close() }
+	disconnect = func() {
+		_ = conn.Close()
+		_ = db.Close()
+	}
 	t.Cleanup(disconnect)
 	return conn, disconnect
 }
@@ -192,7 +199,8 @@ func Rows(t testing.TB, sink, query string) (all [][]any) {
 	columns, err := rows.Columns()
 	must(t, err)
 	for rows.Next() {
-		row, targets := make([]any, len(columns)), make([]any, len(columns))
+		row := make([]any, len(columns))
+		targets := make([]any, len(columns))
 		for i := range row {
 			targets[i] = &row[i]
 		}

@@ -88,11 +88,13 @@ func (p *Proxy) connect(client net.Conn) {
 		return
 	}
 	p.mu.Lock()
-	p.conns[client], p.conns[server] = true, true
+	p.conns[client] = true
+	p.conns[server] = true
 	ended := p.ended
 	p.mu.Unlock()
 	if ended {
-		_, _ = client.Close(), server.Close()
+		_ = client.Close()
+		_ = server.Close()
 	}
 	var both sync.WaitGroup
 	both.Go(func() { p.pipe(server, client) })
@@ -115,7 +117,8 @@ func (p *Proxy) pipe(to, from net.Conn) {
 			}
 		}
 		if err != nil {
-			_, _ = to.Close(), from.Close()
+			_ = to.Close()
+			_ = from.Close()
 			return
 		}
 	}

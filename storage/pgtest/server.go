@@ -67,7 +67,8 @@ func StopShared() { shared.server.remove() }
 
 func (s *Server) create(t testing.TB, settings ...string) {
 	initdb := find(t, "initdb")
-	s.UID, s.GID = os.Geteuid(), os.Getegid()
+	s.UID = os.Geteuid()
+	s.GID = os.Getegid()
 	if s.UID == 0 {
 		u, err := user.Lookup("postgres")
 		if err != nil {
