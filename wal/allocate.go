@@ -47,7 +47,8 @@ func (l *Log) nextTask() (t task, ok bool) {
 	defer l.mu.Unlock()
 	for !l.stoppedLocked() {
 		if len(l.dead) > 0 && !l.closing {
-			t.dead, l.dead = l.dead[0], l.dead[1:]
+			t.dead = l.dead[0]
+			l.dead = l.dead[1:]
 			spare := min(max(minPrepared, l.peak-len(l.segments)), maxPrepared)
 			if l.wantsLocked(spare) && t.dead.size == l.cfg.SegmentBytes {
 				t.seq = l.nextSeqLocked()
@@ -163,7 +164,8 @@ var errAbandoned = errors.New("the log is closing")
 //
 // A crash therefore leaves the unchanged old segment, a temporary file or the complete new segment.
 func (l *Log) prepareSegment(t task) (*segment, error) {
-	name, counter := segmentName(t.seq), l.metrics.created
+	name := segmentName(t.seq)
+	counter := l.metrics.created
 	path := filepath.Join(l.cfg.Dir, name)
 	var file vfs.File
 	var err error
@@ -305,5 +307,5 @@ func (l *Log) syncDirAfter(done error) error {
 func (l *Log) abandoned() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.err() != nil || l.closing && !l.starved
+	return l.err() != nil || (l.closing && !l.starved)
 }

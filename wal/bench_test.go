@@ -33,7 +33,10 @@ func smokeRun() bool { return flag.Lookup("test.benchtime").Value.String() == "1
 
 func openOnDisk(b *testing.B, c wal.Config) *wal.Log {
 	b.Helper()
-	c.ClusterID, c.Logger, c.StallExit, c.OnFatal = cluster, quiet, time.Minute, func(err error) { panic(err) }
+	c.ClusterID = cluster
+	c.Logger = quiet
+	c.StallExit = time.Minute
+	c.OnFatal = func(err error) { panic(err) }
 	if c.SegmentBytes == 0 && smokeRun() {
 		c.SegmentBytes = 1 << 20
 	}

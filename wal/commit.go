@@ -93,11 +93,13 @@ func (l *Log) take() *batch {
 	for len(l.open.buf) == 0 && (l.chunk == nil || l.chunkDeferred) && !l.closing && l.err() == nil {
 		l.committerWork.Wait()
 	}
-	if l.err() != nil || len(l.open.buf) == 0 && l.closing {
+	drained := len(l.open.buf) == 0 && l.closing
+	if l.err() != nil || drained {
 		return nil
 	}
 	b := l.open
-	l.open, l.spare = l.spare, nil
+	l.open = l.spare
+	l.spare = nil
 	l.open.reset(b.ticket + 1)
 	l.batchRoom.Broadcast()
 	return b
@@ -167,7 +169,8 @@ func (l *Log) write(frames []byte, role uint8) ([]byte, error) {
 	seg := l.active
 	frames = finishBatch(frames, l.nextBatch, seg.seed, role)
 	assert(seg.end+int64(len(frames)) <= seg.size, "a batch does not fit its segment")
-	buf, start := padded(frames, seg.end, seg.size), time.Now()
+	buf := padded(frames, seg.end, seg.size)
+	start := time.Now()
 	if err := l.watch.do("write", func() error { return writeFull(seg.file, buf, seg.end) }); err != nil {
 		return nil, fmt.Errorf("write to segment %s at offset %d: %w", seg.name, seg.end, err)
 	}
@@ -241,8 +244,12 @@ type batch struct {
 }
 
 func (b *batch) reset(ticket uint64) {
-	b.ticket, b.buf = ticket, b.buf[:0]
-	b.groups, b.entries, b.ranges, b.moved = 0, 0, 0, 0
+	b.ticket = ticket
+	b.buf = b.buf[:0]
+	b.groups = 0
+	b.entries = 0
+	b.ranges = 0
+	b.moved = 0
 }
 
 // beginLocked returns the open batch once it has room for n bytes.

@@ -215,7 +215,9 @@ func TestSegmentsAreRecycled(t *testing.T) {
 	l := open(t, cfg)
 	next := churn(t, l, 1, 2000, func() {})
 	closeLog(t, l)
-	made, recycled, removed := int(metrics()["segments_prepared_total"]), int(metrics()["segments_recycled_total"]), int(metrics()["segments_removed_total"])
+	made := int(metrics()["segments_prepared_total"])
+	recycled := int(metrics()["segments_recycled_total"])
+	removed := int(metrics()["segments_removed_total"])
 	if recycled < 60 || made > 10 || removed > 10 {
 		t.Errorf("%d made, %d recycled, %d removed", made, recycled, removed)
 	}

@@ -68,7 +68,9 @@ func failWithCallers(t *testing.T, at vfstest.OpKind, hang bool) {
 	fs := vfstest.NewFS()
 	cfg := watched(fs)
 	cfg.CacheBytes = -1
-	decided, hung, reported := make(chan struct{}), make(chan struct{}), make(chan error, 2)
+	decided := make(chan struct{})
+	hung := make(chan struct{})
+	reported := make(chan error, 2)
 	cfg.OnFatal = func(err error) {
 		reported <- err
 		<-decided

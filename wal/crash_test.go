@@ -40,7 +40,9 @@ type model struct {
 // crashConfig triggers compaction early and disables the watchdog.
 func crashConfig(fs vfs.FS) wal.Config {
 	c := small(fs)
-	c.DeadBytes, c.StallWarn, c.StallExit = 8<<10, time.Hour, time.Hour
+	c.DeadBytes = 8 << 10
+	c.StallWarn = time.Hour
+	c.StallExit = time.Hour
 	return c
 }
 
@@ -225,7 +227,7 @@ type round struct {
 // survive, and nothing unwritten may appear. Each generation continues on a crashed disk.
 func TestCrash(t *testing.T) {
 	t.Parallel()
-	total, torn, beyond := 0, 0, 0
+	var total, torn, beyond int
 	for s := range uint64(seedCount()) {
 		if *seed != 0 && s != *seed {
 			continue

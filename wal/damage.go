@@ -75,7 +75,8 @@ func (m image) laterFrame(from int, seq uint64) (frame, bool) {
 		if m.untouched(n) {
 			continue
 		}
-		first, end := max(n*pageBytes, from&^(frameAlign-1)), min((n+1)*pageBytes, len(m.buf)-frameHeaderBytes+1)
+		first := max(n*pageBytes, from&^(frameAlign-1))
+		end := min((n+1)*pageBytes, len(m.buf)-frameHeaderBytes+1)
 		for at := first; at < end; at += frameAlign {
 			if batch := le.Uint64(m.buf[at+8:]); batch <= seq || batch-seq > maxBatches {
 				continue
@@ -208,7 +209,8 @@ func (s *losses) add(f frame) {
 		l = &Loss{Group: f.group, First: i, Last: i}
 		s.groups[f.group] = l
 	}
-	l.First, l.Last = min(l.First, i), max(l.Last, i)
+	l.First = min(l.First, i)
+	l.Last = max(l.Last, i)
 }
 
 func (s *losses) sorted() []Loss {
@@ -227,7 +229,8 @@ func (d *loader) addLosses(err error, buf []byte, unread []uint64) error {
 	}
 	s := newLosses(d.nextBatch, d.nextBatch+1<<40) // the limit only filters implausible sequences
 	if len(buf) > headerBytes {
-		from, last := headerBytes, len(d.segments)-1
+		from := headerBytes
+		last := len(d.segments) - 1
 		if d.segments[last].name == damage.Segment {
 			from = d.scans[last].end // the whole damaged batch is lost
 		}

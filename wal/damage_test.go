@@ -118,7 +118,7 @@ func TestSingleBitFlips(t *testing.T) {
 func singleBitFlips(t *testing.T, fs *vfstest.FS) {
 	whole, err := contents(fs.Clone())
 	must(t, err)
-	exact, refused, total := 0, 0, 0
+	var exact, refused, total int
 	// primes, to reach every bit position
 	closely, oneIn := longtest.Or(100, 10), longtest.Or(151, 1511)
 	for _, name := range segmentsOf(fs) {
@@ -386,13 +386,13 @@ func damageFromTheEnd(t *testing.T, fs *vfstest.FS) {
 		states = append(states, s)
 	}
 	random := rand.New(rand.NewPCG(21, 21))
-	same, cut, refused := 0, 0, 0
+	var same, cut, refused int
 	for from := end - 1200; from < end; from += longtest.Or(1, 7) {
 		for kind := range 3 {
 			bad := slices.Clone(content)
 			for at := from; at < min(end+300, len(bad)); at++ {
 				bad[at] = 0
-				if kind == 0 || kind == 2 && at/512%2 == 0 {
+				if kind == 0 || (kind == 2 && at/512%2 == 0) {
 					bad[at] = byte(random.Uint32())
 				}
 			}

@@ -25,7 +25,9 @@ func TestEveryCrashPoint(t *testing.T) {
 		x.workers[i].h.try(x.workers[i].m.String())
 	}
 	fs := vfstest.NewFS()
-	points, again, off := 0, 0, false
+	points := 0
+	again := 0
+	off := false
 	kinds := map[vfstest.OpKind]int{}
 	var mu sync.Mutex
 	fs.SetHook(func(op vfstest.Op) error {

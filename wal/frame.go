@@ -65,20 +65,23 @@ func frameBytes(payload int) int {
 
 // addFrame appends a frame and returns its payload for the caller to fill.
 func addFrame(buf []byte, kind, sub uint8, group uint32, length int) (grown, payload []byte) {
-	start, total := len(buf), frameBytes(length)
+	start := len(buf)
+	total := frameBytes(length)
 	buf = slices.Grow(buf, total)[:start+total]
 	f := buf[start:]
 	clear(f[:frameHeaderBytes])
 	clear(f[frameHeaderBytes+length:])
 	le.PutUint32(f[4:], uint32(length))
 	le.PutUint32(f[16:], group)
-	f[20], f[21] = kind, sub
+	f[20] = kind
+	f[21] = sub
 	return buf, f[frameHeaderBytes : frameHeaderBytes+length]
 }
 
 // finishBatch sets the sequence and checksum of every frame and appends the end frame.
 func finishBatch(buf []byte, seq uint64, seed uint32, role uint8) []byte {
-	frames, size := 0, len(buf)
+	frames := 0
+	size := len(buf)
 	for at := 0; at < size; frames++ {
 		at += finishFrame(buf[at:], seq, seed)
 	}
@@ -163,7 +166,8 @@ func readBatch(buf []byte, start int, seed uint32, seq uint64) (batchSpan, *badB
 			int64(le.Uint32(p[4:])) != int64(at-start) || string(p[8:]) != endMark {
 			return bad("the end frame does not match the batch")
 		}
-		b.role, b.end = f.sub, at+f.bytes
+		b.role = f.sub
+		b.end = at + f.bytes
 		return b, nil
 	}
 }
@@ -245,8 +249,10 @@ func decodeRange(p []byte) (first, last uint64, err error) {
 	if len(p) != rangeBytes {
 		return 0, 0, errRange
 	}
-	first, last = le.Uint64(p), le.Uint64(p[8:])
-	if first > last || first == 0 && last != 0 || last == math.MaxUint64 {
+	first = le.Uint64(p)
+	last = le.Uint64(p[8:])
+	halfEmpty := first == 0 && last != 0
+	if first > last || halfEmpty || last == math.MaxUint64 {
 		return 0, 0, errRange
 	}
 	return first, last, nil
@@ -273,7 +279,8 @@ func takeKey(p []byte) (key string, value, rest []byte, err error) {
 	if len(p) < keyFixedBytes || le.Uint16(p[2:]) != 0 {
 		return "", nil, nil, errKey
 	}
-	k, v := int(le.Uint16(p)), int64(le.Uint32(p[4:]))
+	k := int(le.Uint16(p))
+	v := int64(le.Uint32(p[4:]))
 	p = p[keyFixedBytes:]
 	if k == 0 || int64(k)+v > int64(len(p)) {
 		return "", nil, nil, errKey

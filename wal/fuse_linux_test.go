@@ -205,7 +205,7 @@ func (m *kernelRound) checkErrors(l *wal.Log, all []played, fatals chan error) {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.failed == "" || acked == 0 && m.from > 0 {
+	if m.failed == "" || (acked == 0 && m.from > 0) {
 		t.Errorf("the fault was met after %d operations and %d calls, by %q", m.seen.Load(), acked, m.failed)
 	}
 	if m.cause != nil && m.after > 0 {

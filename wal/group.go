@@ -33,8 +33,7 @@ type Group struct {
 }
 
 func newGroup(l *Log, id uint32, s *groupState) *Group {
-	g := &Group{log: l, id: id, keys: make(map[string]int), state: s}
-	g.first, g.last = s.index.first, s.index.last
+	g := &Group{log: l, id: id, keys: make(map[string]int), state: s, first: s.index.first, last: s.index.last}
 	for key, value := range s.keys {
 		g.keys[key] = len(value)
 	}
@@ -119,9 +118,11 @@ func (g *Group) remove(low, high uint64, reason uint8) (pending, error) {
 	case g.last == 0 || high < g.first || low > g.last || low > high:
 		return g.pendingLocked(), nil
 	case low <= g.first && high >= g.last:
-		g.first, g.last = 0, 0
+		g.first = 0
+		g.last = 0
 	case low <= g.first:
-		g.first, reason = high+1, rangePrefix
+		g.first = high + 1
+		reason = rangePrefix
 	case high >= g.last:
 		g.last = low - 1
 	default:

@@ -30,7 +30,9 @@ func (x *index) empty() bool { return x.last == 0 }
 
 // expect sets a range whose locations are not known yet.
 func (x *index) expect(first, last uint64) {
-	x.first, x.last, x.base = first, last, last+1
+	x.first = first
+	x.last = last
+	x.base = last + 1
 }
 
 func (x *index) add(i uint64, e extent) error {
@@ -38,7 +40,8 @@ func (x *index) add(i uint64, e extent) error {
 		return fmt.Errorf("entry %d does not follow entry %d", i, x.last)
 	}
 	if x.empty() {
-		x.first, x.base = i, i
+		x.first = i
+		x.base = i
 	}
 	if n := len(x.extents); n > 0 {
 		e.sum = x.extents[n-1].sum
@@ -67,7 +70,9 @@ func (x *index) move(i uint64, e extent) error {
 	}
 	old := &x.extents[i-x.base]
 	old.seg.live -= int64(old.bytes)
-	e.sum, e.pos = old.sum, old.pos // size and payload are unchanged
+	// The size and the payload are unchanged.
+	e.sum = old.sum
+	e.pos = old.pos
 	*old = e
 	return nil
 }
@@ -100,7 +105,8 @@ func (x *index) keep(first, last uint64) error {
 		x.base = first
 	}
 	x.releaseMoved(first, last)
-	x.first, x.last = first, last
+	x.first = first
+	x.last = last
 	return nil
 }
 
@@ -179,7 +185,9 @@ func (x *index) complete() uint64 {
 		sum += uint64(all[i].bytes)
 		all[i].sum = sum
 	}
-	x.extents, x.base, x.moved = all, x.first, nil
+	x.extents = all
+	x.base = x.first
+	x.moved = nil
 	return 0
 }
 
@@ -247,7 +255,8 @@ func (x *index) dropMissing() {
 	case len(x.extents) == 0:
 		*x = index{}
 	default:
-		x.first, x.moved = x.base, nil
+		x.first = x.base
+		x.moved = nil
 	}
 }
 

@@ -117,7 +117,7 @@ func TestKill(t *testing.T) {
 	k := &killer{t: t, dir: t.TempDir(), seed: seed, r: rand.New(rand.NewPCG(seed, 0))}
 	covered := func() bool { return k.acked > 0 && k.whole+k.part > 0 && k.undone > 0 && k.recycled && k.compacted }
 	// Coverage depends on scheduling, so continue until it is reached.
-	for int(k.generation) < kills || !covered() && k.generation < 500 {
+	for int(k.generation) < kills || (!covered() && k.generation < 500) {
 		k.generation++
 		k.round()
 		if t.Failed() {
@@ -152,7 +152,9 @@ func (k *killer) round() {
 	cmd := exec.Command(os.Args[0], "-test.run", "^TestWriterProcess$")
 	cmd.Env = append(os.Environ(), fmt.Sprintf("%s=%d %d %s", writerEnv, k.r.Uint64(), k.generation, k.dir))
 	// The writer reports on descriptor 0, because Windows passes on only the standard three.
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = out, stderr, stderr
+	cmd.Stdin = out
+	cmd.Stdout = stderr
+	cmd.Stderr = stderr
 	must(k.t, cmd.Start())
 	must(k.t, out.Close())
 	kill := func() { _ = cmd.Process.Kill() } // Wait detects an earlier exit

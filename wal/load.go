@@ -42,7 +42,8 @@ func load(fs vfs.FS, dir string, mode vfs.OpenMode, logger *slog.Logger) (*loade
 	if err != nil {
 		return d, err
 	}
-	start, logged := time.Now(), time.Duration(0)
+	start := time.Now()
+	logged := time.Duration(0)
 	var buf []byte
 	for i, seq := range seqs {
 		buf, err = d.read(seq, mode, buf)
@@ -95,7 +96,8 @@ func (d *loader) read(seq uint64, mode vfs.OpenMode, buf []byte) ([]byte, error)
 		return buf, err
 	}
 	at := len(d.segments)
-	d.segments, d.scans = append(d.segments, seg), append(d.scans, segmentScan{end: headerBytes})
+	d.segments = append(d.segments, seg)
+	d.scans = append(d.scans, segmentScan{end: headerBytes})
 	buf, err = readAll(seg, buf)
 	if err != nil {
 		return buf, err
@@ -107,7 +109,9 @@ func (d *loader) read(seq uint64, mode vfs.OpenMode, buf []byte) ([]byte, error)
 	if err != nil {
 		return buf, err
 	}
-	seg.seed, seg.start, seg.end = h.seed, int64(h.start()), int64(h.start())
+	seg.seed = h.seed
+	seg.start = int64(h.start())
+	seg.end = int64(h.start())
 	d.scans[at].end = h.start()
 	if h.cluster != d.cluster {
 		return buf, fmt.Errorf("%w: segments %s and %s have different cluster ids",
@@ -215,7 +219,8 @@ type visitor func(role uint8, f frame) error
 
 // scanSegment visits the batches of a segment. want is the first batch's sequence, or 0 for any.
 func scanSegment(name string, m image, want uint64, visit visitor) (segmentScan, error) {
-	s, used := segmentScan{end: m.start}, m.used()
+	s := segmentScan{end: m.start}
+	used := m.used()
 	for !s.sealed {
 		// Try a batch even beyond used: its pages could have their old checksums by chance.
 		b, bad := readBatch(m.buf, s.end, m.seed, want)
@@ -230,7 +235,8 @@ func scanSegment(name string, m image, want uint64, visit visitor) (segmentScan,
 			}
 			torn := newLosses(want, want)
 			torn.scan(m.buf, s.end, m.seed)
-			s.dirty, s.torn = used, torn.sorted()
+			s.dirty = used
+			s.torn = torn.sorted()
 			return s, nil
 		case (b.role == roleCheckpoint) != (s.batches == 0) || b.role > roleSeal:
 			return s, corruption(name, b.start, "batch %d has the unexpected role %d", b.seq, b.role)
@@ -242,9 +248,13 @@ func scanSegment(name string, m image, want uint64, visit visitor) (segmentScan,
 			}
 			at += f.bytes
 		}
-		s.batches, s.frames = s.batches+1, s.frames+b.frames+1
-		s.firstBatch, s.lastBatch = cmp.Or(s.firstBatch, b.seq), b.seq
-		s.last, s.end, s.sealed = b.start, b.end, b.role == roleSeal
+		s.batches++
+		s.frames = s.frames + b.frames + 1
+		s.firstBatch = cmp.Or(s.firstBatch, b.seq)
+		s.lastBatch = b.seq
+		s.last = b.start
+		s.end = b.end
+		s.sealed = b.role == roleSeal
 		want = b.seq + 1
 	}
 	if s.end < used {

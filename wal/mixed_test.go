@@ -221,7 +221,9 @@ func (m *mixer) choose() mixedCall {
 	case live > 0 && n == 6 && m.r.IntN(8) == 0:
 		c.kind = callDrop
 	case n < 32:
-		c.kind, c.index, c.count = callAppend, max(1, m.next()), 1
+		c.kind = callAppend
+		c.index = max(1, m.next())
+		c.count = 1
 		if m.r.IntN(4) == 0 {
 			c.count += m.r.Uint32N(24)
 		}
@@ -272,6 +274,8 @@ func settleAll(t *testing.T, l *wal.Log, all []played) {
 			t.Errorf("group %d: %s", id, reported)
 			continue
 		}
-		p.groupContent, p.pending, p.err = states[found], nil, nil
+		p.groupContent = states[found]
+		p.pending = nil
+		p.err = nil
 	}
 }

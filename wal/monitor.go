@@ -17,7 +17,8 @@ type metrics struct {
 
 func newMetrics(reg prometheus.Registerer) *metrics {
 	const prefix = "holdfast_wal_"
-	factory, seconds := promauto.With(reg), prometheus.ExponentialBuckets(50e-6, 2, 17)
+	factory := promauto.With(reg)
+	seconds := prometheus.ExponentialBuckets(50e-6, 2, 17)
 	histogram := func(name, help string, buckets []float64) prometheus.Histogram {
 		return factory.NewHistogram(prometheus.HistogramOpts{Name: prefix + name, Help: help, Buckets: buckets})
 	}

@@ -132,7 +132,8 @@ func (g *GroupReport) summarize(all []extent) {
 		}
 	}
 	if n := len(all); n > 0 {
-		g.FirstTerm, g.LastTerm = termOf(all[0]), termOf(all[n-1])
+		g.FirstTerm = termOf(all[0])
+		g.LastTerm = termOf(all[n-1])
 	}
 }
 
@@ -222,7 +223,9 @@ func (d *loader) frameReport(seg *segment, f frame) FrameReport {
 		if _, err := entryIndex(p); err != nil {
 			return r
 		}
-		r.First, r.Last, r.Term = le.Uint64(p), le.Uint64(p), le.Uint64(p[8:])
+		r.First = le.Uint64(p)
+		r.Last = le.Uint64(p)
+		r.Term = le.Uint64(p[8:])
 		r.Data = int64(len(p)-entryFixedBytes) - int64(le.Uint32(p[28:]))
 		if g := d.replay.groups[f.group]; g != nil {
 			e, ok := g.index.at(r.First)
@@ -230,7 +233,8 @@ func (d *loader) frameReport(seg *segment, f frame) FrameReport {
 		}
 	case kindRange, kindCheckpoint:
 		if len(p) >= rangeBytes {
-			r.First, r.Last = le.Uint64(p), le.Uint64(p[8:])
+			r.First = le.Uint64(p)
+			r.Last = le.Uint64(p[8:])
 		}
 	case kindKey:
 		r.Key, _, _, _ = takeKey(p) // validated by load

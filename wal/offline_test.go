@@ -227,14 +227,16 @@ func TestTornTailListsItsEntries(t *testing.T) {
 
 func TestInspect(t *testing.T) {
 	fs := sample(t)
-	kinds, live, all := map[string]int{}, 0, 0
+	kinds := map[string]int{}
+	live := 0
+	all := 0
 	must(t, wal.Inspect(fs, dir, wal.Filter{}, func(f wal.FrameReport) error {
 		kinds[f.Kind]++
 		all++
 		if f.Live {
 			live++
 		}
-		if f.Kind == "entry" && (f.Term == 0 || f.Data == 0 || f.First != f.Last) || f.Kind == "key" && f.Key == "" {
+		if (f.Kind == "entry" && (f.Term == 0 || f.Data == 0 || f.First != f.Last)) || (f.Kind == "key" && f.Key == "") {
 			t.Errorf("%+v", f)
 		}
 		return nil

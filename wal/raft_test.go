@@ -51,7 +51,9 @@ func startRaft(t *testing.T, g *wal.Group, snapshots raft.SnapshotStore, bootstr
 	t.Helper()
 	cfg := raft.DefaultConfig()
 	cfg.LocalID = "one"
-	cfg.HeartbeatTimeout, cfg.ElectionTimeout, cfg.LeaderLeaseTimeout = 50*time.Millisecond, 50*time.Millisecond, 25*time.Millisecond
+	cfg.HeartbeatTimeout = 50 * time.Millisecond
+	cfg.ElectionTimeout = 50 * time.Millisecond
+	cfg.LeaderLeaseTimeout = 25 * time.Millisecond
 	cfg.BatchApplyCh = true
 	cfg.TrailingLogs = 100
 	cfg.Logger = hclog.NewNullLogger()

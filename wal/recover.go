@@ -63,7 +63,8 @@ func (l *Log) repair(d *loader) error {
 		l.prepared = l.prepared[:n-1]
 	}
 	for at := max(0, d.active-1); at <= d.active; at++ {
-		seg, scan := d.segments[at], d.scans[at]
+		seg := d.segments[at]
+		scan := d.scans[at]
 		if err := l.truncateTail(seg, scan); err != nil {
 			return err
 		}

@@ -157,7 +157,8 @@ func (l *Log) checkpoint() error {
 func (l *Log) retireLocked() {
 	for len(l.segments) > 1 && l.segments[0].live == 0 {
 		if l.source == l.segments[0] {
-			l.source, l.chunk = nil, nil
+			l.source = nil
+			l.chunk = nil
 			l.compactorWork.Signal()
 		}
 		l.chunkDeferred = false
@@ -206,15 +207,21 @@ func (l *Log) Space() Space {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	s := l.space
-	s.Segments, s.Prepared, s.UsedBytes = len(l.segments), len(l.prepared), l.used
+	s.Segments = len(l.segments)
+	s.Prepared = len(l.prepared)
+	s.UsedBytes = l.used
 	return s
 }
 
 // spaceLocked recomputes the usage. Only the committer may call it, because it reads segment.live.
 func (l *Log) spaceLocked() Space {
 	s := l.space
-	s.Segments, s.Prepared, s.UsedBytes = len(l.segments), len(l.prepared), l.used
-	s.LiveBytes, s.DeadBytes, s.Reclaimable = 0, 0, 0
+	s.Segments = len(l.segments)
+	s.Prepared = len(l.prepared)
+	s.UsedBytes = l.used
+	s.LiveBytes = 0
+	s.DeadBytes = 0
+	s.Reclaimable = 0
 	overhead := int64(l.reserved + 2*endFrameBytes) // checkpoint and seal
 	for i, seg := range l.segments {
 		s.LiveBytes += seg.live
@@ -240,7 +247,8 @@ func (l *Log) account(b *batch, relocated, live int) {
 		l.updateSpaceLocked()
 	} else {
 		l.space.LiveBytes += int64(live)
-		l.space.Prepared, l.space.UsedBytes = len(l.prepared), l.used
+		l.space.Prepared = len(l.prepared)
+		l.space.UsedBytes = l.used
 	}
 	l.metrics.observeBatch(b, relocated, l.space)
 }

@@ -30,8 +30,10 @@ const (
 
 // TestSoak checks that disk, heap, file descriptors and goroutines stay bounded.
 func TestSoak(t *testing.T) {
-	s := &soak{t: t, dir: t.TempDir(), all: make([]played, mixedGroups), seed: rand.Uint64()}
-	s.files, s.goroutines, s.heap = openFiles(), runtime.NumGoroutine(), liveHeap()
+	s := &soak{
+		t: t, dir: t.TempDir(), all: make([]played, mixedGroups), seed: rand.Uint64(),
+		files: openFiles(), goroutines: runtime.NumGoroutine(), heap: liveHeap(),
+	}
 	for n := range soakRounds {
 		if t.Failed() {
 			break
@@ -118,7 +120,9 @@ func (s *soak) measure(l *wal.Log) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	m := &s.most
-	m.live, m.disk, m.heap = max(m.live, now.live), max(m.disk, now.disk), max(m.heap, now.heap)
+	m.live = max(m.live, now.live)
+	m.disk = max(m.disk, now.disk)
+	m.heap = max(m.heap, now.heap)
 	m.files, m.goroutines = max(m.files, now.files), max(m.goroutines, now.goroutines)
 	bound := m.live + 2*max(m.live, mixedSegment) + soakSegments*mixedSegment
 	if now.disk > bound || l.DiskBytes() > bound {

@@ -171,7 +171,7 @@ func TestStress(t *testing.T) {
 	}
 	rewritten, reads := int64(0), atomic.Int64{}
 	// Continue until compaction has run.
-	for end, round := time.Now().Add(*stressFor), 0; round < 2 || time.Now().Before(end) || rewritten == 0 && round < 40; round++ {
+	for end, round := time.Now().Add(*stressFor), 0; round < 2 || time.Now().Before(end) || (rewritten == 0 && round < 40); round++ {
 		l, err := wal.Open(cfg)
 		must(t, err)
 		for id, s := range groups {

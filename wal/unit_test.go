@@ -124,7 +124,7 @@ func TestALongIndexShrinks(t *testing.T) {
 		if err := x.keep(first, last); err != nil || cap(x.extents) > 100 {
 			t.Errorf("%v; room for %d entries is kept", err, cap(x.extents))
 		}
-		if e, ok := x.at(last); ok == drop || !drop && e.seg != seg {
+		if e, ok := x.at(last); ok == drop || (!drop && e.seg != seg) {
 			t.Errorf("entry %d: %+v, %v", last, e, ok)
 		}
 	}
@@ -285,7 +285,7 @@ func checkIndex(t *testing.T, x *index, model map[uint64]extent, segs []*segment
 			t.Fatalf("%d bytes since %d", n, i-1)
 		}
 	}
-	if x.empty() != (len(model) == 0) || !x.empty() && x.last-x.first+1 != uint64(len(model)) {
+	if x.empty() != (len(model) == 0) || (!x.empty() && x.last-x.first+1 != uint64(len(model))) {
 		t.Fatalf("%d to %d, want %d entries", x.first, x.last, len(model))
 	}
 	for _, s := range segs {

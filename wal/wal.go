@@ -114,12 +114,14 @@ func newLog(cfg Config) *Log {
 		cfg: cfg, cache: newCache(cfg.CacheBytes), metrics: newMetrics(cfg.Registerer),
 		groups: make(map[uint32]*Group), failed: make(chan struct{}),
 	}
-	l.open, l.spare = &l.batches[0], &l.batches[1]
+	l.open = &l.batches[0]
+	l.spare = &l.batches[1]
 	l.open.ticket = 1
 	for _, c := range l.conds() {
 		c.L = &l.mu
 	}
-	l.open.written.L, l.spare.written.L = l.wait.RLocker(), l.wait.RLocker()
+	l.open.written.L = l.wait.RLocker()
+	l.spare.written.L = l.wait.RLocker()
 	l.watch = watchdog{
 		warn: cfg.StallWarn, exit: cfg.StallExit, blocking: l.waitingForAllocator,
 		onWarn: func(op string) {

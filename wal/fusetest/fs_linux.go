@@ -86,7 +86,8 @@ func Mount(t testing.TB) *FS {
 		t.Fatal(err)
 	}
 	root := &node{&fs.LoopbackNode{RootData: backing}, f}
-	backing.Dev, backing.RootNode = st.Dev, root
+	backing.Dev = st.Dev
+	backing.RootNode = root
 	server, err := fs.Mount(f.dir, root, &fs.Options{MountOptions: fuse.MountOptions{
 		FsName: "faults", DirectMountStrict: true, MaxWrite: 1 << 20, DisableXAttrs: true, DisableSplice: true,
 	}})
