@@ -77,7 +77,8 @@ nfpms:
       - {src: dist/stage/completions/holdfast.fish, dst: /usr/share/fish/vendor_completions.d/holdfast.fish}
       - {src: dist/stage/copyright, dst: /usr/share/doc/holdfast/copyright}
       - {src: CHANGELOG.md, dst: /usr/share/doc/holdfast/}
-      - {src: docs/*.md, dst: /usr/share/doc/holdfast/}
+      # With a slash at the end of dst, the pages would lose their folders.
+      - {src: docs, dst: /usr/share/doc/holdfast}
       - {src: deploy/holdfast.yaml, dst: /usr/share/doc/holdfast/examples/}
       - {src: deploy/credentials.conf, dst: /usr/share/doc/holdfast/examples/}
 

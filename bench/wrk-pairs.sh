@@ -9,7 +9,7 @@
 set -euo pipefail
 (($# >= 2)) || { echo "usage: $0 OLD NEW [PAIRS]" >&2; exit 2; }
 declare -A binary=([old]=$1 [new]=$2)
-pairs=${3:-7} dir=$(mktemp -d) host=127.0.0.1 orders=$(dirname "$0")/../examples/order.lua
+pairs=${3:-7} dir=$(mktemp -d) host=127.0.0.1 orders=$(dirname "$0")/../sdk/examples/order.lua
 
 stop() {
 	jobs -p | xargs -r kill -9 || true

@@ -28,7 +28,7 @@ inspect_archive() {
 	else
 		tar -xzf "dist/$name.tar.gz" -C "$work"
 	fi
-	for file in LICENSE man/holdfast{,-serve}.1.gz completions/holdfast.{bash,zsh,fish} deploy/holdfast.service; do
+	for file in LICENSE man/holdfast{,-serve}.1.gz completions/holdfast.{bash,zsh,fish} deploy/holdfast.service docs/operating/install.md; do
 		[[ -s $dir/$file ]] || fail "$name lacks $file"
 	done
 	info=$(go version -m "$program")
@@ -126,7 +126,8 @@ isolated_deb() {
 	expect "$VERSION $COMMIT" version_of "${client[@]}"
 	expect $'root 600\nroot 600\nholdfast 750' stat -c '%U %a' /etc/holdfast/{holdfast,relay}.env /var/lib/holdfast
 	expect /usr/share/man/man1/holdfast-serve.1.gz man --manpath /usr/share/man --where holdfast-serve
-	ls /usr/share/{bash-completion/completions/holdfast,doc/holdfast/{copyright,operating.md,webhooks.md}} >/dev/null
+	ls /usr/share/{bash-completion/completions/holdfast,doc/holdfast/copyright} >/dev/null
+	grep -hoP '^Documentation=file:\K.*' /usr/lib/systemd/system/holdfast{,-relay}.service | xargs ls >/dev/null
 	systemd-analyze verify --recursive-errors=no holdfast.service holdfast-relay.service
 	serve_as_unit
 	sell_and_crash

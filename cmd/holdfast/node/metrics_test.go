@@ -113,7 +113,7 @@ func typesAreDocumented(t *testing.T, reg *prometheus.Registry, table monitoring
 // limitsAreFlags requires a limit metric for each limit flag.
 func limitsAreFlags(t *testing.T, reg *prometheus.Registry) {
 	t.Helper()
-	source, err := os.ReadFile("../../../cmd/holdfast/cli/flags.go")
+	source, err := os.ReadFile("../cli/flags.go")
 	if err != nil {
 		t.Fatal(err)
 	}

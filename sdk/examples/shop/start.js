@@ -17,7 +17,7 @@ import { COUPON_SKU, GIFT_SKU, HOT_SKU, products } from './store.js';
 const HOLD_MS = 60_000;
 
 const shopDir = fileURLToPath(new URL('.', import.meta.url));
-const root = join(shopDir, '..', '..');
+const root = join(shopDir, '..', '..', '..');
 const program = parseArgs({ options: { holdfast: { type: 'string' } } }).values.holdfast ?? build();
 
 /** @type {{ child: import('node:child_process').ChildProcess, exited: Promise<unknown> }[]} */
