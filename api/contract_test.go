@@ -15,38 +15,24 @@ import (
 	"testing"
 
 	"github.com/getkin/kin-openapi/openapi3"
-	"go.yaml.in/yaml/v3"
 
+	"holdfast/api/contracttest"
 	"holdfast/stock"
 )
 
-// contract validates requests and responses against an OpenAPI document. It is stricter than the
-// document: it enforces x-max-bytes and rejects undocumented response fields.
+// contract validates requests and responses against an OpenAPI document.
 type contract struct {
-	*openapi3.T
-	ops     map[string]operation // by route name
-	formats map[string]openapi3.StringFormatValidator
-	bases   map[string]string // the name of the schema that a schema extends with allOf
+	*contracttest.Contract
+	ops map[string]operation // by route name
 }
 
 // spec is the contract of openapi.yaml.
 var spec = sync.OnceValue(func() *contract { return loadContract(openAPISource) })
 
 func loadContract(source []byte) *contract {
-	raw := parseYAML(source)
-	c := &contract{ops: map[string]operation{}, formats: map[string]openapi3.StringFormatValidator{}, bases: map[string]string{}}
-	schemas := raw["components"].(jsonObject)["schemas"].(jsonObject)
-	walkObjects("", schemas, rewriteNewKeywords)
-	for name, schema := range schemas {
-		c.inherit(name, schemas)
-		c.tighten(name, schema.(jsonObject))
-	}
-	doc, err := openapi3.NewLoader().LoadFromData(appendValue(nil, raw))
-	if err != nil {
-		panic(err)
-	}
-	c.T = doc
-	for path, item := range doc.Paths.Map() {
+	requests := slices.Collect(maps.Keys(validBodies))
+	c := &contract{Contract: contracttest.Load(source, requests...), ops: map[string]operation{}}
+	for path, item := range c.Paths.Map() {
 		for method, op := range item.Operations() {
 			c.ops[method+" "+path] = operation{Operation: op, method: method, path: path}
 		}
@@ -54,81 +40,10 @@ func loadContract(source []byte) *contract {
 	return c
 }
 
-func parseYAML(source []byte) (doc jsonObject) {
-	if err := yaml.Unmarshal(source, &doc); err != nil {
-		panic(err)
-	}
-	return doc
-}
-
-// walkObjects visits every object in v with its path, the children before their parent.
-func walkObjects(at string, v any, visit func(at string, o jsonObject)) {
-	switch v := v.(type) {
-	case []any:
-		for i, item := range v {
-			walkObjects(fmt.Sprint(at, "/", i), item, visit)
-		}
-	case jsonObject:
-		for name, member := range v {
-			walkObjects(at+"/"+name, member, visit)
-		}
-		visit(at, v)
-	}
-}
-
-// rewriteNewKeywords expresses const and contains with keywords of OpenAPI 3.0, because the
-// library's default validator ignores both.
-func rewriteNewKeywords(_ string, schema jsonObject) {
-	if value, ok := schema["const"]; ok {
-		schema["enum"] = []any{value}
-	}
-	if item, ok := schema["contains"]; ok {
-		schema["not"] = jsonObject{"items": jsonObject{"not": item}}
-	}
-}
-
-// inherit replaces allOf with one object, so that tighten can reject all other fields.
-func (c *contract) inherit(name string, schemas jsonObject) {
-	schema := schemas[name].(jsonObject)
-	parts, ok := schema["allOf"].([]any)
-	if !ok {
-		return
-	}
-	c.bases[name] = path.Base(parts[0].(jsonObject)["$ref"].(string))
-	base, added := schemas[c.bases[name]].(jsonObject), parts[1].(jsonObject)
-	maps.Copy(added["properties"].(jsonObject), base["properties"].(jsonObject))
-	added["required"] = slices.Concat(base["required"].([]any), added["required"].([]any))
-	maps.Copy(schema, added)
-	delete(schema, "allOf")
-}
-
-func (c *contract) tighten(name string, schema jsonObject) {
-	if isRequest := validBodies[name] != ""; schema["properties"] != nil && !isRequest {
-		schema["additionalProperties"] = false
-	}
-	if limit, ok := schema["x-max-bytes"].(int); ok {
-		schema["format"] = name
-		c.formats[name] = openapi3.NewCallbackValidator(func(s string) error {
-			if len(s) > limit {
-				return fmt.Errorf("more than %d bytes", limit)
-			}
-			return nil
-		})
-	}
-}
-
-func (c *contract) validate(schema *openapi3.Schema, text string) error {
-	var value any
-	if err := json.Unmarshal([]byte(text), &value); err != nil {
-		return err
-	}
-	return schema.VisitJSON(value, openapi3.WithStringFormatValidators(c.formats))
-}
-
 // matching returns the variants of a union that accept text. It ignores the discriminator.
 func (c *contract) matching(union *openapi3.Schema, text string) openapi3.SchemaRefs {
 	return slices.DeleteFunc(slices.Concat(union.OneOf, union.AnyOf), func(variant *openapi3.SchemaRef) bool {
-		return c.validate(variant.Value, text) != nil
+		return c.ValidateJSON(variant.Value, text) != nil
 	})
 }
 
@@ -235,7 +150,7 @@ func (c *contract) checkResponse(name string, a response) error {
 	case media == nil && (a.body != "" || len(documented.Value.Content) > 0):
 		errs = append(errs, errors.New("the content type is not documented"))
 	case media != nil && media.Schema != nil:
-		errs = append(errs, c.validate(media.Schema.Value, a.body))
+		errs = append(errs, c.ValidateJSON(media.Schema.Value, a.body))
 	}
 	if isProblem(a.status) {
 		var p struct{ Code string }
@@ -258,7 +173,7 @@ func (c *contract) checkHeaders(documented *openapi3.Response, a response) error
 			if schema.Type.Is("string") {
 				value = quoted(value)
 			}
-			if err := c.validate(schema, value); err != nil {
+			if err := c.ValidateJSON(schema, value); err != nil {
 				return fmt.Errorf("header %s: %w", name, err)
 			}
 		}

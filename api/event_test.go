@@ -12,6 +12,7 @@ import (
 
 	"github.com/getkin/kin-openapi/openapi3"
 
+	"holdfast/api/apitest"
 	"holdfast/client"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
@@ -26,7 +27,7 @@ func TestEveryEventType(t *testing.T) {
 	if got, want := len(union.OneOf), len(stock.AllEventTypes()); got != want {
 		t.Errorf("FeedEvent in openapi.yaml has %d variants for %d types", got, want)
 	}
-	for _, e := range everyEventType() {
+	for _, e := range apitest.EveryEventType(noon) {
 		info := e.Type.Info()
 		t.Run(info.Name, func(t *testing.T) {
 			if !regexp.MustCompile(`^[a-z]+\.[a-z_]+$`).MatchString(info.Name) || info.Help == "" {
@@ -37,7 +38,7 @@ func TestEveryEventType(t *testing.T) {
 			}
 			encoded := appendEvent(nil, 1, &e)
 			matching := spec().matching(union, string(encoded))
-			if err := spec().validate(union, string(encoded)); err != nil || len(matching) != 1 {
+			if err := spec().ValidateJSON(union, string(encoded)); err != nil || len(matching) != 1 {
 				t.Fatalf("%d variants of FeedEvent in openapi.yaml accept %s: %v", len(matching), encoded, err)
 			}
 			watched := slices.Contains(schemas["WatchEvent"].Value.Properties["type"].Value.Enum, any(info.Name))
@@ -92,7 +93,7 @@ func checkEventData(t *testing.T, of stock.EventType, data []byte, schema *opena
 	}
 }
 
-// recordedEvents returns the events of random commands as JSON, by type. Unlike everyEventType,
+// recordedEvents returns the events of random commands as JSON, by type. Unlike EveryEventType,
 // they have only the fields and values that a ledger really gives them.
 var recordedEvents = sync.OnceValue(func() map[stock.EventType][]string {
 	events := map[stock.EventType][]string{}
@@ -127,7 +128,7 @@ func TestRecordedEventsMatchTheContract(t *testing.T) {
 			t.Errorf("no random sequence creates the event %v", of)
 		}
 		for _, event := range events {
-			if err := spec().validate(spec().Components.Schemas["FeedEvent"].Value, event); err != nil {
+			if err := spec().ValidateJSON(spec().Components.Schemas["FeedEvent"].Value, event); err != nil {
 				t.Errorf("openapi.yaml rejects %s: %v", event, err)
 				break
 			}

@@ -8,32 +8,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"holdfast/api/apitest"
 	"holdfast/client"
 	"holdfast/cluster/feedreader"
 	"holdfast/stock"
 )
-
-// everyEventType returns one event of each type, with all fields set.
-func everyEventType() (events []stock.Event) {
-	now := stock.TimeOf(noon)
-	reasons := map[stock.EventType]string{
-		stock.EventRefundDue: "too_late", stock.EventRefunded: "too_late", stock.EventAdjusted: "why", stock.EventFrozen: "broken",
-	}
-	for _, t := range stock.AllEventTypes() {
-		e := stock.Event{
-			Type: t, Issuer: 20_172_887, Index: 1841, Number: 7, Seq: uint32(len(events)), Time: now, SKU: "sneaker",
-			Stock: 1000, Held: 57, Sold: 943, Order: stock.OrderID{SKU: 7, Counter: 1}, User: "ada", ClientRef: "cart-1",
-			Key: "secret-key", PaymentID: "p1", Owner: "shop", Qty: 2, Restocked: 1, ExpiresAt: now + 120_000, Delta: -3,
-			Spec: &stock.Spec{Mode: stock.ModeHold, HoldTTLMS: 1000, MaxQty: 2}, Changed: []string{"max_qty"},
-			Link: stock.Link{Cart: stock.OrderID{SKU: 3, Counter: 9}, Rows: 4, Revision: 2}, Reason: reasons[t],
-			Score: -7, Wave: "far", Incentive: 100, Seed: stock.Hash{1}, Digest: stock.Hash{2}, PublicValue: "7d1f",
-			Amount: stock.AmountOf(1000), RefundAmount: stock.AmountOf(666),
-		}
-		e.SKUDeleted = t == stock.EventRefunded
-		events = append(events, e)
-	}
-	return events
-}
 
 // oneRow is the link of an order with one SKU.
 var oneRow = stock.Link{Rows: 1, Revision: 1}
@@ -176,7 +155,7 @@ func TestFeedWait(t *testing.T) {
 func TestFeedReaderLag(t *testing.T) {
 	s := newFixture(t, withKeys(t, entryOf("search", "read", "one")), func(c *Config) { c.FeedAge = time.Hour })
 	s.key = "one"
-	s.feed.Append(everyEventType()...)
+	s.feed.Append(apitest.EveryEventType(noon)...)
 	expect := func(want string) {
 		t.Helper()
 		_, got, _ := strings.Cut(s.admin("GET /metrics", "").body, "\nholdfast_feed_reader_lag_seconds")

@@ -75,7 +75,7 @@ func (s *fixture) decodeBody(name string, body []byte) (decoded ledger.Request, 
 // compareDecoder returns an error if the decoder and the document disagree about body.
 func (s *fixture) compareDecoder(c *contract, name, body string) error {
 	_, p := s.decodeBody(name, []byte(body))
-	err := c.validate(c.ops[name].body().Schema.Value, body)
+	err := c.ValidateJSON(c.ops[name].body().Schema.Value, body)
 	switch {
 	case p == nil && err != nil:
 		return fmt.Errorf("%s %.200s: only the document rejects it: %w", name, body, err)
@@ -150,7 +150,7 @@ func TestParametersMatchSchemas(t *testing.T) {
 				_ = json.Unmarshal([]byte(value), &text) // A number stays as it is.
 				a.path, a.header = valid.path, valid.header.Clone()
 				a.setParameter(p, text)
-				got, err := a.send(t), spec().validate(p.Schema.Value, value)
+				got, err := a.send(t), spec().ValidateJSON(p.Schema.Value, value)
 				if (got.status == http.StatusBadRequest) != (err != nil) {
 					t.Errorf("%s, %s=%.40q: the document returns %v, the server %d %.300s", op.name(), p.Name, text, err, got.status, got.body)
 				}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/getkin/kin-openapi/openapi3"
 
+	"holdfast/api/contracttest"
 	"holdfast/api/monitor/watch"
 	"holdfast/cluster/meta"
 	"holdfast/stock"
@@ -20,7 +21,7 @@ import (
 func TestSchemasSuitGenerators(t *testing.T) {
 	named := regexp.MustCompile(`^/components/schemas/\w+(/allOf/1)?$`)
 	variant := regexp.MustCompile(`/(oneOf|anyOf)/\d+$`)
-	walkObjects("", parseYAML(openAPISource), func(at string, o jsonObject) {
+	contracttest.WalkObjects("", contracttest.ParseYAML(openAPISource), func(at string, o jsonObject) {
 		if _, ok := o["default"]; ok && (strings.Contains(at, "/properties/") || named.MatchString(at)) {
 			t.Errorf("%s: generators make a field with a default required; state the default in the description", at)
 		}
@@ -134,7 +135,7 @@ func (seen occurrences) addText(t *testing.T, name, text string) {
 
 // declaringSchema returns the base of a schema if the field is inherited, or else the schema.
 func declaringSchema(name, field string) string {
-	if base := spec().bases[name]; base != "" && spec().Components.Schemas[base].Value.Properties[field] != nil {
+	if base := spec().Bases[name]; base != "" && spec().Components.Schemas[base].Value.Properties[field] != nil {
 		return base
 	}
 	return name

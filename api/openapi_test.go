@@ -17,6 +17,8 @@ import (
 
 	"github.com/getkin/kin-openapi/openapi3"
 
+	"holdfast/api/apitest"
+	"holdfast/api/contracttest"
 	"holdfast/cluster/meta"
 	"holdfast/stock"
 )
@@ -206,7 +208,7 @@ func TestOpenAPIDocumentsAreValid(t *testing.T) {
 			t.Fatalf("%s: %v", name, err)
 		}
 		// The loader does not resolve the references in a discriminator's mapping.
-		all := parseYAML(text)["components"].(jsonObject)
+		all := contracttest.ParseYAML(text)["components"].(jsonObject)
 		for _, ref := range componentRef.FindAllStringSubmatch(string(text), -1) {
 			if all[ref[1]].(jsonObject)[ref[2]] == nil {
 				t.Errorf("%s: %s does not exist", name, ref[0])
@@ -323,7 +325,7 @@ GET /debug/pprof/heap?debug=1`
 // runScenario sends the examples, then further requests that exercise the optional fields.
 func runScenario(t *testing.T) (all []exchange) {
 	s := newFixture(t)
-	s.feed.Append(everyEventType()...)
+	s.feed.Append(apitest.EveryEventType(noon)...)
 	do := func(call, body string, headers ...string) {
 		rt, name := s.routerFor(call)
 		op := spec().ops[name]

@@ -306,7 +306,7 @@ func TestDocsOfCodes(t *testing.T) {
 		if kind.title == "" || kind.next == "" || !isProblem(kind.status) || codeNamed(kind.name) != code || code <= stock.Internal && kind.name != code.String() {
 			t.Errorf("code %d: %+v", code, kind)
 		}
-		if err := spec().validate(spec().Components.Schemas["Problem"].Value, problemText(p)); err != nil {
+		if err := spec().ValidateJSON(spec().Components.Schemas["Problem"].Value, problemText(p)); err != nil {
 			t.Errorf("%s: %v", kind.name, err)
 		}
 		for i, name := range fields {

@@ -26,7 +26,7 @@ func (s *room) visit(method, sku string, headers ...string) response {
 		s.t.Errorf("%s: status %d with %v", sku, a.status, a.header)
 	}
 	if a.status == 200 {
-		if err := spec().validate(spec().Components.Schemas["PublicAvailability"].Value, a.body); err != nil {
+		if err := spec().ValidateJSON(spec().Components.Schemas["PublicAvailability"].Value, a.body); err != nil {
 			s.t.Error(err)
 		}
 	}

@@ -58,3 +58,25 @@ func (f *Feed) Wait(ctx context.Context, _ *feedreader.Page) {
 	case <-ctx.Done():
 	}
 }
+
+// EveryEventType returns one event of each type, with all fields set.
+func EveryEventType(at time.Time) (events []stock.Event) {
+	now := stock.TimeOf(at)
+	reasons := map[stock.EventType]string{
+		stock.EventRefundDue: "too_late", stock.EventRefunded: "too_late", stock.EventAdjusted: "why", stock.EventFrozen: "broken",
+	}
+	for _, t := range stock.AllEventTypes() {
+		e := stock.Event{
+			Type: t, Issuer: 20_172_887, Index: 1841, Number: 7, Seq: uint32(len(events)), Time: now, SKU: "sneaker",
+			Stock: 1000, Held: 57, Sold: 943, Order: stock.OrderID{SKU: 7, Counter: 1}, User: "ada", ClientRef: "cart-1",
+			Key: "secret-key", PaymentID: "p1", Owner: "shop", Qty: 2, Restocked: 1, ExpiresAt: now + 120_000, Delta: -3,
+			Spec: &stock.Spec{Mode: stock.ModeHold, HoldTTLMS: 1000, MaxQty: 2}, Changed: []string{"max_qty"},
+			Link: stock.Link{Cart: stock.OrderID{SKU: 3, Counter: 9}, Rows: 4, Revision: 2}, Reason: reasons[t],
+			Score: -7, Wave: "far", Incentive: 100, Seed: stock.Hash{1}, Digest: stock.Hash{2}, PublicValue: "7d1f",
+			Amount: stock.AmountOf(1000), RefundAmount: stock.AmountOf(666),
+		}
+		e.SKUDeleted = t == stock.EventRefunded
+		events = append(events, e)
+	}
+	return events
+}
