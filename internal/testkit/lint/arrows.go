@@ -27,8 +27,25 @@ var folders = []string{
 	"sdk", // above cmd, because its tests run the server
 }
 
-// libraries are the packages of internal that production code may import. The others serve tests.
-var libraries = []string{"internal/lograte", "internal/platform", "internal/share", "internal/vfs"}
+// testkit holds the tools for tests. The other packages of internal are libraries.
+const testkit = "internal/testkit"
+
+// separate directories have another job than the folder around them, so the tables below must name
+// them: a row that allows "storage" does not allow storage/feed.
+var separate = []string{
+	"stock/pricing", "storage/feed", "cluster/feedreader", "api/monitor", "bench/sale", node, relay, "sdk/examples",
+}
+
+const (
+	node  = "cmd/holdfast/node"
+	relay = "cmd/holdfast/relay"
+)
+
+// covers reports whether a directory in a table stands for the package in dir.
+func covers(listed, dir string) bool {
+	between := func(s string) bool { return within(dir, s) && !within(listed, s) }
+	return within(dir, listed) && !slices.ContainsFunc(separate, between)
+}
 
 // standalone packages import nothing of this module, not even a library. Shops compile the client,
 // and a price depends only on its arguments.
@@ -37,7 +54,7 @@ var standalone = map[string]bool{"client": true, "stock/pricing": true}
 // inStateMachine reports whether dir is a part of the state machine of a shard. These packages
 // import only each other, because the libraries have clocks and files (R1).
 func inStateMachine(dir string) bool {
-	return within(dir, "stock") && !within(dir, "stock/pricing") && !servesTests(dir)
+	return covers("stock", dir) && !servesTests(dir)
 }
 
 // valuesOnly packages use the values of stock, but no requests or rules.
@@ -54,9 +71,10 @@ type restriction struct {
 // without a row may import all of its own and lower folders.
 var restrictions = []restriction{
 	{"stock", []string{"stock"}},
-	{"bench/sale", []string{"client", "stock"}}, // The audit ranks a draw as a buyer would.
-	{"wal", []string{"wal"}},                    // The log stores opaque entries.
+	{"stock/pricing", nil},
+	{"wal", []string{"wal"}}, // The log stores opaque entries.
 	{"storage", []string{"stock", "storage"}},
+	{"storage/feed", []string{"stock"}},
 	{"storage/pgtest", nil},
 	{"storage/mysqltest", nil},
 	{"wal/fusetest", nil},
@@ -66,25 +84,42 @@ var restrictions = []restriction{
 	{"cluster/meta", []string{"stock", "cluster/meta"}},
 	{"cluster/membership", []string{"stock", "cluster"}},
 	{"cluster/forward", []string{"stock", "cluster"}},
-
-	{"storage/feed", []string{"stock", "storage/feed"}},
 	{"cluster/feedreader", []string{"stock", "cluster/peer", "storage/feed"}},
-	{"cmd/holdfast/relay", []string{"client"}}, // The relay is an ordinary consumer of the HTTP API.
 
 	{"actors", []string{"stock", "storage/feed", "actors"}}, // Raft is behind the interface actors.Log.
 	{"api/monitor", []string{"stock", "cluster", "storage/feed", "actors", "api/monitor"}},
 	// The API takes only types from below. The node passes in the implementations.
-	{"api", []string{"client", "stock", "storage/feed", "cluster/cart", "cluster/feedreader", "cluster/meta", "api"}},
+	{"api", []string{
+		"client", "stock", "stock/pricing", "storage/feed", "cluster/cart", "cluster/feedreader", "cluster/meta",
+		"api", "api/monitor/audit", "api/monitor/explain", "api/monitor/watch",
+	}},
+	{"api/transport", []string{"api/transport"}}, // Connections do not depend on routes or orders.
 
-	{"cmd/holdfast/node/simtest", []string{"stock", "wal", "storage", "cluster", "actors", "api/waitingroom", "bench/sale", "cmd/holdfast/node"}},
+	{"bench/sale", []string{"client", "stock"}}, // The audit ranks a draw as a buyer would.
 	{"bench/load", nil},
 	{"bench/chart", nil},
+
+	// A node runs without the command line and the benchmarks.
+	{node, []string{
+		"client", "stock", "stock/pricing", "wal", "storage", "storage/feed", "cluster", "cluster/feedreader",
+		"actors", "api", "api/monitor", node,
+	}},
+	{node + "/simtest", []string{"stock", "wal", "storage", "storage/feed", "cluster", "actors", "api/waitingroom", node}},
+	{relay, []string{"client"}}, // The relay is an ordinary consumer of the HTTP API.
+
 	{"sdk/conformance/godriver", []string{"client"}}, // A driver sees only what a shop sees.
 	{"sdk/examples", []string{"client"}},
 	{"sdk/examples/shop", []string{"client", "sdk/sdktest"}},
 }
 
-// containment restricts an external import to some directories and their subdirectories.
+// forTests adds to the restriction of a directory, for test files and test support.
+var forTests = map[string][]string{
+	node:              {"bench/sale", relay},
+	node + "/simtest": {"bench/sale"},
+	relay:             {"stock", "api"}, // Its webhooks must match the contract of the API.
+}
+
+// containment restricts an external import to some directories and what they cover.
 type containment struct {
 	// imported is a path prefix; the longest match applies.
 	imported string
@@ -98,16 +133,19 @@ const (
 )
 
 var (
-	aboveCore = []string{"wal", "cluster", "actors", "client", "api", "storage", "bench", "cmd"}
-	serving   = []string{"client", "api", "bench", "cmd"}
-	anyTest   = []string{everywhere}
+	aboveCore = []string{
+		"client", "wal", "storage", "storage/feed", "cluster", "cluster/feedreader", "actors",
+		"api", "api/monitor", "bench", "cmd", node, relay,
+	}
+	serving = []string{"client", "api", "bench", "cmd", node, relay}
+	anyTest = []string{everywhere}
 )
 
 // contained lists all permitted third-party imports and the restricted standard packages.
 var contained = []containment{
-	{"net/http", append([]string{"sdk"}, serving...), aboveCore},
-	{"database/sql", []string{"storage", example}, []string{"bench", "cmd"}},
-	{"modernc.org/sqlite", []string{"storage", example}, []string{"bench", "cmd"}},
+	{"net/http", append([]string{"sdk", "sdk/examples"}, serving...), aboveCore},
+	{"database/sql", []string{"storage", example}, []string{"bench", "cmd", node}},
+	{"modernc.org/sqlite", []string{"storage", example}, []string{"bench", "cmd", node}},
 	{"modernc.org/libc", []string{"storage"}, nil},
 	{"github.com/jackc/pgx/v5", []string{"storage", "bench/adapter"}, nil},
 	{"github.com/go-sql-driver/mysql", []string{"storage"}, nil},
@@ -124,27 +162,27 @@ var contained = []containment{
 	{"github.com/cespare/xxhash/v2", []string{everywhere}, nil},
 	{"github.com/HdrHistogram/hdrhistogram-go", []string{"bench", "cmd"}, aboveCore},
 	{"github.com/golang-jwt/jwt/v5", []string{"client", "api", "bench", "cmd"}, aboveCore},
-	{"github.com/google/uuid", []string{"api", "cluster", "cmd"}, aboveCore},
-	{"github.com/KimMachineGun/automemlimit", []string{"cmd"}, nil},
+	{"github.com/google/uuid", []string{"api", "cluster", "cmd", node}, aboveCore},
+	{"github.com/KimMachineGun/automemlimit", []string{"cmd", node}, nil},
 	{"github.com/prometheus/client_golang", aboveCore, nil},
 	{"github.com/prometheus/client_golang/prometheus/promhttp", serving, nil},
 	{"github.com/prometheus/client_model", nil, aboveCore},
 	{"github.com/spf13/cobra", []string{"cmd"}, nil},
 	{"github.com/spf13/pflag", []string{"cmd"}, nil},
-	{"go.yaml.in/yaml/v3", []string{"api", "cmd"}, []string{"internal", "sdk"}},
-	{"go.opentelemetry.io/otel", []string{"api", "cmd"}, nil},
+	{"go.yaml.in/yaml/v3", []string{"api", "cmd"}, []string{"internal", "api/monitor", "sdk"}},
+	{"go.opentelemetry.io/otel", []string{"api", "cmd", node}, nil},
 	{"go.opentelemetry.io/proto/otlp", nil, []string{"api"}},
 	{"google.golang.org/protobuf", nil, []string{"api"}},
 	{"github.com/go-logr/logr", []string{"api"}, nil},
 	{"github.com/hanwen/go-fuse/v2", nil, []string{"wal"}},
 	{"github.com/getkin/kin-openapi", nil, []string{"api"}},
-	{"golang.org/x/sys", []string{"internal/platform", "internal/vfs", "wal", "storage", "cmd"}, aboveCore},
+	{"golang.org/x/sys", []string{"internal/platform", "internal/vfs", "wal", "storage", "cmd", node}, aboveCore},
 	{"golang.org/x/net/http2", nil, []string{"api"}},
 	{"golang.org/x/sync", aboveCore, nil},
 	{"golang.org/x/time", []string{"api"}, nil},
 	{"golang.org/x/text", []string{"cmd"}, nil},
 	{"golang.org/x/term", []string{"cmd"}, nil},
-	{"github.com/standard-webhooks/standard-webhooks/libraries", []string{"client", "cmd"}, []string{example, "sdk"}},
+	{"github.com/standard-webhooks/standard-webhooks/libraries", []string{"client", "cmd", relay}, []string{example, "sdk"}},
 	{"github.com/chromedp", nil, []string{"internal/testkit/browsertest", "cmd"}},
 	{"go.uber.org/goleak", nil, anyTest},
 	{"pgregory.net/rapid", nil, anyTest},
@@ -187,16 +225,17 @@ func forbids(f *goFile, imported string) string {
 		return "the state machine stands alone"
 	case production && imported == "stock/ledger" && slices.Contains(valuesOnly, f.dir):
 		return "the package needs only the values of stock"
-	case production && servesTests(imported):
+	case production && (servesTests(imported) || within(imported, testkit)):
 		return "it serves tests"
 	case within(imported, "internal"):
-		if production && !slices.Contains(libraries, imported) {
-			return "it serves tests"
-		}
 		return ""
 	}
 	row, restricted := restrictionOf(f.dir)
-	if restricted && !slices.ContainsFunc(row.only, func(dir string) bool { return within(imported, dir) }) {
+	allowed := row.only
+	if !production {
+		allowed = slices.Concat(row.only, forTests[row.dir])
+	}
+	if restricted && !slices.ContainsFunc(allowed, func(dir string) bool { return covers(dir, imported) }) {
 		return "see the restriction of " + row.dir
 	}
 	return ""
@@ -236,7 +275,7 @@ func escapes(f *goFile, spec *ast.ImportSpec) string {
 	if f.test || servesTests(f.dir) {
 		allowed = slices.Concat(row.code, row.tests)
 	}
-	if slices.ContainsFunc(allowed, func(dir string) bool { return dir == everywhere || within(f.dir, dir) }) {
+	if slices.ContainsFunc(allowed, func(dir string) bool { return dir == everywhere || covers(dir, f.dir) }) {
 		return ""
 	}
 	return fmt.Sprintf("%s may not import %s", f.dir, imported)

@@ -36,6 +36,8 @@ type rule struct {
 }
 
 var rules = []rule{
+	{"top-level", checkTopLevel},
+	{"reserved-name", checkReservedName},
 	{"arrows", checkArrows},
 	{"contained", checkContained},
 	{"imports", checkImports},
@@ -140,7 +142,7 @@ func skipDir(name string) bool {
 	switch name {
 	case ".ci":
 		return false
-	case "testdata", "bin", "holdfast-data", "node_modules", "dist":
+	case "testdata", "bin", "holdfast-data", "node_modules", "dist", "__pycache__":
 		return true
 	}
 	return strings.HasPrefix(name, ".")

@@ -24,7 +24,7 @@ func one(path, text string) map[string]string { return map[string]string{path: t
 // Every rule needs a passing and a failing sample.
 func TestRules(t *testing.T) {
 	seen := map[string][2]int{}
-	for _, s := range slices.Concat(importSamples(), groupSamples(), shapeSamples(), bannedSamples(), pageSamples(), proseSamples(), commandSamples()) {
+	for _, s := range slices.Concat(layoutSamples(), importSamples(), groupSamples(), shapeSamples(), bannedSamples(), pageSamples(), proseSamples(), commandSamples()) {
 		counts := seen[s.rule]
 		if len(s.want) > 0 {
 			counts[0]++
@@ -73,11 +73,57 @@ func imports(pkg string, paths ...string) string {
 // A row that names a higher folder would suggest an import that the order forbids.
 func TestRestrictionsOnlyNarrowTheOrder(t *testing.T) {
 	for _, row := range restrictions {
-		for _, dir := range row.only {
+		for _, dir := range slices.Concat(row.only, forTests[row.dir]) {
 			if rankOf(dir) < 0 || rankOf(dir) > rankOf(row.dir) {
 				t.Errorf("the row of %s allows %s, which is not in the same or a lower folder", row.dir, dir)
 			}
 		}
+	}
+}
+
+// The order of the folders would allow all of these imports.
+func TestPackagesStayApart(t *testing.T) {
+	for file, forbidden := range map[string][]string{
+		"stock/a_test.go":         {"client", "stock/pricing"},
+		"stock/pricing/a.go":      {"client", "stock"},
+		"storage/a.go":            {"storage/feed", "stock/pricing"},
+		"storage/feed/a.go":       {"storage"},
+		"cluster/forward/a.go":    {"cluster/feedreader", "storage/feed"},
+		"actors/a.go":             {"storage", "stock/pricing"},
+		"api/a_test.go":           {"actors", "api/monitor", "api/monitor/alert", "storage"},
+		"api/monitor/a.go":        {"api", "client"},
+		"api/transport/a_test.go": {"api", "api/access", "stock"},
+		"bench/sale/a.go":         {"bench", "api"},
+		node + "/a.go":            {"bench", "bench/sale", "cmd/holdfast/cli", relay, testkit + "/monitoring"},
+		node + "/a_test.go":       {"bench", "cmd/holdfast/cli"},
+		relay + "/a.go":           {"api", "stock", node},
+	} {
+		for _, imported := range forbidden {
+			s := sample{rule: "arrows", files: one(file, imports("p", module+"/"+imported)), want: []string{file + ":4: " + imported}}
+			t.Run(file+" imports "+imported, s.check)
+		}
+	}
+}
+
+func layoutSamples() []sample {
+	tree := func(folders []string, more ...string) map[string]string {
+		files := map[string]string{}
+		for _, folder := range folders {
+			files[folder+"/a.md"] = ""
+		}
+		for _, path := range more {
+			files[path] = ""
+		}
+		return files
+	}
+	return []sample{
+		{"top-level", "another folder", tree(topLevel, "scripts/ci/a.sh", "scripts/b.py"), []string{"scripts:0: move this"}},
+		{"top-level", "a missing folder", tree(topLevel[1:]), []string{"internal:0: is missing"}},
+		{"top-level", "files, hidden folders and data", tree(topLevel, "README.md", ".ci/a.sh", "n1/node.json", "secrets/keys.yaml"), nil},
+
+		{"reserved-name", "a package", one("bench/x/a.go", "package target\n"), []string{"bench/x/a.go:0: claim"}},
+		{"reserved-name", "a parent", one("bench/target/x/a.go", "package x\n"), []string{"bench/target/x/a.go:0: claim"}},
+		{"reserved-name", "a file", one("bench/targets/target.go", "package targets\n"), nil},
 	}
 }
 
@@ -104,7 +150,7 @@ func importSamples() []sample {
 		{"arrows", "the client imports no library of ours",
 			one("client/a.go", imports("client", "holdfast/internal/vfs")), []string{"client/a.go:4: stands alone"}},
 		{"arrows", "internal outside tests",
-			one("cmd/holdfast/node/a.go", imports("node", "holdfast/internal/poll")), []string{"cmd/holdfast/node/a.go:4: import internal/poll"}},
+			one("cmd/holdfast/node/a.go", imports("node", "holdfast/internal/testkit/poll")), []string{"cmd/holdfast/node/a.go:4: import internal/testkit/poll"}},
 		{"arrows", "a test's package in the product", one("cmd/holdfast/node/a.go", imports("node", "holdfast/wal/disktest")), []string{"cmd/holdfast/node/a.go:4: serves tests"}},
 		{"arrows", "an unlisted package", one("misc/a.go", "package misc\n"), []string{"misc/a.go:0: no place"}},
 		{"arrows", "a similar name is another package", one("stocks/a.go", "package stocks\n"), []string{"stocks/a.go:0: no place"}},
@@ -113,13 +159,17 @@ func importSamples() []sample {
 			"cluster/a.go":           imports("cluster", "holdfast/stock", "holdfast/wal", "holdfast/cluster/meta"),
 			"api/a.go":               imports("api", "holdfast/stock", "holdfast/client"),
 			"cmd/holdfast/node/a.go": imports("node", "holdfast/actors", "holdfast/api"), "cmd/holdfast/a.go": imports("main", "holdfast/cmd/holdfast/node"),
-			"cmd/holdfast/node/a_test.go": imports("node", "holdfast/internal/poll", "holdfast/wal/disktest"), "wal/disktest/a.go": imports("disktest", "holdfast/wal"),
+			"cmd/holdfast/node/a_test.go": imports("node", "holdfast/internal/testkit/poll", "holdfast/wal/disktest"), "wal/disktest/a.go": imports("disktest", "holdfast/wal"),
 		}, nil},
 
 		{"contained", "actors' library",
 			one("cmd/holdfast/node/a.go", imports("node", "github.com/asynkron/protoactor-go/actor")), []string{"cmd/holdfast/node/a.go:4: cmd/holdfast/node may not"}},
 		{"contained", "half of it nowhere", one("actors/a.go", imports("actors", "github.com/asynkron/protoactor-go/remote")),
 			[]string{"actors/a.go:4: actors may not"}},
+		{"contained", "a separate directory", map[string]string{
+			"api/monitor/a.go": imports("monitor", "net/http"), node + "/a.go": imports("node", "github.com/spf13/cobra"),
+			"storage/feed/a.go": imports("feed", "database/sql"),
+		}, []string{"api/monitor/a.go:4: net/http", node + "/a.go:4: cobra", "storage/feed/a.go:4: database/sql"}},
 		{"contained", "raft", one("actors/a.go", imports("actors", "github.com/hashicorp/raft")), []string{"actors/a.go:4: actors may not"}},
 		{"contained", "http", one("cluster/a.go", imports("cluster", "net/http/pprof")), []string{"cluster/a.go:4: cluster may not"}},
 		{"contained", "sql", one("cmd/holdfast/a.go", imports("main", "database/sql", "modernc.org/sqlite")),
