@@ -99,9 +99,13 @@ func (m *Manifest) check() error {
 			return damaged("%s: invalid cluster id %q", manifestName, id)
 		}
 	}
-	if m.Shards < 1 || m.Shards > meta.MaxShards || len(m.Ancestors) > maxAncestors ||
-		m.TakenAt != m.TakenAt.UTC().Truncate(time.Second) {
-		return damaged("%s: %d shards, %d ancestors, taken at %v", manifestName, m.Shards, len(m.Ancestors), m.TakenAt)
+	switch {
+	case m.Shards < 1 || m.Shards > meta.MaxShards:
+		return damaged("%s: %d shards, want 1 to %d", manifestName, m.Shards, meta.MaxShards)
+	case len(m.Ancestors) > maxAncestors:
+		return damaged("%s: %d ancestors, want at most %d", manifestName, len(m.Ancestors), maxAncestors)
+	case m.TakenAt != m.TakenAt.UTC().Truncate(time.Second):
+		return damaged("%s: the time %v is not a whole second in UTC", manifestName, m.TakenAt)
 	}
 	return nil
 }
@@ -218,7 +222,14 @@ func (r *reader) readManifest(from io.Reader) error {
 }
 
 func decodeJSON(from io.Reader, v any) error {
-	if b, err := io.ReadAll(from); err != nil || json.Unmarshal(b, v) != nil || !bytes.Equal(encodeJSON(v), b) {
+	b, err := io.ReadAll(from)
+	if err != nil {
+		return err
+	}
+	if err := json.Unmarshal(b, v); err != nil {
+		return damaged("invalid JSON: %w", err)
+	}
+	if !bytes.Equal(encodeJSON(v), b) {
 		return damaged("not canonical JSON")
 	}
 	return nil
@@ -251,8 +262,13 @@ func (r *reader) file(name string, maxBytes int64, use func(io.Reader) error) er
 		return fmt.Errorf("%s: %w", name, err)
 	}
 	h, err := tar.NewReader(bytes.NewReader(block)).Next()
-	if err != nil || h.Name != name || h.Size < 0 || h.Size > maxBytes {
+	switch {
+	case err != nil:
 		return damaged("the header of %s is missing", name)
+	case h.Name != name:
+		return damaged("found %q instead of %s", h.Name, name)
+	case h.Size < 0 || h.Size > maxBytes:
+		return damaged("%s has %d bytes, want at most %d", name, h.Size, maxBytes)
 	}
 	sum := sha256.New()
 	content := io.TeeReader(io.LimitReader(r, h.Size), sum)

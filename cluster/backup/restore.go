@@ -103,10 +103,15 @@ func (c *Contents) verifyMeta(from io.Reader) (*meta.Table, error) {
 		return nil, undecodable(err)
 	}
 	table := state.Table()
-	if fmt.Sprintf("%x", table.ID) != c.ClusterID || table.Epoch != c.Epoch ||
-		len(table.Shards) != c.Manifest.Shards+1 || len(table.Partitions) != stock.Partitions {
-		return nil, fmt.Errorf("%w: cluster %x in epoch %d with %d groups and %d partitions does not match the manifest",
-			ErrUnsound, table.ID, table.Epoch, len(table.Shards), len(table.Partitions))
+	switch {
+	case fmt.Sprintf("%x", table.ID) != c.ClusterID:
+		return nil, fmt.Errorf("%w: the table has cluster id %x, but the manifest has %s", ErrUnsound, table.ID, c.ClusterID)
+	case table.Epoch != c.Epoch:
+		return nil, fmt.Errorf("%w: the table has epoch %d, but the manifest has %d", ErrUnsound, table.Epoch, c.Epoch)
+	case len(table.Shards) != c.Manifest.Shards+1:
+		return nil, fmt.Errorf("%w: the table has %d groups, but the manifest needs %d", ErrUnsound, len(table.Shards), c.Manifest.Shards+1)
+	case len(table.Partitions) != stock.Partitions:
+		return nil, fmt.Errorf("%w: the table has %d partitions, want %d", ErrUnsound, len(table.Partitions), stock.Partitions)
 	}
 	c.Settings, c.Promotions, c.Partitions = table.Settings, table.Promotions, table.Partitions
 	c.Replaced = table.Replaced

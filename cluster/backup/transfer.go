@@ -54,8 +54,11 @@ func encodeMessage(fixedSize any) []byte {
 }
 
 func decodeMessage[T request | snapshotInfo](b []byte) (m T, err error) {
-	if len(b) != 1+binary.Size(m) || b[0] != frameVersion {
-		return m, errMessage
+	if want := 1 + binary.Size(m); len(b) != want {
+		return m, fmt.Errorf("%w: %d bytes, want %d", errMessage, len(b), want)
+	}
+	if b[0] != frameVersion {
+		return m, fmt.Errorf("%w: version %d, want %d", errMessage, b[0], frameVersion)
 	}
 	_, err = binary.Decode(b[1:], binary.BigEndian, &m)
 	return m, err
@@ -66,8 +69,13 @@ func encodeChunk(chunk []byte) []byte {
 }
 
 func decodeChunk(b []byte) ([]byte, error) {
-	if len(b) <= chunkHeaderBytes || !bytes.HasPrefix(b, encodeMessage(crc32.Checksum(b[chunkHeaderBytes:], castagnoli))) {
-		return nil, errMessage
+	switch {
+	case len(b) <= chunkHeaderBytes:
+		return nil, fmt.Errorf("%w: a chunk has no data", errMessage)
+	case b[0] != frameVersion:
+		return nil, fmt.Errorf("%w: a chunk has version %d, want %d", errMessage, b[0], frameVersion)
+	case !bytes.HasPrefix(b, encodeMessage(crc32.Checksum(b[chunkHeaderBytes:], castagnoli))):
+		return nil, fmt.Errorf("%w: a chunk has the wrong checksum", errMessage)
 	}
 	return b[chunkHeaderBytes:], nil
 }
@@ -103,8 +111,13 @@ func (f *fetcher) open() error {
 		return err
 	}
 	f.snapshotInfo, err = decodeMessage[snapshotInfo](response)
-	if err != nil || f.Bytes <= 0 || f.Term == 0 {
-		return errMessage
+	switch {
+	case err != nil:
+		return err
+	case f.Bytes <= 0:
+		return fmt.Errorf("%w: the snapshot has %d bytes", errMessage, f.Bytes)
+	case f.Term == 0:
+		return fmt.Errorf("%w: the snapshot has no term", errMessage)
 	}
 	err = f.next()
 	if err != nil {
@@ -130,8 +143,11 @@ func (f *fetcher) next() error {
 		return err
 	}
 	f.chunk, err = decodeChunk(response)
-	if err != nil || int64(len(f.chunk)) > f.Bytes-f.offset {
-		return errMessage
+	if err != nil {
+		return err
+	}
+	if int64(len(f.chunk)) > f.Bytes-f.offset {
+		return fmt.Errorf("%w: a chunk ends after the snapshot's %d bytes", errMessage, f.Bytes)
 	}
 	f.offset += int64(len(f.chunk))
 	return nil

@@ -113,8 +113,12 @@ func decode(data []byte, v any, limit int) error {
 		return fmt.Errorf("%w: %d bytes, want 1 to %d", ErrMalformed, len(data), limit)
 	case data[0] != frameVersion:
 		return fmt.Errorf("%w: version %d, want %d", ErrUnknownCommand, data[0], frameVersion)
-	case len(data) < frameHeadBytes || !bytes.Equal(frame(data[frameHeadBytes:]), data):
-		return fmt.Errorf("%w: wrong length or checksum", ErrMalformed)
+	case len(data) < frameHeadBytes:
+		return fmt.Errorf("%w: the frame header is truncated", ErrMalformed)
+	case binary.BigEndian.Uint32(data[1:]) != uint32(len(data)-frameHeadBytes):
+		return fmt.Errorf("%w: the frame header has the wrong length for %d bytes", ErrMalformed, len(data))
+	case !bytes.Equal(frame(data[frameHeadBytes:]), data):
+		return fmt.Errorf("%w: wrong checksum", ErrMalformed)
 	}
 	return unmarshal(data[frameHeadBytes:], v)
 }

@@ -143,7 +143,7 @@ func Restore(r io.Reader) (*State, error) {
 		return nil, err
 	}
 	if image.Memory != nil && len(image.Memory) == 0 {
-		return nil, fmt.Errorf("%w: snapshot is not in canonical form", ErrMalformed)
+		return nil, fmt.Errorf("%w: the snapshot's list of remembered outcomes is empty instead of nil", ErrMalformed)
 	}
 	if err := checkLevel(image.Table.Level); err != nil {
 		return nil, err

@@ -97,8 +97,11 @@ func readHeader(f io.ReaderAt) (*snapshot, error) {
 		snap.config = raft.DecodeConfiguration(snap.Members) // panics on invalid input
 		return err
 	})
-	if err != nil || in.Len() != 0 {
-		return nil, fmt.Errorf("%w: cannot decode the header (%d bytes left, %v)", ErrSnapshotCorrupt, in.Len(), err)
+	if err != nil {
+		return nil, fmt.Errorf("%w: cannot decode the header: %v", ErrSnapshotCorrupt, err)
+	}
+	if in.Len() != 0 {
+		return nil, fmt.Errorf("%w: the header has %d extra bytes", ErrSnapshotCorrupt, in.Len())
 	}
 	return snap, nil
 }
