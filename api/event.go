@@ -20,7 +20,7 @@ type eventSKU struct {
 	deleted       bool // before the event
 }
 
-// add is a reader.Visitor. It rejects an event that does not fit into the page.
+// add is a feedreader.Visitor. It rejects an event that does not fit into the page.
 func (buf *eventBuffer) add(shard uint32, e *stock.Event) bool {
 	b := append(appendEvent(buf.json, shard, e), ',')
 	if len(b) > maxFeedEventsBytes {

@@ -99,7 +99,7 @@ func (p *relayProcess) end(signal syscall.Signal) int {
 	return p.ProcessState.ExitCode()
 }
 
-// A receiver that fails, redirects, hangs and restarts gets all pages in order. Package webhook
+// A receiver that fails, redirects, hangs and restarts gets all pages in order. Package relay
 // tests the timeout and the pauses in virtual time.
 func TestFeedRelay(t *testing.T) {
 	t.Parallel()
