@@ -117,7 +117,7 @@ func TestShareOfACallerCostsNoAllocation(t *testing.T) {
 }
 
 func TestSKUStaysChargedWhileItHoldsShardTokens(t *testing.T) {
-	r, skus := &Replica{}, make([]directoryEntry, 2)
+	r, skus := &Replica{}, make([]directoryRecord, 2)
 	group := newRequestGroup(r, orders("shoe", "", len(skus)))
 	r.tokens.Store(int64(len(skus)))
 	for i := range skus {

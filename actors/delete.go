@@ -15,7 +15,7 @@ import (
 )
 
 // recallLedgers demotes the hot SKUs that an entry deletes, and reports whether there are any.
-func (s *shardActor) recallLedgers(ctx actor.Context, e *entry) (waits bool) {
+func (s *shardActor) recallLedgers(ctx actor.Context, e *logEntry) (waits bool) {
 	if len(s.hot) == 0 {
 		return false
 	}
@@ -76,7 +76,7 @@ func (s *shardActor) postponedItems() []item {
 	if len(s.postponed) == 0 {
 		return nil
 	}
-	return s.postponed[0].(*entry).items
+	return s.postponed[0].(*logEntry).items
 }
 
 // retire frees the name of a SKU that has just been deleted. Its orders in flight will be applied

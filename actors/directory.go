@@ -17,8 +17,8 @@ import (
 	"holdfast/stock/ledger"
 )
 
-// directoryEntry is the part of a SKU that any goroutine may read.
-type directoryEntry struct {
+// directoryRecord is the part of a SKU that any goroutine may read.
+type directoryRecord struct {
 	// pid is the hot SKU's actor, or nil while the shard actor owns the SKU.
 	pid       atomic.Pointer[actor.PID]
 	published atomic.Pointer[stock.Availability]
@@ -36,7 +36,7 @@ type directoryEntry struct {
 }
 
 // release returns n admission tokens of the SKU. e may be nil.
-func (e *directoryEntry) release(n int64) {
+func (e *directoryRecord) release(n int64) {
 	if e != nil {
 		e.tokens.Add(-n)
 	}
@@ -44,18 +44,18 @@ func (e *directoryEntry) release(n int64) {
 
 // directory lists the SKUs of a replica. Only its actors add to it.
 type directory struct {
-	byName sync.Map    // string -> *directoryEntry
-	hot    sync.Map    // *directoryEntry -> string, for SKUs with their own actor
-	short  sync.Map    // *directoryEntry -> string, for SKUs with a shortfall
-	sealed sync.Map    // *directoryEntry -> string, for SKUs whose draw is sealed
+	byName sync.Map    // string -> *directoryRecord
+	hot    sync.Map    // *directoryRecord -> string, for SKUs with their own actor
+	short  sync.Map    // *directoryRecord -> string, for SKUs with a shortfall
+	sealed sync.Map    // *directoryRecord -> string, for SKUs whose draw is sealed
 	sorted sortedNames // the keys of byName
 	pools  poolIndex
 	shadow shadowSet
 
-	autoFrozen sync.Map // *directoryEntry -> string, for SKUs that have frozen themselves
+	autoFrozen sync.Map // *directoryRecord -> string, for SKUs that have frozen themselves
 
-	mu       sync.RWMutex               // guards byNumber
-	byNumber map[uint32]*directoryEntry // includes deleted SKUs, whose orders can still change
+	mu       sync.RWMutex                // guards byNumber
+	byNumber map[uint32]*directoryRecord // includes deleted SKUs, whose orders can still change
 
 	refunds *refundSet // only the shard actor uses this pointer
 }
@@ -92,17 +92,17 @@ func (s *shardActor) findRefunds(q *ledger.FindRefunds) stock.Outcome {
 	return r.skus.Answer(q)
 }
 
-// add returns the entry of a SKU and creates it if necessary.
-func (d *directory) add(l *ledger.Ledger) *directoryEntry {
+// add returns the record of a SKU and creates it if necessary.
+func (d *directory) add(l *ledger.Ledger) *directoryRecord {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if e := d.byNumber[l.Number()]; e != nil {
 		return e
 	}
 	if d.byNumber == nil {
-		d.byNumber = make(map[uint32]*directoryEntry)
+		d.byNumber = make(map[uint32]*directoryRecord)
 	}
-	e := &directoryEntry{shadow: l.Shadow()}
+	e := &directoryRecord{shadow: l.Shadow()}
 	d.byNumber[l.Number()] = e
 	if e.shadow {
 		d.shadow.add(e)
@@ -122,7 +122,7 @@ func (d *directory) removeName(l *ledger.Ledger) {
 	d.pools.remove(l)
 }
 
-// remove drops the entry of a deleted SKU whose ledger has left memory.
+// remove drops the record of a deleted SKU whose ledger has left memory.
 func (d *directory) remove(number uint32) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -151,15 +151,15 @@ func (d *directory) clear() {
 	d.byNumber = nil
 }
 
-func (d *directory) find(name string) *directoryEntry {
+func (d *directory) find(name string) *directoryRecord {
 	if l, ok := d.byName.Load(name); ok {
-		return l.(*directoryEntry)
+		return l.(*directoryRecord)
 	}
 	return nil
 }
 
 // mark adds a SKU to a set such as short, or removes it.
-func mark(set *sync.Map, e *directoryEntry, name string, member bool) {
+func mark(set *sync.Map, e *directoryRecord, name string, member bool) {
 	if member {
 		set.Store(e, name)
 	} else {
@@ -185,11 +185,11 @@ func (d *directory) longestSealed(now stock.Time) (longest time.Duration) {
 // namesIn returns the names in a set such as short. It drops the entries that a restore or a
 // deletion has replaced, because the old actor of a hot SKU may still publish after either.
 func (d *directory) namesIn(set *sync.Map) (names []string) {
-	for entry, name := range set.Range {
-		if d.find(name.(string)) == entry {
+	for record, name := range set.Range {
+		if d.find(name.(string)) == record {
 			names = append(names, name.(string))
 		} else {
-			set.Delete(entry)
+			set.Delete(record)
 		}
 	}
 	return names
@@ -206,9 +206,9 @@ func (d *directory) candidates(after string, limit int, filter stock.SKUFilter) 
 	return d.sorted.page(&d.byName, after, limit)
 }
 
-// of returns the entry for a request about orders. It returns nil for an unknown SKU and for an
+// of returns the record for a request about orders. It returns nil for an unknown SKU and for an
 // operator's request, which must succeed even if the SKU has used up its tokens.
-func (d *directory) of(req ledger.Request) *directoryEntry {
+func (d *directory) of(req ledger.Request) *directoryRecord {
 	if ledger.TraitsOf(req).Class != ledger.Client {
 		return nil
 	}
@@ -315,7 +315,7 @@ func (g *Gateway) SKUNames() iter.Seq2[string, bool] {
 		}
 		for _, r := range g.Replicas() {
 			for name, l := range r.directory.byName.Range {
-				if e := l.(*directoryEntry); !e.shadow && e.pid.Load() == nil && !yield(name.(string), false) {
+				if e := l.(*directoryRecord); !e.shadow && e.pid.Load() == nil && !yield(name.(string), false) {
 					return
 				}
 			}

@@ -24,7 +24,7 @@ func (r *Replica) configure(b *ledger.Book) {
 }
 
 // collect copies events to the entry. The calls for one SKU must follow the order of its commands.
-func (e *entry) collect(events []byte) {
+func (e *logEntry) collect(events []byte) {
 	if len(events) == 0 {
 		return
 	}
@@ -38,7 +38,7 @@ func (e *entry) collect(events []byte) {
 }
 
 // appendToFeed passes on the next completed entry. The caller holds p.mu.
-func (p *progress) appendToFeed(e *entry) {
+func (p *progress) appendToFeed(e *logEntry) {
 	switch at := (stock.Position{Index: e.index, Now: e.now}); {
 	case e.events != nil:
 		p.feed.Append(at, *e.events)

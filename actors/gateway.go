@@ -167,7 +167,7 @@ func (r *Replica) dispatch(group *requestGroup) {
 	}
 	bundles := make(map[*actor.PID]*bundle, 1)
 	var b *bundle
-	var sku *directoryEntry
+	var sku *directoryRecord
 	for i := range group.requests {
 		p := &group.requests[i]
 		if p.rejected() {
@@ -233,7 +233,7 @@ func overloaded(bound string) stock.Outcome {
 }
 
 // target returns the actor for a SKU. If the result is stale, that actor forwards the request.
-func (r *Replica) target(sku *directoryEntry) *actor.PID {
+func (r *Replica) target(sku *directoryRecord) *actor.PID {
 	if sku != nil {
 		if pid := sku.pid.Load(); pid != nil {
 			return pid
@@ -310,7 +310,7 @@ type pending struct {
 	flight ledger.Flight
 	group  *requestGroup
 	// sku is charged for the request's token. It may be nil; see directory.of.
-	sku    *directoryEntry
+	sku    *directoryRecord
 	status atomic.Int32
 	// out is written before status becomes answered.
 	out stock.Outcome
@@ -360,7 +360,7 @@ func (p *pending) setOutcome(out stock.Outcome) {
 
 // answered releases n admission tokens and wakes the caller after the last request. The shard's
 // tokens go first; otherwise the SKU could take its half again while it still holds the other half.
-func (g *requestGroup) answered(sku *directoryEntry, n int64) {
+func (g *requestGroup) answered(sku *directoryRecord, n int64) {
 	g.tokens.Add(-n)
 	sku.release(n)
 	g.share.add(-n)
@@ -376,7 +376,7 @@ func (g *requestGroup) answered(sku *directoryEntry, n int64) {
 // afterwards.
 type batchCompletion struct {
 	group *requestGroup
-	sku   *directoryEntry
+	sku   *directoryRecord
 	n     int64
 }
 

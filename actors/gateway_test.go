@@ -368,7 +368,7 @@ func TestPartsOfAnEntryShareItsMemory(t *testing.T) {
 	shared := 0
 	for range 2000 {
 		s := &shardActor{}
-		e := &entry{items: make([]item, 1+dice.IntN(12))}
+		e := &logEntry{items: make([]item, 1+dice.IntN(12))}
 		for i := range e.items {
 			e.items[i].cmd = &ledger.Expire{}
 		}
@@ -380,7 +380,7 @@ func TestPartsOfAnEntryShareItsMemory(t *testing.T) {
 			case k == 0: // a command for another SKU
 			case k == 1: // a broadcast
 				for h := range hot {
-					p := s.skuEntry(hot[h], stock.Position{}, e)
+					p := s.logEntryPart(hot[h], stock.Position{}, e)
 					p.items, p.next = append(p.items, e.items[i]), 0
 					want[h] = append(want[h], e.items[i])
 				}

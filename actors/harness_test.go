@@ -298,7 +298,7 @@ func (n *node) settled() {
 func (n *node) idle() bool {
 	idle := true
 	n.eachHandler(func(d *skuHandler) {
-		idle = idle && d.admission.Idle() && len(d.replies) == 0 && d.dirEntry.tokens.Load() == 0
+		idle = idle && d.admission.Idle() && len(d.replies) == 0 && d.dirRecord.tokens.Load() == 0
 	})
 	return idle
 }

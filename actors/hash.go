@@ -147,7 +147,7 @@ func (m *hashTracker) due(now stock.Time, diverged bool, missing int, noted, exp
 }
 
 // note records client work. It ignores the leader's own commands, so an idle shard writes no marks.
-func (m *hashTracker) note(e *entry) {
+func (m *hashTracker) note(e *logEntry) {
 	for i := range e.items {
 		if !ledger.TraitsOf(e.items[i].cmd).Housekeeping {
 			m.worked = e.index
@@ -195,7 +195,7 @@ func (r *Replica) isDivergedLearner(m *ledger.HashMark) bool {
 
 // applyHashMark stops this replica if it has diverged. It then reports no further hashes, because
 // they would count against healthy replicas.
-func (s *shardActor) applyHashMark(ctx actor.Context, e *entry, m *ledger.HashMark) {
+func (s *shardActor) applyHashMark(ctx actor.Context, e *logEntry, m *ledger.HashMark) {
 	s.r.metrics.hashMarks.Inc()
 	s.hashes.marked = e.index
 	diverged := m.Diverged()

@@ -16,11 +16,11 @@ import (
 // position (rule R16). On promotion, the handler moves to the new actor before its PID is
 // published. On demotion, the shard actor buffers the SKU's messages until the handler is back.
 type hotSKU struct {
-	number   uint32
-	pid      *actor.PID
-	dirEntry *directoryEntry
+	number    uint32
+	pid       *actor.PID
+	dirRecord *directoryRecord
 	// filling collects the SKU's commands of the current entry.
-	filling *skuEntry
+	filling *logEntryPart
 	// handoffPending is set during a demotion. Messages then wait in buffered and requests.
 	handoffPending bool
 	buffered       []any
@@ -101,19 +101,19 @@ func (s *shardActor) promote(ctx actor.Context, handler *skuHandler) {
 	child := &hotActor{r: s.r, handler: handler, box: newMailbox(undeliverable)}
 	handler.output = &child.output
 	pid := ctx.SpawnPrefix(s.r.props(child, child.box), "sku-")
-	h := &hotSKU{number: number, pid: pid, dirEntry: handler.dirEntry}
+	h := &hotSKU{number: number, pid: pid, dirRecord: handler.dirRecord}
 	s.hot[number] = h
 	ctx.Send(pid, &wake{})
-	handler.dirEntry.pid.Store(pid)
-	s.r.directory.hot.Store(handler.dirEntry, handler.ledger.Name())
+	handler.dirRecord.pid.Store(pid)
+	s.r.directory.hot.Store(handler.dirRecord, handler.ledger.Name())
 	s.countHot(h, 1)
 	handler.metrics().toHot.Inc()
 }
 
 // demote requests the ledger back from a hot SKU's actor.
 func (s *shardActor) demote(ctx actor.Context, h *hotSKU) {
-	h.dirEntry.pid.Store(nil)
-	s.r.directory.hot.Delete(h.dirEntry)
+	h.dirRecord.pid.Store(nil)
+	s.r.directory.hot.Delete(h.dirRecord)
 	ctx.Send(h.pid, &demotion{h})
 	h.handoffPending = true
 }
@@ -163,8 +163,8 @@ func (s *shardActor) restore(ctx actor.Context, m *restored) {
 	s.handlers, s.hot = make(map[uint32]*skuHandler), make(map[uint32]*hotSKU)
 	var hot []*skuHandler
 	s.book.Each(func(l *ledger.Ledger) {
-		dirEntry := s.r.directory.add(l)
-		handler := newSKUHandler(s.r, l, dirEntry, 0, &s.output)
+		dirRecord := s.r.directory.add(l)
+		handler := newSKUHandler(s.r, l, dirRecord, 0, &s.output)
 		handler.publish()
 		if l.Hot() && s.book.MayDetach(l) {
 			hot = append(hot, handler)

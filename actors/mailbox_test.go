@@ -205,7 +205,7 @@ func (n *node) stallAll() (resume func()) {
 	n.eachHandler(func(*skuHandler) {}) // the reply to Create precedes the publication of the PID
 	hot := 0
 	n.replica.directory.byName.Range(func(_, l any) bool {
-		if l.(*directoryEntry).pid.Load() != nil {
+		if l.(*directoryRecord).pid.Load() != nil {
 			hot++
 		}
 		return true

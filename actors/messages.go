@@ -15,8 +15,8 @@ type item struct {
 	term uint64
 }
 
-// entry is a committed log entry.
-type entry struct {
+// logEntry is a committed log entry.
+type logEntry struct {
 	index, term uint64
 	header      ledger.Header
 	items       []item
@@ -32,7 +32,7 @@ type entry struct {
 }
 
 // release is called by each holder after it has applied its part.
-func (e *entry) release() {
+func (e *logEntry) release() {
 	if e.holders.Add(-1) > 0 {
 		return
 	}
@@ -43,15 +43,15 @@ func (e *entry) release() {
 }
 
 // abort releases the entry without counting it as applied.
-func (e *entry) abort() {
+func (e *logEntry) abort() {
 	e.incomplete.Store(true)
 	e.release()
 }
 
-// skuEntry is one hot SKU's part of an entry.
-type skuEntry struct {
+// logEntryPart is one hot SKU's part of an entry.
+type logEntryPart struct {
 	at    stock.Position
-	entry *entry
+	entry *logEntry
 	items []item
 	// If next > 0, items aliases entry.items and ends at that index.
 	next int
@@ -102,8 +102,8 @@ type resolved struct {
 // IgnoreDeadLetterLogging keeps user data out of the actor library's log.
 func (*pending) IgnoreDeadLetterLogging()        {}
 func (*bundle) IgnoreDeadLetterLogging()         {}
-func (*entry) IgnoreDeadLetterLogging()          {}
-func (*skuEntry) IgnoreDeadLetterLogging()       {}
+func (*logEntry) IgnoreDeadLetterLogging()       {}
+func (*logEntryPart) IgnoreDeadLetterLogging()   {}
 func (*failed) IgnoreDeadLetterLogging()         {}
 func (*returnedLedger) IgnoreDeadLetterLogging() {}
 
@@ -134,10 +134,10 @@ func undeliverable(msg any) {
 		finishItems(m.items, stock.Outcome{Code: stock.NoLeader})
 	case *failed:
 		finishItems(m.items, m.out)
-	case *entry:
+	case *logEntry:
 		finishItems(m.items, stock.Outcome{Code: stock.OutcomeUnknown})
 		m.abort()
-	case *skuEntry:
+	case *logEntryPart:
 		finishItems(m.items, stock.Outcome{Code: stock.OutcomeUnknown})
 		m.entry.abort()
 	case *visitor:

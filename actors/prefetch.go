@@ -55,7 +55,7 @@ func (s *shardActor) prefetch(writes bool) {
 	for _, h := range p.handlers {
 		if h != nil {
 			loadHandler(*h)
-			h.dirEntry.published.Load()
+			h.dirRecord.published.Load()
 		}
 	}
 	var slots ledger.Prefetcher

@@ -288,7 +288,7 @@ type progress struct {
 	advanced chan struct{}
 
 	mu     sync.Mutex
-	queued []*entry // the entries above applied, in log order
+	queued []*logEntry // the entries above applied, in log order
 }
 
 // takeSlot waits for space in the apply backlog. It returns false if the replica closes.
@@ -319,7 +319,7 @@ func (p *progress) restart(index uint64) {
 }
 
 // complete records that all actors have applied an entry. Entries may complete out of order.
-func (p *progress) complete(e *entry) {
+func (p *progress) complete(e *logEntry) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	e.applied = true
@@ -368,7 +368,7 @@ func (r *Replica) Close() {
 // Apply queues a committed entry for the actors, which apply it and respond later (R13). The caller
 // passes entries one at a time, in log order. data is nil for Raft's internal entries.
 func (r *Replica) Apply(index, term uint64, data []byte) error {
-	e := &entry{index: index, term: term, replica: r, header: ledger.Header{Term: term}}
+	e := &logEntry{index: index, term: term, replica: r, header: ledger.Header{Term: term}}
 	e.holders.Store(1)
 	if data != nil {
 		if err := r.decode(e, data); err != nil {
@@ -392,7 +392,7 @@ func (r *Replica) Apply(index, term uint64, data []byte) error {
 // decode fills e with the commands of an entry. If incarnation, sequence and checksum match a
 // retained batch, it uses that batch, whose items link to the waiting requests. The match ensures
 // that the leader applies the same commands as its followers (R1).
-func (r *Replica) decode(e *entry, data []byte) error {
+func (r *Replica) decode(e *logEntry, data []byte) error {
 	h, checksum, err := ledger.PeekHeader(data)
 	if err != nil {
 		return err

@@ -194,7 +194,7 @@ func TestOwnBatchIsRecognized(t *testing.T) {
 			p.markProposed()
 			b.items = []item{{cmd: mine, p: p, term: 1}}
 			r.retained.put(b)
-			e := &entry{index: 1, term: 1, replica: r}
+			e := &logEntry{index: 1, term: 1, replica: r}
 			if err := r.decode(e, data); err != nil {
 				t.Fatal(err)
 			}

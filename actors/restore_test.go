@@ -81,7 +81,7 @@ func TestLedgerOfAReplacedStateIsNotTakenBack(t *testing.T) {
 			// arrives last.
 			resume, gate := n.stall(), make(chan struct{})
 			cold := false
-			e := &entry{index: 100, term: 2, header: ledger.Header{Term: 2}, replica: n.replica}
+			e := &logEntry{index: 100, term: 2, header: ledger.Header{Term: 2}, replica: n.replica}
 			e.items = []item{
 				{cmd: &ledger.Update{SKU: "shoe", Patch: stock.Patch{Hot: &cold}}},
 				{cmd: &ledger.Place{Meta: ledger.Meta{Key: "2"}, SKU: "shoe", User: "old", Qty: 1}},

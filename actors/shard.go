@@ -103,7 +103,7 @@ func (s *shardActor) handlePriority(ctx actor.Context, msg any) {
 		return
 	}
 	switch m := msg.(type) {
-	case *entry:
+	case *logEntry:
 		if s.hashes.diverged {
 			undeliverable(m)
 			return
@@ -209,7 +209,7 @@ func (s *shardActor) dropIdle(handler *skuHandler) {
 }
 
 // applyEntry applies the commands for cold SKUs, replies, and then sends the hot SKUs their parts.
-func (s *shardActor) applyEntry(ctx actor.Context, e *entry) {
+func (s *shardActor) applyEntry(ctx actor.Context, e *logEntry) {
 	s.index, s.box.applying = e.index, e.index
 	s.r.applying.Store(e.index)
 	if s.term != 0 && e.term > s.term {
@@ -262,7 +262,7 @@ func (s *shardActor) applyEntry(ctx actor.Context, e *entry) {
 }
 
 // dropEntry skips an entry that was admitted in another term. All replicas do the same (rule R14).
-func (s *shardActor) dropEntry(ctx actor.Context, e *entry) {
+func (s *shardActor) dropEntry(ctx actor.Context, e *logEntry) {
 	s.r.metrics.voided.Inc()
 	if len(e.items) > 0 {
 		s.failed(ctx, &failed{items: e.items, out: stock.Outcome{Code: stock.NoLeader}})
@@ -271,7 +271,7 @@ func (s *shardActor) dropEntry(ctx actor.Context, e *entry) {
 }
 
 // applyCommand applies command i, or adds it to a hot SKU's part and returns that SKU.
-func (s *shardActor) applyCommand(ctx actor.Context, at stock.Position, e *entry, i int) *hotSKU {
+func (s *shardActor) applyCommand(ctx actor.Context, at stock.Position, e *logEntry, i int) *hotSKU {
 	it := e.items[i]
 	if ledger.TraitsOf(it.cmd).ForShard() {
 		s.applyToShard(ctx, at, e, it)
@@ -325,12 +325,12 @@ func (s *shardActor) reply(it item, out stock.Outcome) {
 
 // applyToShard applies a command for the whole shard, and passes it to the hot SKUs that it
 // reaches.
-func (s *shardActor) applyToShard(ctx actor.Context, at stock.Position, e *entry, it item) {
+func (s *shardActor) applyToShard(ctx actor.Context, at stock.Position, e *logEntry, it item) {
 	s.r.changedAllAt.Store(e.index)
 	reach := s.book.Reach(at, it.cmd)
 	for _, h := range s.hot {
 		if reach.Contains(h.number) {
-			p := s.skuEntry(h, at, e)
+			p := s.logEntryPart(h, at, e)
 			p.items, p.next = append(p.items, item{cmd: it.cmd}), 0
 		}
 	}
@@ -359,7 +359,7 @@ func (s *shardActor) applyToShard(ctx actor.Context, at stock.Position, e *entry
 
 // routeToHot adds a command to a hot SKU's part. A command that makes the SKU cold demotes it first
 // and is applied after the ledger has returned.
-func (s *shardActor) routeToHot(ctx actor.Context, at stock.Position, e *entry, i int, h *hotSKU) {
+func (s *shardActor) routeToHot(ctx actor.Context, at stock.Position, e *logEntry, i int, h *hotSKU) {
 	if ledger.Demotes(e.items[i].cmd) && !h.handoffPending {
 		e.collect(s.book.TakeEvents()) // The SKU may have been cold earlier in this entry.
 		h.flush(ctx)
@@ -369,8 +369,8 @@ func (s *shardActor) routeToHot(ctx actor.Context, at stock.Position, e *entry, 
 }
 
 // fill adds command i to a hot SKU's part. It does not copy consecutive commands.
-func (s *shardActor) fill(h *hotSKU, at stock.Position, e *entry, i int) {
-	p := s.skuEntry(h, at, e)
+func (s *shardActor) fill(h *hotSKU, at stock.Position, e *logEntry, i int) {
+	p := s.logEntryPart(h, at, e)
 	switch n := len(p.items); {
 	case n == 0:
 		p.items, p.next = e.items[i:i+1:i+1], i+1
@@ -381,10 +381,10 @@ func (s *shardActor) fill(h *hotSKU, at stock.Position, e *entry, i int) {
 	}
 }
 
-func (s *shardActor) skuEntry(h *hotSKU, at stock.Position, e *entry) *skuEntry {
+func (s *shardActor) logEntryPart(h *hotSKU, at stock.Position, e *logEntry) *logEntryPart {
 	if h.filling == nil {
 		e.holders.Add(1)
-		h.filling = &skuEntry{at: at, entry: e}
+		h.filling = &logEntryPart{at: at, entry: e}
 		s.filled = append(s.filled, h)
 	}
 	return h.filling

@@ -62,21 +62,21 @@ func (r *Replica) SetShadowBudget(b ShadowBudget) { r.shadowBudget.Store(&b) }
 // bytes until it is removed. Invariant: skus and bytes are the sums over ledgers.
 type shadowSet struct {
 	mu          sync.Mutex
-	ledgers     map[*directoryEntry]ShadowUse
+	ledgers     map[*directoryRecord]ShadowUse
 	skus, bytes atomic.Int64
 }
 
-func (s *shadowSet) add(e *directoryEntry) {
+func (s *shadowSet) add(e *directoryRecord) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.ledgers == nil {
-		s.ledgers = make(map[*directoryEntry]ShadowUse)
+		s.ledgers = make(map[*directoryRecord]ShadowUse)
 	}
 	s.ledgers[e] = ShadowUse{}
 }
 
-// update ignores an unknown entry, because an actor may still publish after a restore.
-func (s *shadowSet) update(e *directoryEntry, l *ledger.Ledger) {
+// update ignores an unknown record, because an actor may still publish after a restore.
+func (s *shadowSet) update(e *directoryRecord, l *ledger.Ledger) {
 	use := ShadowUse{Bytes: l.MemoryBytes()}
 	if !l.Deleted() {
 		use.SKUs = 1
@@ -90,7 +90,7 @@ func (s *shadowSet) update(e *directoryEntry, l *ledger.Ledger) {
 	}
 }
 
-func (s *shadowSet) remove(e *directoryEntry) {
+func (s *shadowSet) remove(e *directoryRecord) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.skus.Add(-s.ledgers[e].SKUs)
@@ -183,7 +183,7 @@ func (s *shardActor) hasActorFor(l *ledger.Ledger) bool {
 
 // countHot adds n, 1 or -1, to the number of SKUs with an actor.
 func (s *shardActor) countHot(h *hotSKU, n int) {
-	if h.dirEntry.shadow {
+	if h.dirRecord.shadow {
 		s.hotShadow += n
 	} else {
 		s.r.metrics.hot.Add(float64(n))

@@ -19,7 +19,7 @@ type skuHandler struct {
 	r         *Replica
 	ledger    *ledger.Ledger
 	admission ledger.Admission
-	dirEntry  *directoryEntry
+	dirRecord *directoryRecord
 	// term is the term for which admission is open, or 0.
 	term uint64
 	// expiry is the Expire in flight, or nil. A lost Expire is proposed again at retryAt.
@@ -47,8 +47,8 @@ type reply struct {
 	out stock.Outcome
 }
 
-func newSKUHandler(r *Replica, l *ledger.Ledger, dirEntry *directoryEntry, term uint64, t *outputBuffer) *skuHandler {
-	h := &skuHandler{r: r, ledger: l, dirEntry: dirEntry, term: term, output: t, refunds: r.directory.refundSet()}
+func newSKUHandler(r *Replica, l *ledger.Ledger, dirRecord *directoryRecord, term uint64, t *outputBuffer) *skuHandler {
+	h := &skuHandler{r: r, ledger: l, dirRecord: dirRecord, term: term, output: t, refunds: r.directory.refundSet()}
 	h.shadow = l.Shadow()
 	h.admission.MaxParked = r.cfg.MaxParked
 	h.admission.MaxRemembered = r.cfg.MaxRemembered
@@ -129,7 +129,7 @@ func (h *skuHandler) passCheck(p *pending, out stock.Outcome) {
 // handle processes a message for a hot SKU. box belongs to the calling actor.
 func (h *skuHandler) handle(msg any, box *mailbox) {
 	switch m := msg.(type) {
-	case *skuEntry:
+	case *logEntryPart:
 		box.applying = m.at.Index
 		h.apply(m)
 		m.entry.release()
@@ -157,7 +157,7 @@ func (h *skuHandler) handle(msg any, box *mailbox) {
 }
 
 // apply executes a hot SKU's commands of one entry and replies.
-func (h *skuHandler) apply(m *skuEntry) {
+func (h *skuHandler) apply(m *logEntryPart) {
 	var prefetcher ledger.Prefetcher
 	for i, it := range m.items {
 		if i%ledger.PrefetchOrders == 0 {
@@ -229,21 +229,21 @@ func (h *skuHandler) publishAndReply() {
 
 func (h *skuHandler) publish() {
 	a := h.ledger.Availability()
-	h.dirEntry.published.Store(&a)
+	h.dirRecord.published.Store(&a)
 	if h.shadow {
-		h.r.directory.shadow.update(h.dirEntry, h.ledger)
+		h.r.directory.shadow.update(h.dirRecord, h.ledger)
 	}
-	if short := a.Shortfall > 0; short != h.dirEntry.short {
-		h.dirEntry.short = short
-		mark(&h.r.directory.short, h.dirEntry, a.SKU, short)
+	if short := a.Shortfall > 0; short != h.dirRecord.short {
+		h.dirRecord.short = short
+		mark(&h.r.directory.short, h.dirRecord, a.SKU, short)
 	}
-	if sealed := a.Draw == stock.DrawSealed; sealed != h.dirEntry.sealed && !h.shadow {
-		h.dirEntry.sealed = sealed
-		mark(&h.r.directory.sealed, h.dirEntry, a.SKU, sealed)
+	if sealed := a.Draw == stock.DrawSealed; sealed != h.dirRecord.sealed && !h.shadow {
+		h.dirRecord.sealed = sealed
+		mark(&h.r.directory.sealed, h.dirRecord, a.SKU, sealed)
 	}
-	if a.AutoFrozen != h.dirEntry.autoFrozen && !h.shadow {
-		h.dirEntry.autoFrozen = a.AutoFrozen
-		mark(&h.r.directory.autoFrozen, h.dirEntry, a.SKU, a.AutoFrozen)
+	if a.AutoFrozen != h.dirRecord.autoFrozen && !h.shadow {
+		h.dirRecord.autoFrozen = a.AutoFrozen
+		mark(&h.r.directory.autoFrozen, h.dirRecord, a.SKU, a.AutoFrozen)
 	}
 	if k := h.ledger.RefundSKU(); k != h.listed {
 		h.listed = k

@@ -31,7 +31,8 @@ var (
 	ErrAddress     = errors.New("api: malformed address")
 )
 
-// Core executes requests. A node uses *cart.Entry and *forward.Forwarder; tests use *apitest.Core.
+// Core executes requests. A node uses *cart.EntryNode and *forward.Forwarder; tests use
+// *apitest.Core.
 type Core interface {
 	// Do executes one command or query. If ctx ends first, the outcome is DeadlineExceeded when
 	// nothing entered the log, and OutcomeUnknown otherwise. Do sets Meta.Deadline, after which no
@@ -40,7 +41,7 @@ type Core interface {
 	Do(ctx context.Context, r ledger.Request) stock.Outcome
 	// DoAll executes independent requests and returns their outcomes in the same order.
 	DoAll(ctx context.Context, rs []ledger.Request) []stock.Outcome
-	// Place and Change are those of cart.Entry.
+	// Place and Change are those of cart.EntryNode.
 	Place(ctx context.Context, p *cart.Placement) stock.Outcome
 	Change(ctx context.Context, c *cart.Change) stock.Outcome
 	// Availability returns the local replica's view of a SKU, if there is one. It does not block.

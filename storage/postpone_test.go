@@ -48,14 +48,14 @@ type peakShard struct {
 	sale   *peakSale
 
 	mu      sync.Mutex
-	entries []peakEntry
+	entries []peakLogEntry
 	changes int64
 	cursor  uint64
 	written int64
 	maxLag  time.Duration
 }
 
-type peakEntry struct {
+type peakLogEntry struct {
 	at   time.Time
 	rows int
 }
@@ -83,7 +83,7 @@ func (s *peakShard) Progress() stock.Progress {
 func (s *peakShard) apply(at time.Time, rows int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.entries, s.changes = append(s.entries, peakEntry{at, rows}), s.changes+int64(rows)
+	s.entries, s.changes = append(s.entries, peakLogEntry{at, rows}), s.changes+int64(rows)
 }
 
 func (s *peakShard) Write(_ context.Context, b Batch) error {

@@ -23,7 +23,7 @@ const minChunkBytes = 128 << 10
 // meanwhile.
 const scanExtents = 4096
 
-type liveEntry struct {
+type liveLogEntry struct {
 	group *Group
 	index uint64
 	at    extent
@@ -32,7 +32,7 @@ type liveEntry struct {
 // chunk holds entries to relocate.
 type chunk struct {
 	source  *segment
-	entries []liveEntry
+	entries []liveLogEntry
 	frames  []byte // one per entry
 }
 
@@ -98,7 +98,7 @@ func (l *Log) chunkBytes() int {
 
 // collectLive appends about bytes of the group's entries in source, starting at index from. It
 // returns the index to continue at, or math.MaxUint64.
-func (g *Group) collectLive(source *segment, from uint64, bytes int, to *[]liveEntry) uint64 {
+func (g *Group) collectLive(source *segment, from uint64, bytes int, to *[]liveLogEntry) uint64 {
 	for {
 		g.mu.RLock()
 		x := &g.state.index
@@ -114,7 +114,7 @@ func (g *Group) collectLive(source *segment, from uint64, bytes int, to *[]liveE
 					g.mu.RUnlock()
 					return from
 				}
-				*to = append(*to, liveEntry{g, from, e})
+				*to = append(*to, liveLogEntry{g, from, e})
 			}
 			from++
 		}

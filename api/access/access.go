@@ -117,8 +117,8 @@ func NewKey(random io.Reader) (string, error) {
 	return "hf_" + base64.RawURLEncoding.EncodeToString(raw[:]), nil
 }
 
-// Entry returns the line for key in the key file, or ErrName or ErrShadowRole.
-func Entry(c Caller, key string) (string, error) {
+// KeyFileLine returns the line for key in the key file, or ErrName or ErrShadowRole.
+func KeyFileLine(c Caller, key string) (string, error) {
 	if !validName(c.Name) {
 		return "", ErrName
 	}
@@ -136,7 +136,8 @@ func Entry(c Caller, key string) (string, error) {
 
 type hash [sha256.Size]byte
 
-type entry struct {
+// credential is one key of the key file.
+type credential struct {
 	Caller
 	hash hash
 	key  []byte // only for RoleIdentity
@@ -144,9 +145,9 @@ type entry struct {
 
 // Keys is a reloadable set of API keys. It is safe for concurrent use.
 type Keys struct {
-	path    string
-	entries atomic.Pointer[[]entry]
-	exposed atomic.Bool
+	path        string
+	credentials atomic.Pointer[[]credential]
+	exposed     atomic.Bool
 }
 
 // LoadKeys reads a key file. Errors wrap ErrKeysFile.
@@ -164,11 +165,11 @@ func (k *Keys) Reload() error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrKeysFile, err)
 	}
-	entries, err := parseKeys(text)
+	credentials, err := parseKeys(text)
 	if err != nil {
 		return fmt.Errorf("%w: %s: %w", ErrKeysFile, k.path, err)
 	}
-	k.entries.Store(&entries)
+	k.credentials.Store(&credentials)
 	k.exposed.Store(exposed)
 	return nil
 }
@@ -177,18 +178,18 @@ func (k *Keys) Reload() error {
 func (k *Keys) Path() string { return k.path }
 
 // Len returns the number of keys.
-func (k *Keys) Len() int { return len(*k.entries.Load()) }
+func (k *Keys) Len() int { return len(*k.credentials.Load()) }
 
 // Exposed reports whether the file was group-writable or world-accessible when it was read.
 func (k *Keys) Exposed() bool { return k.exposed.Load() }
 
 // IdentityKeys returns the secrets that may sign identity tokens. Callers must not modify them.
-func (k *Keys) IdentityKeys() [][]byte { return identityKeys(*k.entries.Load()) }
+func (k *Keys) IdentityKeys() [][]byte { return identityKeys(*k.credentials.Load()) }
 
-func identityKeys(entries []entry) (keys [][]byte) {
-	for i := range entries {
-		if entries[i].key != nil {
-			keys = append(keys, entries[i].key)
+func identityKeys(credentials []credential) (keys [][]byte) {
+	for i := range credentials {
+		if credentials[i].key != nil {
+			keys = append(keys, credentials[i].key)
 		}
 	}
 	return keys
@@ -205,25 +206,25 @@ func (k *Keys) Identify(authorization []string) (Caller, bool) {
 		return Caller{}, false
 	}
 	key, shadowOnly := strings.CutPrefix(key, ShadowOnly)
-	caller, ok := identify(*k.entries.Load(), key)
+	caller, ok := identify(*k.credentials.Load(), key)
 	if shadowOnly && !caller.Shadow {
 		return Caller{}, false
 	}
 	return caller, ok
 }
 
-// identify compares all entries in constant time, so its duration reveals nothing about the keys.
-func identify(entries []entry, key string) (Caller, bool) {
+// identify compares all keys in constant time, so its duration reveals nothing about them.
+func identify(credentials []credential, key string) (Caller, bool) {
 	sum := sha256.Sum256([]byte(key))
 	found := -1
-	for i := range entries {
-		same := subtle.ConstantTimeCompare(entries[i].hash[:], sum[:])
+	for i := range credentials {
+		same := subtle.ConstantTimeCompare(credentials[i].hash[:], sum[:])
 		found = subtle.ConstantTimeSelect(same, i, found)
 	}
-	if found < 0 || entries[found].key != nil {
+	if found < 0 || credentials[found].key != nil {
 		return Caller{}, false
 	}
-	return entries[found].Caller, true
+	return credentials[found].Caller, true
 }
 
 // Bearer returns the token if there is exactly one valid header "Bearer TOKEN" (RFC 6750).
@@ -250,7 +251,7 @@ func isToken68(s string) bool {
 
 // parseKeys parses a YAML list of {name, role, sha256}. Errors give the line but never quote the
 // input, because an operator may have pasted a key instead of its hash.
-func parseKeys(text []byte) ([]entry, error) {
+func parseKeys(text []byte) ([]credential, error) {
 	decoder := yaml.NewDecoder(bytes.NewReader(text))
 	var document, extra yaml.Node
 	list := &yaml.Node{Kind: yaml.SequenceNode}
@@ -270,26 +271,26 @@ func parseKeys(text []byte) ([]entry, error) {
 	case len(list.Content) > maxKeys:
 		return nil, errorAt(list.Content[maxKeys], "more than %d keys", maxKeys)
 	}
-	entries := make([]entry, len(list.Content))
+	credentials := make([]credential, len(list.Content))
 	lines := map[hash]int{}
 	for i, node := range list.Content {
-		if err := entries[i].parse(node); err != nil {
+		if err := credentials[i].parse(node); err != nil {
 			return nil, err
 		}
-		if first, ok := lines[entries[i].hash]; ok {
+		if first, ok := lines[credentials[i].hash]; ok {
 			return nil, errorAt(node, "same sha256 as line %d", first)
 		}
-		lines[entries[i].hash] = node.Line
+		lines[credentials[i].hash] = node.Line
 	}
-	if len(identityKeys(entries)) > maxIdentityKeys {
+	if len(identityKeys(credentials)) > maxIdentityKeys {
 		return nil, errorAt(list, "more than %d identity keys", maxIdentityKeys)
 	}
-	return entries, nil
+	return credentials, nil
 }
 
 var lineNumber = regexp.MustCompile(`line \d+`)
 
-func (e *entry) parse(node *yaml.Node) error {
+func (c *credential) parse(node *yaml.Node) error {
 	if node.Kind != yaml.MappingNode {
 		return errorAt(node, "must be {name, role, sha256}")
 	}
@@ -309,7 +310,7 @@ func (e *entry) parse(node *yaml.Node) error {
 		case value.Kind != yaml.ScalarNode:
 			return errorAt(value, "%s must be a plain value", field.Value)
 		}
-		if err := e.set(field.Value, value.Value); err != nil {
+		if err := c.set(field.Value, value.Value); err != nil {
 			return errorAt(value, "%w", err)
 		}
 		missing = slices.Delete(missing, i, i+1)
@@ -317,40 +318,40 @@ func (e *entry) parse(node *yaml.Node) error {
 	if len(missing) > 0 && missing[0] != "shadow" {
 		return errorAt(node, "%s is missing", missing[0])
 	}
-	if err := e.checkShadow(); err != nil {
+	if err := c.checkShadow(); err != nil {
 		return errorAt(node, "%w", err)
 	}
 	return nil
 }
 
-func (e *entry) set(field, value string) (err error) {
+func (c *credential) set(field, value string) (err error) {
 	switch field {
 	case "name":
-		e.Name = value
+		c.Name = value
 		if !validName(value) {
 			return ErrName
 		}
 	case "role":
-		e.Role, err = ParseRole(value)
+		c.Role, err = ParseRole(value)
 	case "shadow":
 		// Any other spelling is an error, because a misread mark would let the key buy real stock.
 		if value != "true" && value != "false" {
 			return errors.New("shadow must be true or false")
 		}
-		e.Shadow = value == "true"
+		c.Shadow = value == "true"
 	case "sha256":
 		sum, err := hex.DecodeString(value)
 		if err != nil || len(sum) != sha256.Size {
 			return errors.New("sha256 must be 64 hex digits")
 		}
-		e.hash = hash(sum)
+		c.hash = hash(sum)
 	case "key":
 		// A YAML block keeps the newline of a key file. Clients sign without it.
 		value = strings.TrimSpace(value)
 		if len(value) < minIdentityKeyBytes || len(value) > maxTokenBytes {
 			return fmt.Errorf("key must be %d to %d bytes", minIdentityKeyBytes, maxTokenBytes)
 		}
-		e.key, e.hash = []byte(value), sha256.Sum256([]byte(value))
+		c.key, c.hash = []byte(value), sha256.Sum256([]byte(value))
 	}
 	return err
 }

@@ -47,7 +47,7 @@ func TestEntryAcceptsOnlyItsKey(t *testing.T) {
 	if err != nil || other == key || len(other) != len(key) {
 		t.Fatalf("%q, %v", other, err)
 	}
-	text, err := Entry(Caller{Name: "shop-1", Role: RoleAdmin}, key)
+	text, err := KeyFileLine(Caller{Name: "shop-1", Role: RoleAdmin}, key)
 	if err != nil || strings.Contains(text, key) {
 		t.Fatalf("%q, %v", text, err)
 	}
@@ -63,7 +63,7 @@ func TestEntryAcceptsOnlyItsKey(t *testing.T) {
 			t.Errorf("%+v may call", who)
 		}
 	}
-	if _, err := Entry(Caller{Name: "no spaces", Role: RoleOrder}, key); !errors.Is(err, ErrName) {
+	if _, err := KeyFileLine(Caller{Name: "no spaces", Role: RoleOrder}, key); !errors.Is(err, ErrName) {
 		t.Errorf("%v", err)
 	}
 }
@@ -246,7 +246,7 @@ func BenchmarkIdentify(b *testing.B) {
 }
 
 func TestShadowMarkIsNeverMisread(t *testing.T) {
-	line, _ := Entry(Caller{Name: "shop", Role: RoleOrder, Shadow: true}, "key")
+	line, _ := KeyFileLine(Caller{Name: "shop", Role: RoleOrder, Shadow: true}, "key")
 	for _, value := range []string{"true", "false"} {
 		entries, err := parseKeys([]byte(strings.Replace(line, "true", value, 1)))
 		if err != nil || entries[0].Shadow != (value == "true") {

@@ -33,8 +33,8 @@ func TestQuestionsFile(t *testing.T) {
 
 func TestIdentityEntries(t *testing.T) {
 	const key = "hf_0123456789-0123456789-0123456789"
-	line, _ := Entry(Caller{Name: "shop", Role: RoleIdentity}, key)
-	asAPIKey, _ := Entry(Caller{Name: "shop", Role: RoleOrder}, key)
+	line, _ := KeyFileLine(Caller{Name: "shop", Role: RoleIdentity}, key)
+	asAPIKey, _ := KeyFileLine(Caller{Name: "shop", Role: RoleOrder}, key)
 	for _, text := range []string{line, "- name: shop\n  role: identity\n  key: |\n    " + key + "\n"} {
 		entries, err := parseKeys([]byte(text))
 		if keys := identityKeys(entries); err != nil || len(keys) != 1 || string(keys[0]) != key {

@@ -19,7 +19,7 @@ type Core struct {
 	// Before, if set, runs first. If its outcome has a code, Do returns that outcome.
 	Before func(ctx context.Context, r ledger.Request) stock.Outcome
 
-	entry *cart.Entry
+	carts *cart.EntryNode
 
 	mu    sync.Mutex // guards book and index
 	book  *ledger.Book
@@ -34,7 +34,7 @@ const issuer = 20_172_887
 // NewCore returns a core without SKUs whose log time is now().
 func NewCore(now func() stock.Time) *Core {
 	c := &Core{book: ledger.NewBook(), now: now}
-	c.entry = cart.New(cart.Config{Forwarder: (*ledgers)(c)})
+	c.carts = cart.New(cart.Config{Forwarder: (*ledgers)(c)})
 	all := make([]stock.Partition, stock.Partitions)
 	for i := range all {
 		all[i] = stock.Partition(i)
@@ -50,30 +50,30 @@ func (c *Core) Calls() int64 { return c.calls.Load() }
 // Do implements api.Core.
 func (c *Core) Do(ctx context.Context, r ledger.Request) stock.Outcome {
 	defer c.awaitDeliveries()
-	return c.entry.Do(ctx, r)
+	return c.carts.Do(ctx, r)
 }
 
 // DoAll implements api.Core.
 func (c *Core) DoAll(ctx context.Context, rs []ledger.Request) []stock.Outcome {
 	defer c.awaitDeliveries()
-	return c.entry.DoAll(ctx, rs)
+	return c.carts.DoAll(ctx, rs)
 }
 
 // Place implements api.Core.
 func (c *Core) Place(ctx context.Context, p *cart.Placement) stock.Outcome {
 	defer c.awaitDeliveries()
-	return c.entry.Place(ctx, p)
+	return c.carts.Place(ctx, p)
 }
 
 // Change implements api.Core.
 func (c *Core) Change(ctx context.Context, change *cart.Change) stock.Outcome {
 	defer c.awaitDeliveries()
-	return c.entry.Change(ctx, change)
+	return c.carts.Change(ctx, change)
 }
 
 // awaitDeliveries waits for the last step of a cart, so that log indexes do not vary between runs.
 func (c *Core) awaitDeliveries() {
-	for c.entry.Pending() > 0 {
+	for c.carts.Pending() > 0 {
 		runtime.Gosched()
 	}
 }

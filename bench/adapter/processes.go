@@ -149,7 +149,7 @@ func (t *Processes) writeCredentials() (flags []string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	entry, err := access.Entry(access.Caller{Name: "bench", Role: access.RoleAdmin}, t.APIKey)
+	entry, err := access.KeyFileLine(access.Caller{Name: "bench", Role: access.RoleAdmin}, t.APIKey)
 	if err != nil {
 		return nil, err
 	}

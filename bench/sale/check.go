@@ -104,9 +104,9 @@ type checker struct {
 	verdict  Verdict
 	findings findings
 	bits     uint32
-	entries  []entry
+	receipts []receipt
 	byID     map[uint64]int
-	lost     map[int]bool // entries that are missing or different in any source
+	lost     map[int]bool // orders that are missing or different in any source
 	totals   []skuTotals  // by SKU index
 	// cartUsers has the units that users certainly hold or bought in carts.
 	cartUsers map[skuUser]int64
@@ -156,14 +156,14 @@ func (l *Log) newChecker() *checker {
 	}
 	c.verdict.Contradictions = l.contradictions
 	for i := range l.shares {
-		c.entries = append(c.entries, l.shares[i].entries...)
+		c.receipts = append(c.receipts, l.shares[i].receipts...)
 	}
-	c.entries = slices.DeleteFunc(c.entries, func(e entry) bool { return !sampled(e.id, c.bits) || l.carts[e.id] != nil })
+	c.receipts = slices.DeleteFunc(c.receipts, func(e receipt) bool { return !sampled(e.id, c.bits) || l.carts[e.id] != nil })
 	if c.bits > 0 {
-		c.findings.add("sampled 1 in %d orders and users: %d of %d orders", 1<<c.bits, len(c.entries), l.Accepted())
+		c.findings.add("sampled 1 in %d orders and users: %d of %d orders", 1<<c.bits, len(c.receipts), l.Accepted())
 	}
-	c.byID = make(map[uint64]int, len(c.entries))
-	for i, e := range c.entries {
+	c.byID = make(map[uint64]int, len(c.receipts))
+	for i, e := range c.receipts {
 		c.byID[e.id] = i
 	}
 	for id, u := range l.updates {
@@ -201,7 +201,7 @@ func (c *checker) possible(s *skuLog, logged states) states {
 }
 
 // statesOf returns the states that an order may be in.
-func (c *checker) statesOf(e *entry) states {
+func (c *checker) statesOf(e *receipt) states {
 	s := c.skus[e.sku]
 	if u, updated := c.updates[e.id]; updated {
 		return c.possible(s, u.states)
@@ -243,8 +243,8 @@ func (c *checker) checkClients() {
 	}
 	c.summarizeCarts(&sum)
 	users := maps.Clone(c.cartUsers)
-	for i := range c.entries {
-		if e := &c.entries[i]; c.statesOf(e)&^active == 0 {
+	for i := range c.receipts {
+		if e := &c.receipts[i]; c.statesOf(e)&^active == 0 {
 			users[skuUser{e.sku, e.user}] += e.qty
 		}
 	}
@@ -339,7 +339,7 @@ type scan struct {
 	src            Source
 	sum            Summary
 	lookupBits     uint32  // sample that the source must visit; at least checker.bits
-	seen           []bool  // by entry
+	seen           []bool  // by receipt
 	orders, active []int64 // by SKU index
 	users          map[skuUser]int64
 	unloggedKeys   map[orderKey]bool
@@ -349,14 +349,14 @@ type scan struct {
 func (c *checker) checkOrders(src Source) (_ Summary, err error) {
 	s := &scan{
 		checker: c, src: src, sum: Summary{Units: make(map[string]int64)}, lookupBits: c.bits,
-		seen: make([]bool, len(c.entries)), orders: make([]int64, len(c.skus)), active: make([]int64, len(c.skus)),
+		seen: make([]bool, len(c.receipts)), orders: make([]int64, len(c.skus)), active: make([]int64, len(c.skus)),
 		users: make(map[skuUser]int64), unloggedKeys: make(map[orderKey]bool), cartRows: make(map[string][]Record),
 	}
 	switch {
 	case src.Orders != nil:
 		err = src.Orders(s.visit)
 	case src.Lookup != nil:
-		for n := len(c.entries) + len(c.carts); n > cmp.Or(src.MaxLookups, 50_000); n /= 2 {
+		for n := len(c.receipts) + len(c.carts); n > cmp.Or(src.MaxLookups, 50_000); n /= 2 {
 			s.lookupBits++
 		}
 		if s.lookupBits > c.bits {
@@ -403,7 +403,7 @@ func (s *scan) visit(r Record) {
 		s.findings.add("%s: order %s (key %s) exists twice", s.src.Name, r.ID, r.Key)
 	default:
 		s.seen[i] = true
-		if e := &s.entries[i]; !s.matches(e, &r) {
+		if e := &s.receipts[i]; !s.matches(e, &r) {
 			s.lost[i] = true
 			s.sum.Different++
 			s.findings.add("%s: %s was acknowledged as %s, but is %+v", s.src.Name, s.describe(e), s.statesOf(e), r)
@@ -424,7 +424,7 @@ func (s *scan) countUnits(sku *skuLog, r *Record) {
 	}
 }
 
-// checkUnlogged checks an order without an entry. Each unresolved key explains one such order.
+// checkUnlogged checks an order that the log lacks. Each unresolved key explains one such order.
 func (s *scan) checkUnlogged(r *Record) {
 	if !sampled(hash(r.ID), s.bits) || r.Key == "" && s.verdict.Unresolved > 0 {
 		return
@@ -442,7 +442,7 @@ func (s *scan) checkUnlogged(r *Record) {
 	s.findings.add("%s: order %s was never acknowledged (last refusal %q): %+v", s.src.Name, r.ID, k.Reason, *r)
 }
 
-func (s *scan) matches(e *entry, r *Record) bool {
+func (s *scan) matches(e *receipt, r *Record) bool {
 	sku, state := s.skus[e.sku], parseState(r.State)
 	wantReturned, wantPayment := int64(0), hash("")
 	if state == returned {
@@ -458,7 +458,7 @@ func (s *scan) matches(e *entry, r *Record) bool {
 		(!s.src.Payments || hash(r.Payment) == wantPayment)
 }
 
-func (s *scan) describe(e *entry) string {
+func (s *scan) describe(e *receipt) string {
 	if key, ok := s.ids[e.id]; ok {
 		return fmt.Sprintf("order %s %+v", s.keys[key].ID, s.keys[key].order)
 	}
@@ -467,8 +467,8 @@ func (s *scan) describe(e *entry) string {
 
 // findMissing returns the number of single orders that the source must have.
 func (s *scan) findMissing() (checked int64) {
-	for i := range s.entries {
-		e := &s.entries[i]
+	for i := range s.receipts {
+		e := &s.receipts[i]
 		if !sampled(e.id, s.lookupBits) || !s.covers(s.skus[e.sku].Name) {
 			continue
 		}

@@ -47,13 +47,13 @@ type Log struct {
 
 // share is a part of the sample. There is one share per client, to keep lock contention low.
 type share struct {
-	mu      sync.Mutex
-	entries []entry
-	_       [64]byte // avoids false sharing
+	mu       sync.Mutex
+	receipts []receipt
+	_        [64]byte // avoids false sharing
 }
 
-// entry is an accepted order in 32 bytes. It has no pointers, so the garbage collector skips it.
-type entry struct {
+// receipt is an accepted order in 32 bytes. It has no pointers, so the garbage collector skips it.
+type receipt struct {
 	id, user uint64 // hashes
 	qty      int64
 	key, sku uint32 // hash of the key, index of the SKU
@@ -205,7 +205,7 @@ func (l *Log) record(c *share, s *skuLog, orders []Order, replies []Reply) {
 		units += o.Qty
 		if id := hash(r.ID); sampled(id, l.sampleBits.Load()) {
 			l.makeRoom(c)
-			c.entries = append(c.entries, entry{id, hash(o.User), o.Qty, uint32(hash(o.Key)), s.index})
+			c.receipts = append(c.receipts, receipt{id, hash(o.User), o.Qty, uint32(hash(o.Key)), s.index})
 		}
 	}
 	if accepted > 0 {
@@ -214,18 +214,18 @@ func (l *Log) record(c *share, s *skuLog, orders []Order, replies []Reply) {
 	}
 }
 
-// makeRoom ensures capacity for one more entry. If the client's share is full, it drops entries
+// makeRoom ensures capacity for one more order. If the client's share is full, it drops orders
 // that have left the sample, and halves the sample if that frees nothing.
 func (l *Log) makeRoom(c *share) {
-	for len(c.entries) >= l.perShare {
+	for len(c.receipts) >= l.perShare {
 		bits := l.sampleBits.Load()
-		c.entries = slices.DeleteFunc(c.entries, func(e entry) bool { return !sampled(e.id, bits) })
-		if len(c.entries) >= l.perShare {
+		c.receipts = slices.DeleteFunc(c.receipts, func(e receipt) bool { return !sampled(e.id, bits) })
+		if len(c.receipts) >= l.perShare {
 			l.sampleBits.CompareAndSwap(bits, bits+1)
 		}
 	}
-	if n := len(c.entries); n == cap(c.entries) {
-		c.entries = append(make([]entry, 0, min(2*n+minPerShare, l.perShare)), c.entries...)
+	if n := len(c.receipts); n == cap(c.receipts) {
+		c.receipts = append(make([]receipt, 0, min(2*n+minPerShare, l.perShare)), c.receipts...)
 	}
 }
 

@@ -188,7 +188,7 @@ func (o *Offline) replay(ctx context.Context, group uint32) (best replayed, err 
 	found, problems := o.candidates(group)
 	for i, c := range found {
 		state := newGroupState(group, c.replica.Number)
-		failed := c.replica.Replay(state.restore, func(e raftgroup.Entry) error {
+		failed := c.replica.Replay(state.restore, func(e raftgroup.LogEntry) error {
 			if ctx.Err() != nil {
 				return ctx.Err()
 			}
@@ -248,7 +248,7 @@ func (o *Offline) writeShard(ctx context.Context, w *writer, table *meta.Table, 
 // groupState is a state machine for replaying a log.
 type groupState interface {
 	restore(from io.Reader) error
-	apply(e raftgroup.Entry) error
+	apply(e raftgroup.LogEntry) error
 	// suspect returns evidence that the state is wrong, or nil.
 	suspect() error
 }
@@ -267,7 +267,7 @@ func (s *metaReplay) restore(from io.Reader) (err error) {
 	return err
 }
 
-func (s *metaReplay) apply(e raftgroup.Entry) error {
+func (s *metaReplay) apply(e raftgroup.LogEntry) error {
 	if e.Data == nil {
 		return nil
 	}
@@ -294,7 +294,7 @@ func (s *shardReplay) restore(from io.Reader) (err error) {
 
 // apply drops a proposal whose term differs from its entry's term, as the actors do: its requests
 // were reported as not executed (R14).
-func (s *shardReplay) apply(e raftgroup.Entry) error {
+func (s *shardReplay) apply(e raftgroup.LogEntry) error {
 	if e.Data == nil {
 		return nil
 	}

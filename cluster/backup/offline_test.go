@@ -10,7 +10,7 @@ import (
 )
 
 // entryOf returns a log entry with commands, of the term in which they were proposed.
-func entryOf(t *testing.T, index, term, proposed uint64, commands ...ledger.Command) raftgroup.Entry {
+func entryOf(t *testing.T, index, term, proposed uint64, commands ...ledger.Command) raftgroup.LogEntry {
 	t.Helper()
 	w := ledger.NewProposalWriter(0)
 	w.Reset(ledger.Header{Term: proposed})
@@ -19,7 +19,7 @@ func entryOf(t *testing.T, index, term, proposed uint64, commands ...ledger.Comm
 			t.Fatal(err)
 		}
 	}
-	return raftgroup.Entry{Index: index, Term: term, Data: w.Seal(9_000)}
+	return raftgroup.LogEntry{Index: index, Term: term, Data: w.Seal(9_000)}
 }
 
 // replayedShard returns replica n3#7 after a hash mark at entry 10, and its hash.
@@ -71,13 +71,13 @@ func TestReplayFollowsTheRulesOfApply(t *testing.T) {
 	if err := s.apply(entryOf(t, 11, 3, 2, place(skuOf(1, 1), "late", 1))); err != nil || s.book.Hash() != hash {
 		t.Errorf("a proposal of an older term: %v, hash %x after %x", err, s.book.Hash(), hash)
 	}
-	if err := s.apply(raftgroup.Entry{Index: 12, Term: 3}); err != nil || s.book.Hash() != hash {
+	if err := s.apply(raftgroup.LogEntry{Index: 12, Term: 3}); err != nil || s.book.Hash() != hash {
 		t.Errorf("an entry of raft: %v", err)
 	}
 	if err := s.apply(entryOf(t, 13, 3, 3, place(skuOf(1, 1), "new", 1))); err != nil || s.book.Hash() == hash {
 		t.Errorf("an order: %v", err)
 	}
-	if err := s.apply(raftgroup.Entry{Index: 14, Term: 3, Data: []byte{200}}); !errors.Is(err, stock.ErrUnknownCommand) {
+	if err := s.apply(raftgroup.LogEntry{Index: 14, Term: 3, Data: []byte{200}}); !errors.Is(err, stock.ErrUnknownCommand) {
 		t.Errorf("an unknown version: %v", err)
 	}
 }

@@ -26,7 +26,7 @@ type Guard struct {
 }
 
 // write adds a Withhold for each SKU that it changes. The books must have applied their repairs.
-func (g *Guard) write(books []*ledger.Book, entries *entryWriter) error {
+func (g *Guard) write(books []*ledger.Book, entries *logEntryWriter) error {
 	for _, book := range books {
 		book.EachReal(func(l *ledger.Ledger) {
 			sku := l.View()

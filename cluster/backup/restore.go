@@ -291,16 +291,16 @@ func repairInMemory(books []*ledger.Book) {
 	}
 }
 
-// entryWriter batches commands into proposals for the shards of their SKUs.
-type entryWriter struct {
+// logEntryWriter batches commands into proposals for the shards of their SKUs.
+type logEntryWriter struct {
 	contents *Contents
 	batches  []*ledger.ProposalWriter // in the order of contents.Shards
 	write    func(*ShardSummary, []byte) error
 	err      error // the first one; nothing is written after it
 }
 
-func newEntryWriter(c *Contents, maxBytes int, write func(*ShardSummary, []byte) error) *entryWriter {
-	w := &entryWriter{contents: c, write: write}
+func newEntryWriter(c *Contents, maxBytes int, write func(*ShardSummary, []byte) error) *logEntryWriter {
+	w := &logEntryWriter{contents: c, write: write}
 	for _, s := range c.Shards {
 		batch := ledger.NewProposalWriter(maxBytes)
 		batch.Reset(ledger.Header{Term: s.Term})
@@ -309,7 +309,7 @@ func newEntryWriter(c *Contents, maxBytes int, write func(*ShardSummary, []byte)
 	return w
 }
 
-func (w *entryWriter) add(c ledger.Command) {
+func (w *logEntryWriter) add(c ledger.Command) {
 	i := int(w.contents.Partitions[c.Target().Partition()]) - 1
 	err := w.batches[i].Add(c)
 	if errors.Is(err, stock.ErrTooLarge) {
@@ -319,7 +319,7 @@ func (w *entryWriter) add(c ledger.Command) {
 	w.err = cmp.Or(w.err, err)
 }
 
-func (w *entryWriter) flush(i int) {
+func (w *logEntryWriter) flush(i int) {
 	s, batch := &w.contents.Shards[i], w.batches[i]
 	if w.err == nil && batch.Count() > 0 {
 		w.err = w.write(s, batch.Seal(s.Clock))
@@ -327,7 +327,7 @@ func (w *entryWriter) flush(i int) {
 	}
 }
 
-func (w *entryWriter) close() error {
+func (w *logEntryWriter) close() error {
 	for i := range w.batches {
 		w.flush(i)
 	}

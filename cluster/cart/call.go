@@ -25,7 +25,7 @@ const (
 
 // call is the state of one request across its attempts.
 type call struct {
-	*Entry
+	*EntryNode
 	meta ledger.Meta
 	goal goal
 	// change is nil for a placement.
@@ -48,10 +48,10 @@ type call struct {
 	mayHaveCommitted bool
 }
 
-func (e *Entry) newCall(m ledger.Meta, lines []Line, verify Verifier) *call {
+func (e *EntryNode) newCall(m ledger.Meta, lines []Line, verify Verifier) *call {
 	m.Deadline = 0 // The forwarder derives it from the context.
 	return &call{
-		Entry: e, meta: m, lines: lines, verify: verify, tickets: make(map[string]*stock.Ticket),
+		EntryNode: e, meta: m, lines: lines, verify: verify, tickets: make(map[string]*stock.Ticket),
 	}
 }
 
@@ -209,7 +209,7 @@ func (c *call) finishLostBegin() {
 		return
 	}
 	c.hasSlot = false
-	rest := &call{Entry: c.Entry, goal: c.goal, tickets: c.tickets}
+	rest := &call{EntryNode: c.EntryNode, goal: c.goal, tickets: c.tickets}
 	lookup := c.newBegin(c.meta, &ledger.Plan{})
 	c.start(c.party(), func() {
 		ctx, cancel := context.WithTimeout(rest.ctx, voteTimeout)
@@ -273,7 +273,7 @@ type decision struct {
 }
 
 // decide runs steps 3 and 4, regardless of the request's deadline.
-func (e *Entry) decide(t *stock.Transaction, prepares []ledger.Request) (d decision) {
+func (e *EntryNode) decide(t *stock.Transaction, prepares []ledger.Request) (d decision) {
 	voting, cancel := context.WithTimeout(e.ctx, voteTimeout)
 	votes := e.cfg.Forwarder.DoAll(voting, prepares)
 	cancel()

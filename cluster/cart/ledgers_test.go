@@ -30,7 +30,7 @@ const (
 // only in a synctest bubble, whose time is its log time.
 type ledgers struct {
 	t *testing.T
-	*Entry
+	*EntryNode
 
 	mu sync.Mutex // guards the fields below
 	// intercept, if set, replaces execute.
@@ -49,7 +49,7 @@ func withLedgers(t *testing.T, skus string, test func(t *testing.T, w *ledgers))
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		w := &ledgers{t: t, books: make(map[stock.Partition]*ledger.Book), admissions: make(map[*ledger.Ledger]*ledger.Admission)}
-		w.Entry = New(Config{Forwarder: faultyNetwork{w}, Random: func(time.Duration) time.Duration { return 0 }})
+		w.EntryNode = New(Config{Forwarder: faultyNetwork{w}, Random: func(time.Duration) time.Duration { return 0 }})
 		defer w.Close()
 		for text := range strings.FieldsSeq(skus) {
 			w.create(text, func(*stock.Spec) {})
@@ -71,7 +71,7 @@ func (w *ledgers) create(text string, edit func(*stock.Spec)) {
 	w.want(w.commit(&ledger.Create{Spec: spec, Seed: stock.Hash{1}}), "ok")
 }
 
-// faultyNetwork has the methods of Forwarder, whose names ledgers uses for the Entry.
+// faultyNetwork has the methods of Forwarder, whose names ledgers uses for the EntryNode.
 type faultyNetwork struct{ *ledgers }
 
 func (n faultyNetwork) Do(ctx context.Context, r ledger.Request) stock.Outcome {

@@ -48,7 +48,7 @@ type Placement struct {
 	Single bool
 }
 
-// Change replaces the lines of an unpaid order. Entry.Change derives Meta.Key.
+// Change replaces the lines of an unpaid order. EntryNode.Change derives Meta.Key.
 type Change struct {
 	ledger.Meta
 	Order stock.OrderID
@@ -82,7 +82,7 @@ var onlyLine = &ledger.PlaceOptions{Line: true}
 
 // Place holds all required lines or none. If lines or pools refuse the order, Detail.Refused lists
 // them, and the outcome is that of Detail.SKU.
-func (e *Entry) Place(ctx context.Context, p *Placement) stock.Outcome {
+func (e *EntryNode) Place(ctx context.Context, p *Placement) stock.Outcome {
 	lines, problem := addUp(p.Lines)
 	switch {
 	case problem != "":
@@ -124,7 +124,7 @@ func placementOf(o *ledger.Place) *Placement {
 	}
 }
 
-func (e *Entry) newPlacement(p *Placement, lines []ledger.Line) *call {
+func (e *EntryNode) newPlacement(p *Placement, lines []ledger.Line) *call {
 	c := e.newCall(p.Meta, p.Lines, p.Verify)
 	if c.meta.Key == "" { // All attempts need the same key.
 		c.meta.Key = "cart-" + strconv.FormatUint(rand.Uint64(), 36)
@@ -141,7 +141,7 @@ func (e *Entry) newPlacement(p *Placement, lines []ledger.Line) *call {
 
 // Change gives an order all its new required lines, or leaves it unchanged. Its refusals are like
 // those of Place.
-func (e *Entry) Change(ctx context.Context, change *Change) stock.Outcome {
+func (e *EntryNode) Change(ctx context.Context, change *Change) stock.Outcome {
 	switch {
 	case change.Qty < 0:
 		return invalid("qty", "must be at least 1")
@@ -159,7 +159,7 @@ func (e *Entry) Change(ctx context.Context, change *Change) stock.Outcome {
 	return e.newChange(change, lines).run(ctx)
 }
 
-func (e *Entry) newChange(change *Change, lines []ledger.Line) *call {
+func (e *EntryNode) newChange(change *Change, lines []ledger.Line) *call {
 	c := e.newCall(change.Meta, change.Lines, change.Verify)
 	c.change, c.meta.Key = change, change.key(lines)
 	c.goal = goal{lines: lines, qty: change.Qty, amount: change.Amount}

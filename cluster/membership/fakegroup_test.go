@@ -95,7 +95,7 @@ func (s *fakeShard) Propose(data []byte, done func(error)) {
 		lost, late := w.lose(), w.lose()
 		if !lost {
 			s.g.index++
-			s.g.log = append(s.g.log, raftgroup.Entry{Index: s.g.index, Term: s.g.term, Data: data})
+			s.g.log = append(s.g.log, raftgroup.LogEntry{Index: s.g.index, Term: s.g.term, Data: data})
 			if !late {
 				w.replicate(s.g)
 			}

@@ -44,7 +44,7 @@ type fakeGroup struct {
 	term        uint64
 	leader      string
 	config      meta.Configuration
-	log         []raftgroup.Entry // of the meta group
+	log         []raftgroup.LogEntry // of the meta group
 	index       uint64
 	gone        map[string]bool // raft ids that were removed
 	staleLeader string          // a deposed node that still acts as the leader

@@ -65,7 +65,7 @@ type Config struct {
 	// not overlap.
 	NewMachine func(g *Group) (Machine, error)
 	// Entries lets a simulation observe or alter the entries for each machine of a data shard.
-	Entries func(shard uint32, number uint64) func(Entry) Entry
+	Entries func(shard uint32, number uint64) func(LogEntry) LogEntry
 	// AddressOf returns a node's current peer address, or "" to use the address in the Raft
 	// configuration. It is called for every message and must not block.
 	AddressOf func(node string) string

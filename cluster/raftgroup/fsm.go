@@ -33,17 +33,17 @@ type Machine interface {
 	Close()
 }
 
-// Entry is a log entry as a Machine receives it.
-type Entry struct {
+// LogEntry is a log entry as a Machine receives it.
+type LogEntry struct {
 	Index, Term uint64
 	Data        []byte
 }
 
-func entryOf(l *raft.Log) Entry {
+func logEntryOf(l *raft.Log) LogEntry {
 	if l.Type != raft.LogCommand {
-		return Entry{Index: l.Index, Term: l.Term}
+		return LogEntry{Index: l.Index, Term: l.Term}
 	}
-	return Entry{Index: l.Index, Term: l.Term, Data: l.Data}
+	return LogEntry{Index: l.Index, Term: l.Term, Data: l.Data}
 }
 
 // fsm adapts a Machine to Raft. After an error or panic it reports the entry and applies nothing
@@ -51,7 +51,7 @@ func entryOf(l *raft.Log) Entry {
 // Raft cannot snapshot a group whose last entry is a configuration change.
 type fsm struct {
 	machine   Machine
-	filter    func(Entry) Entry // from Config.Entries; may be nil
+	filter    func(LogEntry) LogEntry // from Config.Entries; may be nil
 	fail      func(index uint64, err error)
 	persisted func() // called after a snapshot is durable, before Raft compacts the log
 	restored  func() // called after a snapshot from the leader was restored; may be nil
@@ -79,7 +79,7 @@ func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
 	}
 	f.delivered.Store(logs[len(logs)-1].Index)
 	for i, l := range logs {
-		e := entryOf(l)
+		e := logEntryOf(l)
 		if f.filter != nil {
 			e = f.filter(e)
 		}

@@ -107,7 +107,7 @@ func (r *DiskReplica) Compare(other *DiskReplica) int {
 }
 
 // Replay passes the snapshot, if any, to restore and then each later entry to apply.
-func (r *DiskReplica) Replay(restore func(io.Reader) error, apply func(Entry) error) error {
+func (r *DiskReplica) Replay(restore func(io.Reader) error, apply func(LogEntry) error) error {
 	if snap := r.store.latest(); snap != nil {
 		r.members = snap.config
 		if err := r.store.read(restore); err != nil {
@@ -118,7 +118,7 @@ func (r *DiskReplica) Replay(restore func(io.Reader) error, apply func(Entry) er
 		var l raft.Log
 		err := r.getLog(index, &l)
 		if err == nil {
-			err = apply(entryOf(&l))
+			err = apply(logEntryOf(&l))
 		}
 		if err != nil {
 			return fmt.Errorf("cluster: entry %d of shard %d: %w", index, r.store.shard, err)

@@ -88,7 +88,7 @@ func TestDiskReplicaReplaysSnapshotAndLog(t *testing.T) {
 			b, err := io.ReadAll(state)
 			got = append(got, string(b))
 			return err
-		}, func(e Entry) error {
+		}, func(e LogEntry) error {
 			got = append(got, string(e.Data))
 			return nil
 		})

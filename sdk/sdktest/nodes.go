@@ -40,7 +40,7 @@ func StartCluster(t testing.TB, nodes int, args ...string) *Cluster {
 	newKey := func(name, roleName string) string {
 		role, roleErr := access.ParseRole(roleName)
 		key, keyErr := access.NewKey(rand.Reader)
-		entry, entryErr := access.Entry(access.Caller{Name: name, Role: role}, key)
+		entry, entryErr := access.KeyFileLine(access.Caller{Name: name, Role: role}, key)
 		if err := cmp.Or(roleErr, keyErr, entryErr); err != nil {
 			t.Fatal(err)
 		}

@@ -25,9 +25,9 @@ import (
 var start = stock.TimeOf(time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC))
 
 // history is the log of a shard. Entry i is at [i-1].
-type history []entry
+type history []logEntry
 
-type entry struct {
+type logEntry struct {
 	at     stock.Position
 	data   []byte
 	events []stock.Event
@@ -39,7 +39,7 @@ func newHistory(t testing.TB, entries, orders int) (h history) {
 	b.RecordEvents()
 	skus := []string{"hat", "shoe"}
 	for i := range entries {
-		e := entry{at: b.Begin(ledger.Header{Clock: start + stock.Time(i)}, uint64(i+1))}
+		e := logEntry{at: b.Begin(ledger.Header{Clock: start + stock.Time(i)}, uint64(i+1))}
 		if i == 0 {
 			owned := []stock.Partition{stock.PartitionOf("hat"), stock.PartitionOf("shoe")}
 			b.Apply(e.at, &ledger.Init{Partitions: owned, Settings: stock.DefaultSettings()})

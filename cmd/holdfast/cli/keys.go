@@ -62,7 +62,7 @@ func (a *app) newKey(name, roleName, file string, shadow bool) error {
 	if err != nil {
 		return err
 	}
-	entry, err := access.Entry(access.Caller{Name: name, Role: role, Shadow: shadow}, key)
+	entry, err := access.KeyFileLine(access.Caller{Name: name, Role: role, Shadow: shadow}, key)
 	if errors.Is(err, access.ErrShadowRole) {
 		return usagef("--shadow needs --role order or admin, not %q", roleName)
 	}

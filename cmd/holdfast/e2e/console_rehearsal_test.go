@@ -14,8 +14,8 @@ import (
 func TestConsoleShowsARehearsal(t *testing.T) {
 	longtest.Skip(t, needsBrowser)
 	b, keys := newBrowser(t), filepath.Join(t.TempDir(), "keys.yaml")
-	wall, _ := access.Entry(access.Caller{Name: "wall", Role: access.RoleView}, "wall")
-	shadow, _ := access.Entry(access.Caller{Name: "ops", Role: access.RoleAdmin, Shadow: true}, "shadow")
+	wall, _ := access.KeyFileLine(access.Caller{Name: "wall", Role: access.RoleView}, "wall")
+	shadow, _ := access.KeyFileLine(access.Caller{Name: "ops", Role: access.RoleAdmin, Shadow: true}, "shadow")
 	b.Must(os.WriteFile(keys, []byte(wall+"\n"+shadow), 0o600))
 	n := launch(t, t.TempDir(), "--api-keys", keys)
 	c, err := client.New(client.Config{Addr: n.Ready.HTTP, AdminAddr: n.Ready.Admin, APIKey: "shadow"})

@@ -40,7 +40,7 @@ func launchConsole(t *testing.T) consoleNode {
 	var entries string
 	for _, role := range []access.Role{access.RoleAdmin, access.RoleRead, access.RoleView, access.RoleOrder} {
 		c.keys[role] = "hf_" + rand.Text()
-		entry, err := access.Entry(access.Caller{Name: string(role) + "-key", Role: role}, c.keys[role])
+		entry, err := access.KeyFileLine(access.Caller{Name: string(role) + "-key", Role: role}, c.keys[role])
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -117,7 +117,7 @@ func (p *nginx) call(statuses []int, method, url, body string, headers ...string
 // launchBehindNginx starts a leader and a node that forwards to it. The latter gets only orders.
 func launchBehindNginx(t *testing.T) (p *nginx, g *secureNode, second *child.Node) {
 	g = newCertificate(t)
-	entry, err := access.Entry(access.Caller{Name: "ops", Role: access.RoleAdmin}, nginxKey)
+	entry, err := access.KeyFileLine(access.Caller{Name: "ops", Role: access.RoleAdmin}, nginxKey)
 	addrs, addrsErr := child.FreeAddrs(2)
 	if err := cmp.Or(err, addrsErr); err != nil {
 		t.Fatal(err)
@@ -322,7 +322,7 @@ func TestNginxLimitsBodiesJustAboveTheNode(t *testing.T) {
 // launchBehindCache starts one node, and returns the URL of its admin listener too.
 func launchBehindCache(t *testing.T) (p *nginx, admin string) {
 	g := newCertificate(t)
-	entry, err := access.Entry(access.Caller{Name: "ops", Role: access.RoleAdmin}, nginxKey)
+	entry, err := access.KeyFileLine(access.Caller{Name: "ops", Role: access.RoleAdmin}, nginxKey)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -151,7 +151,7 @@ type World struct {
 	CPULoad     func() float64
 	PeakChanges float64
 	// Entries returns a hook that observes or corrupts the committed entries of one replica.
-	Entries func(shard uint32, number uint64) func(raftgroup.Entry) raftgroup.Entry
+	Entries func(shard uint32, number uint64) func(raftgroup.LogEntry) raftgroup.LogEntry
 	// PresenceTimeout limits each call of the check for duplicate processes.
 	PresenceTimeout time.Duration
 	// ExpiryBatch replaces stock.Settings.ExpiryBatch in new shards.

@@ -24,9 +24,9 @@ type corrupter struct {
 }
 
 // flip changes the client's reference in orders of the user "odd".
-func (o *corrupter) flip(node string) func(uint32, uint64) func(raftgroup.Entry) raftgroup.Entry {
-	return func(shard uint32, number uint64) func(raftgroup.Entry) raftgroup.Entry {
-		return func(entry raftgroup.Entry) raftgroup.Entry {
+func (o *corrupter) flip(node string) func(uint32, uint64) func(raftgroup.LogEntry) raftgroup.LogEntry {
+	return func(shard uint32, number uint64) func(raftgroup.LogEntry) raftgroup.LogEntry {
+		return func(entry raftgroup.LogEntry) raftgroup.LogEntry {
 			o.mu.Lock()
 			hit := o.node == node && o.shard == shard && (o.number == 0 || o.number == number)
 			o.mu.Unlock()

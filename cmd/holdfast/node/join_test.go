@@ -277,8 +277,8 @@ func TestRestartedFounderTakesFeatureLevelFromTable(t *testing.T) {
 			}
 		}
 		var raised, withInit atomic.Bool
-		cfg.World.Entries = func(uint32, uint64) func(raftgroup.Entry) raftgroup.Entry {
-			return func(e raftgroup.Entry) raftgroup.Entry {
+		cfg.World.Entries = func(uint32, uint64) func(raftgroup.LogEntry) raftgroup.LogEntry {
+			return func(e raftgroup.LogEntry) raftgroup.LogEntry {
 				if p, err := ledger.DecodeProposal(e.Data); err == nil {
 					for _, c := range p.Commands {
 						if c.Kind() == ledger.KindRaiseLevel && !raised.Load() {

@@ -77,7 +77,7 @@ type Node struct {
 	audit      *audit.Log
 	forwarder  *forward.Forwarder
 	resolver   *cart.Resolver
-	carts      *cart.Entry
+	carts      *cart.EntryNode
 	backups    *backup.Backups
 	monitor    *monitor.Monitor
 	reader     *feedreader.Reader
@@ -387,7 +387,7 @@ func (n *Node) startAPI() (err error) {
 
 // core implements api.Core. Commands pass the entry node of carts, and reads go to the forwarder.
 type core struct {
-	*cart.Entry
+	*cart.EntryNode
 	reads
 }
 
@@ -501,7 +501,7 @@ func (n *Node) Replica(shard uint32) *actors.Replica { return n.gateway.Replica(
 // Inside exposes components to simulations. They are valid until the node closes.
 type Inside struct {
 	Forwarder *forward.Forwarder
-	Carts     *cart.Entry
+	Carts     *cart.EntryNode
 	Cluster   *raftgroup.Host
 	Control   *membership.Manager
 	Metrics   *monitor.Registry

@@ -151,8 +151,8 @@ func (f tracedFile) Sync() error {
 func traceOrder(t *testing.T, hot bool) [][]callStack {
 	tr, cfg := &orderTracer{}, config(t.TempDir())
 	cfg.Shards, cfg.World.Now, cfg.LogFS = 1, tr.now, tracedFS{tracer: tr}
-	cfg.World.Entries = func(uint32, uint64) func(raftgroup.Entry) raftgroup.Entry {
-		return func(e raftgroup.Entry) raftgroup.Entry {
+	cfg.World.Entries = func(uint32, uint64) func(raftgroup.LogEntry) raftgroup.LogEntry {
+		return func(e raftgroup.LogEntry) raftgroup.LogEntry {
 			tr.checkpoint()
 			return e
 		}

@@ -63,8 +63,8 @@ func callUntil(t testing.TB, want, call, body string, headers ...string) (reply 
 
 // withWaitingRoom adds the third listener, the API key "shop" and an identity key.
 func withWaitingRoom(t *testing.T, identityKey string) func(*Config) {
-	admin, _ := access.Entry(access.Caller{Name: "shop", Role: access.RoleAdmin}, "shop")
-	identity, _ := access.Entry(access.Caller{Name: "shop", Role: access.RoleIdentity}, identityKey)
+	admin, _ := access.KeyFileLine(access.Caller{Name: "shop", Role: access.RoleAdmin}, "shop")
+	identity, _ := access.KeyFileLine(access.Caller{Name: "shop", Role: access.RoleIdentity}, identityKey)
 	keys, token := filepath.Join(t.TempDir(), "keys.yaml"), filepath.Join(t.TempDir(), "join.token")
 	if err := errors.Join(
 		os.WriteFile(keys, []byte(admin+"\n"+identity), 0o600), os.WriteFile(token, []byte(peer.NewToken()), 0o600),

@@ -37,8 +37,8 @@ func newShedFleet(t *testing.T) *shedFleet {
 	f, withKeys := new(shedFleet), withWaitingRoom(t, limitsIdentityKey)
 	var files Config
 	withKeys(&files)
-	shop, _ := access.Entry(access.Caller{Name: "shop", Role: access.RoleAdmin}, "shop")
-	hostile, _ := access.Entry(access.Caller{Name: "shop", Role: access.RoleAdmin, Shadow: true}, "hostile")
+	shop, _ := access.KeyFileLine(access.Caller{Name: "shop", Role: access.RoleAdmin}, "shop")
+	hostile, _ := access.KeyFileLine(access.Caller{Name: "shop", Role: access.RoleAdmin, Shadow: true}, "hostile")
 	if err := os.WriteFile(files.Access.APIKeys, []byte(shop+"\n"+hostile), 0o600); err != nil {
 		t.Fatal(err)
 	}

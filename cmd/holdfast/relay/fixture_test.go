@@ -40,7 +40,7 @@ type fixture struct {
 	feed       string
 	pageEvents int
 	problems   []int // statuses of the next reads
-	// delays has one entry for each node, which responds that much later.
+	// delays has one item for each node, which responds that much later.
 	delays []time.Duration
 
 	// down makes the receiver refuse connections.

@@ -22,20 +22,20 @@ const (
 type message struct {
 	id   string
 	body []byte
-	// entries is the number of pending entries that the message covers.
-	entries int
+	// items is the number of pending items that the message covers.
+	items int
 	// events has the IDs of the events in the body.
 	events []string
 }
 
-// page returns the message with the first n pending entries.
+// page returns the message with the first n pending items.
 func (s *state) page(n int) message {
-	entries, last := s.Pending[:n], s.Pending[n-1]
-	next := cursorAfter(s.Chain, entries)
-	m := message{entries: n, body: make([]byte, 0, s.pageBytes(n))}
+	items, last := s.Pending[:n], s.Pending[n-1]
+	next := cursorAfter(s.Chain, items)
+	m := message{items: n, body: make([]byte, 0, s.pageBytes(n))}
 	timestamp := time.UnixMilli(last.Time).UTC().Format(timeLayout)
 	m.body = fmt.Appendf(m.body, pageHead, timestamp, s.pageCursor(), next, last.More || last.Next == "")
-	for _, e := range entries {
+	for _, e := range items {
 		if !e.hasEvent() {
 			continue
 		}
@@ -56,13 +56,13 @@ func (s *state) page(n int) message {
 // single returns a message that contains only the first pending event.
 func (s *state) single() message {
 	e := s.Pending[0]
-	return message{id: e.ID, body: e.event, entries: 1, events: []string{e.ID}}
+	return message{id: e.ID, body: e.event, items: 1, events: []string{e.ID}}
 }
 
-// fit returns how many pending entries fit into a page, but at least one.
-func (s *state) fit(maxEntries, maxBytes int) int {
+// fit returns how many pending items fit into a page, but at least one.
+func (s *state) fit(maxItems, maxBytes int) int {
 	n, size := 0, 0
-	for n < min(maxEntries, len(s.Pending)) && size < maxBytes {
+	for n < min(maxItems, len(s.Pending)) && size < maxBytes {
 		size += len(s.Pending[n].event) + 1
 		n++
 	}
@@ -72,33 +72,33 @@ func (s *state) fit(maxEntries, maxBytes int) int {
 	return max(n, 1)
 }
 
-// pageBytes returns an upper bound for the body with the first n pending entries.
+// pageBytes returns an upper bound for the body with the first n pending items.
 func (s *state) pageBytes(n int) int {
 	return envelopeBytes + len(s.pageCursor()) + len(cursorAfter(s.Chain, s.Pending[:n])) + eventBytes(s.Pending[:n])
 }
 
-// eventBytes includes one separator for each entry.
-func eventBytes(entries []entry) (size int) {
-	for _, e := range entries {
+// eventBytes includes one separator for each item.
+func eventBytes(items []item) (size int) {
+	for _, e := range items {
 		size += len(e.event) + 1
 	}
 	return size
 }
 
-// cursorAfter returns the position after entries, which follow the cursor start. Inside a page of
+// cursorAfter returns the position after items, which follow the cursor start. Inside a page of
 // the feed, that is the cursor before the page with the ID of each shard's last event (ADR 70).
-func cursorAfter(start string, entries []entry) string {
-	for i, e := range slices.Backward(entries) {
+func cursorAfter(start string, items []item) string {
+	for i, e := range slices.Backward(items) {
 		if e.Next != "" {
-			start, entries = e.Next, entries[i+1:]
+			start, items = e.Next, items[i+1:]
 			break
 		}
 	}
-	if len(entries) == 0 {
+	if len(items) == 0 {
 		return start
 	}
 	parts := strings.Split(withoutLabel(start), ".")
-	for _, e := range entries {
+	for _, e := range items {
 		if last := len(parts) - 1; last > 0 && shardOf(parts[last]) == shardOf(e.ID) {
 			parts[last] = e.ID
 		} else {

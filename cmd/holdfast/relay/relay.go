@@ -5,7 +5,7 @@
 // (send.go). Pages grow while the receiver is quick, and are divided when it fails (size.go,
 // failure.go). Only an operator can set an event aside (skip.go). Start reading at relay.step.
 //
-// An entry is a pending event or heartbeat. A cut is a number of entries that was sent as one page.
+// An item is a pending event or heartbeat. A cut is a number of items that was sent as one page.
 // The relay keeps the cuts because a failed request may still have been committed.
 //
 // Invariants:
@@ -82,7 +82,7 @@ type relay struct {
 	readErr  error // ends the relay after the pending events
 	size     pageSize
 	failures failures
-	// repeat is the number of entries in the next page, or 0 if size determines it.
+	// repeat is the number of items in the next page, or 0 if size determines it.
 	repeat       int
 	lastAccepted time.Time // for the heartbeat
 	lastRequests time.Time // when serveRequests last listed the directory

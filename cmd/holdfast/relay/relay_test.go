@@ -329,12 +329,12 @@ func TestFullDiskNamesTheNextStepAndLosesNothing(t *testing.T) {
 }
 
 func TestCursorAfterNamesTheLastEventOfEachShard(t *testing.T) {
-	entries := []entry{{ID: "0-2-7-1-0"}, {ID: "0-2-8-1-0"}, {ID: "0-1-3-1-0"}, {ID: "0-1-4-1-0", Next: "B"}, {ID: "0-2-9-1-0"}}
+	items := []item{{ID: "0-2-7-1-0"}, {ID: "0-2-8-1-0"}, {ID: "0-1-3-1-0"}, {ID: "0-1-4-1-0", Next: "B"}, {ID: "0-2-9-1-0"}}
 	want := []string{"A.0-2-7-1-0", "A.0-2-8-1-0", "A.0-2-8-1-0.0-1-3-1-0", "B", "B.0-2-9-1-0"}
 	stepwise := "A~1"
-	for i := range entries {
-		stepwise = cursorAfter(stepwise, entries[i:i+1])
-		if atOnce := cursorAfter("A~1", entries[:i+1]); atOnce != want[i] || stepwise != want[i] {
+	for i := range items {
+		stepwise = cursorAfter(stepwise, items[i:i+1])
+		if atOnce := cursorAfter("A~1", items[:i+1]); atOnce != want[i] || stepwise != want[i] {
 			t.Errorf("%s at once and %s step by step, want %s", atOnce, stepwise, want[i])
 		}
 	}

@@ -20,20 +20,20 @@ const (
 
 // failures describes the attempts since the last accepted message.
 type failures struct {
-	count   int
-	pause   time.Duration // the last backoff
-	entries []int         // the lengths of the failed messages, each once
+	count int
+	pause time.Duration // the last backoff
+	items []int         // the lengths of the failed messages, each once
 	// timedOut is the length of the shortest message that timed out, or 0.
 	timedOut int
 }
 
 func (f *failures) add(m *message, cause *cause) {
 	f.count++
-	if !slices.Contains(f.entries, m.entries) {
-		f.entries = append(f.entries, m.entries)
+	if !slices.Contains(f.items, m.items) {
+		f.items = append(f.items, m.items)
 	}
-	if cause == causeTimeout && (f.timedOut == 0 || m.entries < f.timedOut) {
-		f.timedOut = m.entries
+	if cause == causeTimeout && (f.timedOut == 0 || m.items < f.timedOut) {
+		f.timedOut = m.items
 	}
 }
 
@@ -50,17 +50,17 @@ func (f *failures) blameSize(m *message) bool {
 	if f.timedOut > 0 {
 		return f.timedOut > 1
 	}
-	return f.count > 0 && !slices.Contains(f.entries, m.entries) && !slices.Contains(f.entries, 1)
+	return f.count > 0 && !slices.Contains(f.items, m.items) && !slices.Contains(f.items, 1)
 }
 
-// send makes one attempt to deliver pending entries, and waits if it fails.
+// send makes one attempt to deliver pending items, and waits if it fails.
 func (r *relay) send(ctx context.Context) error {
 	if r.Single && !r.state.Pending[0].hasEvent() { // The receiver has no cursor to move.
 		r.state.remove(1, true)
 		return nil
 	}
 	m := r.nextMessage()
-	r.state.addCut(m.entries)
+	r.state.addCut(m.items)
 	if err := r.save(); err != nil {
 		return err
 	}
@@ -120,15 +120,15 @@ func (r *relay) adaptSize(m *message, took time.Duration) {
 	}
 }
 
-// accepted removes the entries of a message that the receiver has committed.
+// accepted removes the items of a message that the receiver has committed.
 func (r *relay) accepted(m *message) error {
 	if r.failures.count > 0 {
 		r.Logger.Info("webhook delivered", "id", m.id, "events", len(m.events), "attempt", r.failures.count+1)
 	}
-	if err := r.removeFiles(r.state.Pending[:m.entries]); err != nil {
+	if err := r.removeFiles(r.state.Pending[:m.items]); err != nil {
 		return err
 	}
-	r.state.remove(m.entries, r.Single)
+	r.state.remove(m.items, r.Single)
 	r.failures, r.repeat, r.lastAccepted = failures{}, 0, time.Now()
 	r.metrics.events.Add(float64(len(m.events)))
 	return nil
@@ -148,7 +148,7 @@ func (r *relay) planRetry(m *message, cause *cause) time.Duration {
 	if r.Single {
 		return f.backOff()
 	}
-	if i := slices.Index(cuts, m.entries); i > 0 { // Go on to the next smaller cut.
+	if i := slices.Index(cuts, m.items); i > 0 { // Go on to the next smaller cut.
 		r.repeat = cuts[i-1]
 		if cause.content {
 			return dividePause
@@ -157,7 +157,7 @@ func (r *relay) planRetry(m *message, cause *cause) time.Duration {
 	}
 	// Most failures pass, so an undivided page is first repeated with the same ID.
 	repeatFirst := f.count == 1 && len(cuts) == 1 && cause != causeTooLarge
-	if cause.content && m.entries > 1 && !repeatFirst { // Divide the smallest cut.
+	if cause.content && m.items > 1 && !repeatFirst { // Divide the smallest cut.
 		r.size.shrink(len(m.body))
 		r.repeat = 0
 		return dividePause

@@ -119,7 +119,7 @@ func (r *relay) skip(id string) error {
 	return r.save()
 }
 
-// resend copies an event from its file to the end of the pending entries.
+// resend copies an event from its file to the end of the pending items.
 func (r *relay) resend(id string) error {
 	file := SkippedFile(r.StateFile, id)
 	content, err := readFile(r.FS, file)
@@ -136,8 +136,8 @@ func (r *relay) resend(id string) error {
 	return r.save()
 }
 
-// removeFiles deletes the files of the resent events among accepted entries.
-func (r *relay) removeFiles(accepted []entry) error {
+// removeFiles deletes the files of the resent events among accepted items.
+func (r *relay) removeFiles(accepted []item) error {
 	for _, e := range accepted {
 		if e.HasFile && e.hasEvent() { // Otherwise it has been skipped again.
 			if err := removeFile(r.FS, SkippedFile(r.StateFile, e.ID)); err != nil {

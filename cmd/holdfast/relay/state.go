@@ -20,7 +20,7 @@ import (
 const maxFileBytes = 4 * MaxPageBytes
 
 // state is the content of the state file. The first line has the exported fields, and each further
-// line has the event of one pending entry. So the events are written without encoding them again.
+// line has the event of one pending item. So the events are written without encoding them again.
 type state struct {
 	// Chain is the feed's position before Pending: the next_cursor of the last accepted page.
 	Chain string `json:"chain"`
@@ -28,8 +28,8 @@ type state struct {
 	// empty again after the next accepted page.
 	BeforeSingle string `json:"before_single,omitempty"`
 	// Cursor is the feed's position after Pending. It is empty before the first read.
-	Cursor  string  `json:"cursor"`
-	Pending []entry `json:"pending"`
+	Cursor  string `json:"cursor"`
+	Pending []item `json:"pending"`
 	// Cuts are the places in Pending at which a sent page has ended, in ascending order. The
 	// receiver may have committed any of those pages, even if its response was an error.
 	//
@@ -43,11 +43,11 @@ type state struct {
 	unsaved bool
 }
 
-// entry is one step of the receiver's cursor.
-type entry struct {
+// item is one step of the receiver's cursor.
+type item struct {
 	ID   string `json:"id,omitempty"` // empty for a heartbeat
 	Time int64  `json:"time"`         // in Unix milliseconds
-	// Next and More are set on the last entry of a page of the feed.
+	// Next and More are set on the last item of a page of the feed.
 	Next string `json:"next,omitempty"`
 	More bool   `json:"more,omitempty"`
 	// HasFile is set for a resent event. Its file stays until the receiver has accepted it.
@@ -56,19 +56,19 @@ type entry struct {
 	event []byte // JSON in one line; empty for a heartbeat and for a skipped event
 }
 
-func (e entry) hasEvent() bool { return len(e.event) > 0 }
+func (e item) hasEvent() bool { return len(e.event) > 0 }
 
-// newEntry takes an event that was decoded from JSON.
-func newEntry(e *client.Event) entry {
+// newItem takes an event that was decoded from JSON.
+func newItem(e *client.Event) item {
 	event, _ := e.MarshalJSON() // returns the bytes as received
 	// A line break in JSON is never a part of a string.
-	return entry{ID: e.ID, Time: e.Timestamp.UnixMilli(), event: bytes.ReplaceAll(event, []byte("\n"), nil)}
+	return item{ID: e.ID, Time: e.Timestamp.UnixMilli(), event: bytes.ReplaceAll(event, []byte("\n"), nil)}
 }
 
 // add appends the events of a page of the feed.
 func (s *state) add(page *client.FeedPage) {
 	for i := range page.Events {
-		e := newEntry(&page.Events[i])
+		e := newItem(&page.Events[i])
 		if i == len(page.Events)-1 {
 			e.Next, e.More = page.NextCursor, page.More
 		}
@@ -78,17 +78,17 @@ func (s *state) add(page *client.FeedPage) {
 	s.unsaved = true
 }
 
-// addHeartbeat appends an entry that only moves the receiver's cursor.
+// addHeartbeat appends an item that only moves the receiver's cursor.
 func (s *state) addHeartbeat(now time.Time) {
-	s.Pending = append(s.Pending, entry{Time: now.UnixMilli(), Next: s.Cursor})
+	s.Pending = append(s.Pending, item{Time: now.UnixMilli(), Next: s.Cursor})
 	s.unsaved = true
 }
 
-// addResent appends a skipped event, unless it is pending. Its entry gets a new name for the
+// addResent appends a skipped event, unless it is pending. Its item gets a new name for the
 // current position, because a receiver detects a repetition only if the cursor moves.
 func (s *state) addResent(event *client.Event) {
 	if s.find(event.ID) < 0 {
-		e := newEntry(event)
+		e := newItem(event)
 		s.Resent++
 		// The counter begins again when the state file is lost, so it is not unique without the ID.
 		e.Next = fmt.Sprintf("%s~%d-%s", withoutLabel(s.Cursor), s.Resent, event.ID)
@@ -98,13 +98,13 @@ func (s *state) addResent(event *client.Event) {
 	s.unsaved = true
 }
 
-// dropEvent empties an entry. The entry stays, so that the cuts keep their cursors.
+// dropEvent empties an item. The item stays, so that the cuts keep their cursors.
 func (s *state) dropEvent(i int) {
 	s.Pending[i].event = nil
 	s.unsaved = true
 }
 
-// addCut records that a page with the first n entries is about to be sent.
+// addCut records that a page with the first n items is about to be sent.
 func (s *state) addCut(n int) {
 	if i, found := slices.BinarySearch(s.Cuts, n); !found {
 		s.Cuts = slices.Insert(s.Cuts, i, n)
@@ -125,7 +125,7 @@ func (s *state) cutAt(cursor string) int {
 	return 0
 }
 
-// remove drops the first n entries, which the receiver has accepted as a page or as a single event.
+// remove drops the first n items, which the receiver has accepted as a page or as a single event.
 // Later cuts stay, so that the parts of a divided page end where that page ended.
 func (s *state) remove(n int, single bool) {
 	if single {
@@ -142,12 +142,12 @@ func (s *state) remove(n int, single bool) {
 	s.unsaved = true
 }
 
-// firstEvent returns the index of the first pending entry with an event, or -1.
-func (s *state) firstEvent() int { return slices.IndexFunc(s.Pending, entry.hasEvent) }
+// firstEvent returns the index of the first pending item with an event, or -1.
+func (s *state) firstEvent() int { return slices.IndexFunc(s.Pending, item.hasEvent) }
 
 // find returns the index of a pending event, or -1.
 func (s *state) find(id string) int {
-	return slices.IndexFunc(s.Pending, func(e entry) bool { return e.ID == id && e.hasEvent() })
+	return slices.IndexFunc(s.Pending, func(e item) bool { return e.ID == id && e.hasEvent() })
 }
 
 // loadState returns the zero state if the file does not exist.

@@ -132,11 +132,11 @@ func (r *rules) accept(s state, p *step) (state, bool) {
 }
 
 func (r *rules) put(s *state, key int, o order) {
-	type entry struct {
+	type keyedOrder struct {
 		key   int
 		order order
 	}
-	s.sum += maphash.Comparable(r.seed, entry{key, o}) - maphash.Comparable(r.seed, entry{key, s.orders.at(key)})
+	s.sum += maphash.Comparable(r.seed, keyedOrder{key, o}) - maphash.Comparable(r.seed, keyedOrder{key, s.orders.at(key)})
 	s.orders = s.orders.with(key, o)
 }
 

@@ -33,16 +33,16 @@ type drawWatch struct {
 func (w *drawWatch) configure(m *member) {
 	m.cfg.World.ExpiryBatch = 4 // Each phase then needs at least ten log entries.
 	pass := m.cfg.World.Entries
-	m.cfg.World.Entries = func(shard uint32, replica uint64) func(raftgroup.Entry) raftgroup.Entry {
+	m.cfg.World.Entries = func(shard uint32, replica uint64) func(raftgroup.LogEntry) raftgroup.LogEntry {
 		next := pass(shard, replica)
-		return func(e raftgroup.Entry) raftgroup.Entry {
+		return func(e raftgroup.LogEntry) raftgroup.LogEntry {
 			w.observe(m.sim, e)
 			return next(e)
 		}
 	}
 }
 
-func (w *drawWatch) observe(s *sim, e raftgroup.Entry) {
+func (w *drawWatch) observe(s *sim, e raftgroup.LogEntry) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	phase := w.apply(e)
@@ -65,7 +65,7 @@ func (w *drawWatch) observe(s *sim, e raftgroup.Entry) {
 }
 
 // apply returns the phase that an entry advances, or "". The replay reports an unreadable entry.
-func (w *drawWatch) apply(e raftgroup.Entry) (phase string) {
+func (w *drawWatch) apply(e raftgroup.LogEntry) (phase string) {
 	p, err := ledger.DecodeProposal(e.Data)
 	if err != nil || p.Term != e.Term || e.Index <= w.book.Index() {
 		return ""

@@ -57,9 +57,9 @@ func (s *twoShards) configure(m *member) {
 		s.databases = shardDatabases{&m.sim.database, map[uint32]*database{1: &m.sim.database, 2: {rows: newTables()}}}
 	}
 	m.cfg.Shards, m.cfg.World.Database = 2, s.databases
-	m.cfg.World.Entries = func(shard uint32, replica uint64) func(raftgroup.Entry) raftgroup.Entry {
+	m.cfg.World.Entries = func(shard uint32, replica uint64) func(raftgroup.LogEntry) raftgroup.LogEntry {
 		observe := s.logs[shard].entryHook(m.id, replica)
-		return func(e raftgroup.Entry) raftgroup.Entry {
+		return func(e raftgroup.LogEntry) raftgroup.LogEntry {
 			if s.trap.Load() != nil && !s.logs[shard].has(e.Index) {
 				for _, c := range commandsOf(e.Data) {
 					s.reach(steps[c.Kind()], shard)

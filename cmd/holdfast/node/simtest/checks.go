@@ -65,9 +65,9 @@ func newRaftObserver(fail failFunc) *raftObserver {
 }
 
 // entryHook checks that a replica applies the same entries as the others, in index order.
-func (o *raftObserver) entryHook(node string, replica uint64) func(raftgroup.Entry) raftgroup.Entry {
+func (o *raftObserver) entryHook(node string, replica uint64) func(raftgroup.LogEntry) raftgroup.LogEntry {
 	last := uint64(0)
-	return func(e raftgroup.Entry) raftgroup.Entry {
+	return func(e raftgroup.LogEntry) raftgroup.LogEntry {
 		o.mu.Lock()
 		defer o.mu.Unlock()
 		if e.Index <= last {

@@ -200,10 +200,10 @@ func TestChecksFindWrongStates(t *testing.T) {
 	want("went from term 4 to 3")
 
 	a, b := s.entryHook("n1", 1), s.entryHook("n2", 2)
-	a(raftgroup.Entry{Index: 1, Term: 1, Data: []byte("x")})
-	b(raftgroup.Entry{Index: 1, Term: 1, Data: []byte("y")})
+	a(raftgroup.LogEntry{Index: 1, Term: 1, Data: []byte("x")})
+	b(raftgroup.LogEntry{Index: 1, Term: 1, Data: []byte("y")})
 	want("applied a different entry 1")
-	b(raftgroup.Entry{Index: 1, Term: 1, Data: []byte("x")})
+	b(raftgroup.LogEntry{Index: 1, Term: 1, Data: []byte("x")})
 	want("applied entry 1 after 1")
 }
 

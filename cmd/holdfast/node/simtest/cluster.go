@@ -260,10 +260,10 @@ func (s *sim) addMember() *member {
 		},
 		Database: &s.database, Now: m.clock.Now, LogCacheBytes: 128 << 10,
 		MemoryUsed: func() int64 { return 0 }, CPULoad: s.cpuLoad, PeakChanges: 1,
-		Entries: func(_ uint32, replica uint64) func(raftgroup.Entry) raftgroup.Entry {
+		Entries: func(_ uint32, replica uint64) func(raftgroup.LogEntry) raftgroup.LogEntry {
 			hook := s.raft.entryHook(m.id, replica)
 			m.gaps.applied.Store(0)
-			return func(e raftgroup.Entry) raftgroup.Entry {
+			return func(e raftgroup.LogEntry) raftgroup.LogEntry {
 				m.gaps.applied.Store(e.Index)
 				return hook(e)
 			}

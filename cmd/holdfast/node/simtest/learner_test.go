@@ -22,9 +22,9 @@ const farthestSite = 75 * time.Millisecond
 func corruptOwnOrders(m *member) {
 	observe := m.cfg.World.Entries
 	var done atomic.Bool
-	m.cfg.World.Entries = func(shard uint32, replica uint64) func(raftgroup.Entry) raftgroup.Entry {
+	m.cfg.World.Entries = func(shard uint32, replica uint64) func(raftgroup.LogEntry) raftgroup.LogEntry {
 		hook := observe(shard, replica)
-		return func(e raftgroup.Entry) raftgroup.Entry {
+		return func(e raftgroup.LogEntry) raftgroup.LogEntry {
 			e = hook(e)
 			p, _ := ledger.DecodeProposal(e.Data) // Raft's own entries have no commands.
 			i := slices.IndexFunc(p.Commands, func(c ledger.Command) bool {

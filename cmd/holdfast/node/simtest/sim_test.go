@@ -166,9 +166,9 @@ func TestRollingUpgradeAndRollback(t *testing.T) {
 		m.cfg.MaxParked, m.cfg.MaxPending, m.cfg.ApplyBacklog = 10*(number+1), 200*(number+1), 8<<number
 		m.cfg.SnapshotBytes = 4 << 10 << number
 		pass := m.cfg.World.Entries
-		m.cfg.World.Entries = func(shard uint32, replica uint64) func(raftgroup.Entry) raftgroup.Entry {
+		m.cfg.World.Entries = func(shard uint32, replica uint64) func(raftgroup.LogEntry) raftgroup.LogEntry {
 			next, level := pass(shard, replica), m.cfg.World.Level
-			return func(e raftgroup.Entry) raftgroup.Entry {
+			return func(e raftgroup.LogEntry) raftgroup.LogEntry {
 				if raisesTo(e) > level {
 					m.sim.fail("%s received entry %d, which requires a newer binary", m.id, e.Index)
 				}
@@ -206,7 +206,7 @@ func TestRollingUpgradeAndRollback(t *testing.T) {
 }
 
 // raisesTo returns the level that an entry sets, or 0.
-func raisesTo(e raftgroup.Entry) (level uint16) {
+func raisesTo(e raftgroup.LogEntry) (level uint16) {
 	if e.Data == nil {
 		return 0
 	}
@@ -225,7 +225,7 @@ func raisesTo(e raftgroup.Entry) (level uint16) {
 // raised reports whether the log raises the shard to the level.
 func (s *sim) raised(level uint16) bool {
 	for _, e := range s.raft.log() {
-		if raisesTo(raftgroup.Entry{Index: e.index, Data: e.data}) >= level {
+		if raisesTo(raftgroup.LogEntry{Index: e.index, Data: e.data}) >= level {
 			return true
 		}
 	}

@@ -151,7 +151,7 @@ func (c *client) doAt(m *member, n *node.Node, sku string, r any) stock.Outcome 
 	return out
 }
 
-func (c *client) send(ctx context.Context, entry *cart.Entry, r any) stock.Outcome {
+func (c *client) send(ctx context.Context, entry *cart.EntryNode, r any) stock.Outcome {
 	switch r := r.(type) {
 	case *cart.Placement:
 		if c.onCart != nil && len(r.Lines) > 1 {

@@ -3,8 +3,8 @@
 //
 // The node with the client's connection is the entry node. It sends each step as an ordinary
 // request for one SKU, so actors never wait for each other, and the forwarder handles leader
-// changes (R18). Start reading at [Entry.Place] and [call.run]. plan.go has the rules of step 1,
-// and resolver.go delivers what entry nodes leave undone. R31 to R36 are the rules.
+// changes (R18). Start reading at [EntryNode.Place] and [call.run]. plan.go has the rules of
+// step 1, and resolver.go delivers what entry nodes leave undone. R31 to R36 are the rules.
 //
 // Invariants:
 //   - A Decide commits only if every voter that the coordinator named has voted yes (R32).
@@ -52,7 +52,7 @@ type Forwarder interface {
 	DoAll(ctx context.Context, rs []ledger.Request) []stock.Outcome
 }
 
-// Config configures an Entry. Only Forwarder is required.
+// Config configures an EntryNode. Only Forwarder is required.
 type Config struct {
 	Forwarder Forwarder
 	// MaxCarts bounds the transactions and deliveries in progress. They can outlast their requests,
@@ -64,13 +64,13 @@ type Config struct {
 	Registerer prometheus.Registerer
 }
 
-// Entry is the entry node's part of the protocol. It wraps the forwarder, and its outcomes have no
-// internal code, Transaction or Decision.
-type Entry struct {
+// EntryNode is the entry node's part of the protocol. It wraps the forwarder, and its outcomes have
+// no internal code, Transaction or Decision.
+type EntryNode struct {
 	cfg     Config
-	metrics entryMetrics
+	metrics cartMetrics
 	// discarded counts shadow carts, and is not registered.
-	discarded entryMetrics
+	discarded cartMetrics
 
 	ctx    context.Context // of the steps that outlast their request; cancelled by Close
 	cancel context.CancelFunc
@@ -83,8 +83,8 @@ type Entry struct {
 	draining bool
 }
 
-// New returns an Entry, which the caller must close.
-func New(cfg Config) *Entry {
+// New returns an EntryNode, which the caller must close.
+func New(cfg Config) *EntryNode {
 	if cfg.MaxCarts == 0 {
 		cfg.MaxCarts = DefaultMaxCarts
 	}
@@ -94,29 +94,29 @@ func New(cfg Config) *Entry {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
-	e := &Entry{cfg: cfg, slotsBy: make(map[ledger.Party]int64)}
-	e.metrics = newEntryMetrics(cfg.Registerer, e.Pending)
-	e.discarded = newEntryMetrics(nil, e.Pending)
+	e := &EntryNode{cfg: cfg, slotsBy: make(map[ledger.Party]int64)}
+	e.metrics = newCartMetrics(cfg.Registerer, e.Pending)
+	e.discarded = newCartMetrics(nil, e.Pending)
 	e.ctx, e.cancel = context.WithCancel(context.Background())
 	return e
 }
 
 // Drain rejects new transactions. The others still need the forwarder, until Pending returns 0.
-func (e *Entry) Drain() {
+func (e *EntryNode) Drain() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.draining = true
 }
 
 // Pending returns the number of transactions and deliveries in progress.
-func (e *Entry) Pending() int64 {
+func (e *EntryNode) Pending() int64 {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.slots
 }
 
 // Close cancels the transactions and deliveries, and waits for their goroutines.
-func (e *Entry) Close() {
+func (e *EntryNode) Close() {
 	e.mu.Lock()
 	e.draining = true
 	e.cancel()
@@ -126,7 +126,7 @@ func (e *Entry) Close() {
 
 // Do executes one request. An order for a SKU with pools becomes a cart, and a decision about a
 // cart is delivered to its participants.
-func (e *Entry) Do(ctx context.Context, r ledger.Request) stock.Outcome {
+func (e *EntryNode) Do(ctx context.Context, r ledger.Request) stock.Outcome {
 	out := e.cfg.Forwarder.Do(ctx, r)
 	if unfinished(&out) {
 		return e.finish(ctx, r, out)
@@ -135,7 +135,7 @@ func (e *Entry) Do(ctx context.Context, r ledger.Request) stock.Outcome {
 }
 
 // DoAll is like Do for independent requests. It returns their outcomes in the same order.
-func (e *Entry) DoAll(ctx context.Context, rs []ledger.Request) []stock.Outcome {
+func (e *EntryNode) DoAll(ctx context.Context, rs []ledger.Request) []stock.Outcome {
 	outs := e.cfg.Forwarder.DoAll(ctx, rs)
 	for i := range outs {
 		if unfinished(&outs[i]) {
@@ -150,7 +150,7 @@ func unfinished(out *stock.Outcome) bool {
 	return out.Decision != nil || out.Code == stock.HasPools || out.Code == stock.Busy
 }
 
-func (e *Entry) finishAll(ctx context.Context, rs []ledger.Request, outs []stock.Outcome) {
+func (e *EntryNode) finishAll(ctx context.Context, rs []ledger.Request, outs []stock.Outcome) {
 	var carts errgroup.Group
 	carts.SetLimit(maxBatchCarts)
 	for i := range outs {
@@ -164,7 +164,7 @@ func (e *Entry) finishAll(ctx context.Context, rs []ledger.Request, outs []stock
 	_ = carts.Wait() // No function returns an error.
 }
 
-func (e *Entry) finish(ctx context.Context, r ledger.Request, out stock.Outcome) stock.Outcome {
+func (e *EntryNode) finish(ctx context.Context, r ledger.Request, out stock.Outcome) stock.Outcome {
 	if order, ok := r.(*ledger.Place); ok && out.Code == stock.HasPools {
 		c := e.newPlacement(placementOf(order), []ledger.Line{{SKU: order.SKU, Qty: order.Qty, Amount: order.Amount}})
 		c.tickets[order.SKU] = order.Ticket
@@ -176,7 +176,7 @@ func (e *Entry) finish(ctx context.Context, r ledger.Request, out stock.Outcome)
 
 // settle delivers the outcome's decision, and waits for step 5, so that a buyer who cancels can
 // order again at once. Without a free slot, it leaves the delivery to the resolver.
-func (e *Entry) settle(ctx context.Context, party ledger.Party, out stock.Outcome) stock.Outcome {
+func (e *EntryNode) settle(ctx context.Context, party ledger.Party, out stock.Outcome) stock.Outcome {
 	d := out.Decision
 	out.Decision = nil
 	if out.Code == stock.Busy { // The time ended while the forwarder was repeating the request.
@@ -199,7 +199,7 @@ func (e *Entry) settle(ctx context.Context, party ledger.Party, out stock.Outcom
 }
 
 // deliver runs steps 5 and 6 once, and closes resolved between them. d may be nil.
-func (e *Entry) deliver(d *stock.Decision, resolved chan<- struct{}) {
+func (e *EntryNode) deliver(d *stock.Decision, resolved chan<- struct{}) {
 	complete := d != nil && e.resolve(d)
 	close(resolved)
 	if complete {
@@ -210,7 +210,7 @@ func (e *Entry) deliver(d *stock.Decision, resolved chan<- struct{}) {
 }
 
 // resolve runs step 5, and reports whether every participant has acknowledged it.
-func (e *Entry) resolve(d *stock.Decision) bool {
+func (e *EntryNode) resolve(d *stock.Decision) bool {
 	ctx, cancel := context.WithTimeout(e.ctx, deliveryTimeout)
 	defer cancel()
 	steps := make([]ledger.Request, len(d.To))
@@ -225,7 +225,7 @@ func (e *Entry) resolve(d *stock.Decision) bool {
 }
 
 // acquire takes a slot from the party's share. It returns 0, or the reason why it cannot.
-func (e *Entry) acquire(party ledger.Party) stock.Code {
+func (e *EntryNode) acquire(party ledger.Party) stock.Code {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	switch {
@@ -241,7 +241,7 @@ func (e *Entry) acquire(party ledger.Party) stock.Code {
 	return 0
 }
 
-func (e *Entry) release(party ledger.Party) {
+func (e *EntryNode) release(party ledger.Party) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.slots--
@@ -253,7 +253,7 @@ func (e *Entry) release(party ledger.Party) {
 
 // start passes the party's slot to a goroutine that Close waits for. After Close, it releases the
 // slot and returns false.
-func (e *Entry) start(party ledger.Party, run func()) bool {
+func (e *EntryNode) start(party ledger.Party, run func()) bool {
 	e.mu.Lock()
 	open := e.ctx.Err() == nil
 	if open {
@@ -269,17 +269,17 @@ func (e *Entry) start(party ledger.Party, run func()) bool {
 	return open
 }
 
-// entryMetrics has a counter for each result of a transaction.
-type entryMetrics struct{ committed, aborted, outdated, unknown, overloaded prometheus.Counter }
+// cartMetrics has a counter for each result of a transaction.
+type cartMetrics struct{ committed, aborted, outdated, unknown, overloaded prometheus.Counter }
 
-func (e *Entry) metricsOf(shadow bool) *entryMetrics {
+func (e *EntryNode) metricsOf(shadow bool) *cartMetrics {
 	if shadow {
 		return &e.discarded
 	}
 	return &e.metrics
 }
 
-func newEntryMetrics(reg prometheus.Registerer, pending func() int64) entryMetrics {
+func newCartMetrics(reg prometheus.Registerer, pending func() int64) cartMetrics {
 	f := promauto.With(reg)
 	f.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "holdfast_cart_pending_transactions", Help: "Transactions and deliveries that this node runs (max-carts).",
@@ -287,7 +287,7 @@ func newEntryMetrics(reg prometheus.Registerer, pending func() int64) entryMetri
 	results := f.NewCounterVec(prometheus.CounterOpts{
 		Name: "holdfast_cart_transactions_total", Help: "Attempts of this node to place or change a cart, by result.",
 	}, []string{"result"})
-	return entryMetrics{
+	return cartMetrics{
 		committed: results.WithLabelValues("committed"), aborted: results.WithLabelValues("aborted"),
 		outdated: results.WithLabelValues("outdated"), unknown: results.WithLabelValues("unknown"),
 		overloaded: results.WithLabelValues("overloaded"),
