@@ -33,22 +33,22 @@ func (s *slowReads) block() {
 }
 
 func (s *slowReads) Gather() ([]*dto.MetricFamily, error) {
-	s.Block()
+	s.block()
 	return s.Registry.Gather()
 }
 
 func (s *slowReads) Watch(ctx context.Context, sku string, since int64) (*watch.View, error) {
-	s.Block()
+	s.block()
 	return s.Monitor.Watch(ctx, sku, since)
 }
 
 func (s *slowReads) Audit(ctx context.Context, from audit.Cursor, limit int) audit.Page {
-	s.Block()
+	s.block()
 	return s.Monitor.Audit(ctx, from, limit)
 }
 
 func (s *slowReads) Read(ctx context.Context, q feedreader.Query, visit feedreader.Visitor) (feedreader.Page, error) {
-	s.Block()
+	s.block()
 	return s.Feed.Read(ctx, q, visit)
 }
 
@@ -56,7 +56,7 @@ func (s *slowReads) Do(ctx context.Context, r ledger.Request) stock.Outcome {
 	if _, ok := r.(*ledger.GetDraw); !ok {
 		return s.Core.Do(ctx, r)
 	}
-	s.Block()
+	s.block()
 	return stock.Outcome{Code: stock.OK, Draw: &stock.Draw{State: stock.DrawEntering}}
 }
 
@@ -79,7 +79,7 @@ func TestOneKeyCannotOccupyAllProcessors(t *testing.T) {
 					t.Errorf("%d reads run, want %d of one key and 1 of the other", got, turns)
 				}
 				close(reads.done)
-				if a, b := f.Result(patient).status, f.Result(other).status; a != 200 || b != 200 {
+				if a, b := f.Result(patient).Status, f.Result(other).Status; a != 200 || b != 200 {
 					t.Errorf("the waiting read got %d, and the other key %d", a, b)
 				}
 				f.Close()
