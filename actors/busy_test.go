@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"holdfast/stock/balance"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 )
@@ -185,7 +186,7 @@ func TestCatalogueKeepsNoHandlers(t *testing.T) {
 		}
 		advance(time.Second)
 		for _, sku := range []string{"counted", "sold"} {
-			n.must(&ledger.Upsert{SKU: sku, Count: &ledger.Count{OnHand: 1, At: n.replica.clock.now()}})
+			n.must(&ledger.Upsert{SKU: sku, Count: &balance.Count{OnHand: 1, At: n.replica.clock.now()}})
 		}
 		n.must(place("sold", "ann", "a"))
 		want(t, "an order", n.do(place("sold-out", "ann", "a")), stock.SoldOut)

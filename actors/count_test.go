@@ -5,6 +5,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"holdfast/stock/balance"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 )
@@ -13,7 +14,7 @@ import (
 func (n *node) count(onHand int64) *ledger.Upsert {
 	at := n.must(&ledger.GetSKU{SKU: "shoe"}).SKU.CountedAt + 1
 	return &ledger.Upsert{
-		Meta: ledger.Meta{Key: strconv.FormatInt(int64(at), 10)}, SKU: "shoe", Count: &ledger.Count{OnHand: onHand, At: at},
+		Meta: ledger.Meta{Key: strconv.FormatInt(int64(at), 10)}, SKU: "shoe", Count: &balance.Count{OnHand: onHand, At: at},
 	}
 }
 

@@ -31,7 +31,8 @@ type orderBody struct {
 var (
 	orderFields = []string{"sku", "user", "qty", "client_ref", "hold_ttl_ms", "ticket"}
 	// optionFields are the members of ledger.PlaceOptions. They come last, because they are rare.
-	optionFields = []string{"score", "wave", "waitlist"}
+	optionFields   = []string{"score", "wave", "waitlist"}
+	optionFeatures = map[string]stock.Features{"score": stock.FeatureScore, "wave": stock.FeatureWave, "waitlist": stock.FeatureWaitlist}
 	// A single order has its key in a header, and only a single order can be a cart.
 	singleOrderFields = slices.Concat(orderFields, []string{"lines", "amount", "coordinator"}, optionFields)
 	batchItemFields   = slices.Concat(orderFields, []string{"key", "amount"}, optionFields)
@@ -96,11 +97,10 @@ func (o *orderBody) scan(s *scanner, names []string) *problem {
 		if !seen.has(i) && (needsSKU || name == "user" || name == "key") {
 			return fieldProblem(missingField, name, "")
 		}
-		if o.lines != nil && seen.has(i) && slices.Contains(lineFields, name) {
-			return invalid("lines", "cannot be combined with "+name+"; move it into a line")
-		}
-		if o.lines != nil && seen.has(i) && slices.Contains(optionFields, name) {
-			return invalid("lines", "cannot be combined with "+name+"; place a single order with sku")
+		if o.lines != nil && seen.has(i) {
+			if e := optionFeatures[name].Conflict(stock.FeatureLines); e != nil {
+				return invalid(e.Field, e.Reason)
+			}
 		}
 		if seen.has(i) && name == "coordinator" {
 			o.rejection = cmp.Or(o.rejection, o.chooseCoordinator(coordinator))

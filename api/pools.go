@@ -75,14 +75,12 @@ func poolProblem(name string, out *stock.Outcome) *problem {
 		reason = "does not exist; create it first, in an earlier request"
 	case out.SKU == nil:
 		return outcomeProblem(out, false)
-	case out.SKU.Pools != "":
-		reason = "has pools itself; name all pools directly"
-	case out.SKU.Mode != stock.ModeHold:
-		reason = "is not in mode hold"
-	case out.SKU.Ranked() || out.SKU.Waves != "":
-		reason = "is ranked or has waves; use a first-come SKU as the pool"
 	default:
-		return nil
+		excluded := out.SKU.Features().Conflict(stock.FeatureAsPool)
+		if excluded == nil {
+			return nil
+		}
+		reason = excluded.Reason
 	}
 	return invalid("pools", fmt.Sprintf("has %.40q, which %s", name, reason))
 }

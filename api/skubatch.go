@@ -10,6 +10,7 @@ import (
 	"net/http"
 
 	"holdfast/stock"
+	"holdfast/stock/balance"
 	"holdfast/stock/ledger"
 )
 
@@ -139,7 +140,7 @@ func decodeSKUBatch(body []byte) ([]skuItem, *problem) {
 type skuItemDecoder struct {
 	item        skuItem
 	stock       int64
-	count       ledger.Count
+	count       balance.Count
 	fields      []field
 	countFields []field
 	names       []string
@@ -198,7 +199,7 @@ func (d *skuItemDecoder) scan(s *scanner) (skuItem, *problem) {
 }
 
 func (d *skuItemDecoder) scanCount(s *scanner) *problem {
-	d.count = ledger.Count{}
+	d.count = balance.Count{}
 	seen, p := s.object(fieldNames(d.countFields), func(i int) *problem {
 		return d.scanValue(s, &d.countFields[i], "count")
 	})

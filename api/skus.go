@@ -16,6 +16,7 @@ import (
 	"holdfast/api/access"
 	"holdfast/cluster/meta"
 	"holdfast/stock"
+	"holdfast/stock/balance"
 	"holdfast/stock/ledger"
 )
 
@@ -232,7 +233,7 @@ func pageSize(params url.Values, defaultLimit int, maxLimit uint64) (int, *probl
 
 // countFields binds the members of a count. All are required: a default for sold_seen or counted_at
 // would claim that the sender has booked sales that it has not seen.
-func countFields(c *ledger.Count) []field {
+func countFields(c *balance.Count) []field {
 	return []field{
 		{name: "on_hand", dst: &c.OnHand, max: stock.MaxStock, required: true},
 		{name: "sold_seen", dst: &c.SoldSeen, max: stock.MaxStock, required: true},
@@ -241,7 +242,7 @@ func countFields(c *ledger.Count) []field {
 }
 
 func (req *request) countSKU(sku string) *problem {
-	var count ledger.Count
+	var count balance.Count
 	if p := req.decode(requiredBody, countFields(&count)...); p != nil {
 		return p
 	}

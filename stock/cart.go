@@ -8,7 +8,8 @@ import (
 
 const (
 	// MaxLines bounds the lines of an order, and MaxParts its lines and pools together.
-	MaxLines, MaxParts = 100, 128
+	MaxLines = 100
+	MaxParts = 128
 	// MaxPools bounds the pools of a SKU.
 	MaxPools = 4
 	// MaxParticipants bounds the SKUs that must acknowledge an order's next decision. They include
@@ -173,7 +174,9 @@ func (c *Codec) Contents(k *Contents) {
 func validParts(parts []Part) bool {
 	var drawn [MaxParts]int64
 	for i, p := range parts {
-		if p.Qty < 1 || i >= MaxParts || i > 0 && parts[i-1].SKU >= p.SKU || p.Pool && len(p.Pools) > 0 {
+		unsorted := i > 0 && parts[i-1].SKU >= p.SKU
+		nested := p.Pool && len(p.Pools) > 0
+		if p.Qty < 1 || i >= MaxParts || unsorted || nested {
 			return false
 		}
 		for _, pool := range p.Pools {

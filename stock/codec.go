@@ -78,7 +78,8 @@ func (c *Codec) Stop(err error) {
 	if c.err == nil {
 		c.err = err
 	}
-	c.in, c.off = "", 0
+	c.in = ""
+	c.off = 0
 }
 
 // Array codes the header of an array of exactly n elements.
@@ -281,7 +282,7 @@ func (c *Codec) Nil(absent bool) bool {
 
 // Present is the opposite of Nil for a pointer. A decoder allocates the value.
 func Present[T any](c *Codec, p **T) bool {
-	if c.Nil(*p == nil) || c.decoding && c.err != nil {
+	if c.Nil(*p == nil) || (c.decoding && c.err != nil) {
 		return false
 	}
 	if c.decoding {

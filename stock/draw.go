@@ -44,51 +44,21 @@ func ParseAllocation(name string) (a Allocation, ok bool) {
 func (s *Spec) Ranked() bool { return s.Allocation != AllocationFirstCome }
 
 func checkAllocation(s *Spec) string {
-	switch {
-	case !s.Ranked():
-	case s.Allocation > AllocationScore:
+	if s.Allocation > AllocationScore {
 		return "must be first_come, raffle or score"
-	case s.Mode != ModeHold:
-		return "requires mode hold"
-	case s.LimitPerUser == 0:
-		return "requires limit_per_user"
-	case s.ClosesAt == 0:
-		return "requires closes_at"
-	case s.DrawAt == 0 && s.WindowMS == 0:
-		return "requires draw_at or window_ms"
 	}
 	return ""
 }
 
-const needsRanks = "requires the allocation raffle or score"
-
 // checkDrawAt does not compare with closes_at, because moving that before draw_at calls a draw off.
 func checkDrawAt(s *Spec) string {
-	switch {
-	case s.DrawAt == 0:
-	case !s.Ranked():
-		return needsRanks
-	case s.DrawAt <= s.OpensAt:
+	if s.DrawAt != 0 && s.DrawAt <= s.OpensAt {
 		return "must be after opens_at"
 	}
 	return ""
 }
 
-func checkWindow(s *Spec) string {
-	switch {
-	case s.WindowMS == 0:
-	case !s.Ranked():
-		return needsRanks
-	case s.DrawAt != 0:
-		return "is not allowed with draw_at; set only one of them"
-	}
-	return ""
-}
-
 func checkPublicSource(s *Spec) string {
-	if s.PublicSource != "" && !s.Ranked() {
-		return needsRanks
-	}
 	return CheckText(s.PublicSource, 0, MaxPublicValueBytes)
 }
 

@@ -1,5 +1,5 @@
 // This file defines the events of the change feed and decodes them. eventtype.go has the table of
-// their types, and record.go creates them.
+// their types, and ledger/changes_event.go creates them.
 
 package stock
 
@@ -87,7 +87,8 @@ func ReadEvents(data []byte, at Position, from uint32, visit func(*Event) bool) 
 		if len(data) < EventRunHeaderBytes {
 			return ErrBadEvents
 		}
-		size, number := binary.LittleEndian.Uint32(data), binary.LittleEndian.Uint32(data[4:])
+		size := binary.LittleEndian.Uint32(data)
+		number := binary.LittleEndian.Uint32(data[4:])
 		if size < EventRunHeaderBytes || uint64(size) > uint64(len(data)) {
 			return ErrBadEvents
 		}
@@ -104,7 +105,9 @@ func ReadEvents(data []byte, at Position, from uint32, visit func(*Event) bool) 
 			next = Event{Index: at.Index, Time: at.Now, Number: run.number}
 		}
 		r := eventReader{rest: string(run.data)}
-		next.Epoch, next.Issuer, next.SKU = uint16(r.number()), Issuer(r.number()), r.text()
+		next.Epoch = uint16(r.number())
+		next.Issuer = Issuer(r.number())
+		next.SKU = r.text()
 		for ; r.rest != "" && !r.failed; next.Seq++ {
 			e = next
 			body = eventReader{rest: r.take(r.length())}
@@ -133,9 +136,13 @@ type eventReader struct {
 // error, because skipping it would leave a gap in the feed that no consumer could notice.
 func (r *eventReader) event(e *Event) bool {
 	stored := EventType(r.byte())
-	e.Type, e.SKUDeleted = stored&^EventAfterDeletion, stored&EventAfterDeletion != 0
+	e.Type = stored &^ EventAfterDeletion
+	e.SKUDeleted = stored&EventAfterDeletion != 0
 	net := r.number()
-	e.Available, e.Shortfall, e.Held, e.Sold = max(0, net), max(0, -net), r.number(), r.number()
+	e.Available = max(0, net)
+	e.Shortfall = max(0, -net)
+	e.Held = r.number()
+	e.Sold = r.number()
 	e.Stock = e.Available + e.Held + e.Sold
 	readPayload := e.Type.Info().payload
 	if readPayload == nil {
@@ -150,7 +157,8 @@ func noPayload(*eventReader, *Event) {}
 
 // skuPayload reads what Ledger.recordSKU writes.
 func skuPayload(r *eventReader, e *Event) {
-	e.Delta, e.Reason = r.number(), r.text()
+	e.Delta = r.number()
+	e.Reason = r.text()
 	if changed := r.text(); changed != "" {
 		e.Changed = strings.Split(changed, ",")
 	}
@@ -166,7 +174,9 @@ func orderPayload(r *eventReader, e *Event) {
 	e.Link = SingleLink()
 	if r.rest != "" {
 		link := r.text()
-		r.failed = r.failed || link != "" && Decode((*Codec).Link, []byte(link), &e.Link) != nil
+		if link != "" && Decode((*Codec).Link, []byte(link), &e.Link) != nil {
+			r.failed = true
+		}
 	}
 	if r.rest != "" {
 		e.Won = r.byte() != 0 && e.Type == EventHeld
@@ -174,13 +184,17 @@ func orderPayload(r *eventReader, e *Event) {
 		wavePayload(r, e)
 	}
 	if r.rest != "" {
-		e.Amount, e.RefundAmount = Amount(r.number()), Amount(r.number())
+		e.Amount = Amount(r.number())
+		e.RefundAmount = Amount(r.number())
 	}
 	e.Late = e.Late && e.Link.Cart == OrderID{} // A participant may follow after the deadline.
 }
 
 // wavePayload reads what appendWave writes.
-func wavePayload(r *eventReader, e *Event) { e.Wave, e.Incentive = r.text(), r.number() }
+func wavePayload(r *eventReader, e *Event) {
+	e.Wave = r.text()
+	e.Incentive = r.number()
+}
 
 // drawPayload reads what Ledger.recordDrawn writes.
 func drawPayload(r *eventReader, e *Event) {
@@ -195,12 +209,17 @@ func releasePayload(r *eventReader, e *Event) { e.Qty = r.number() }
 // rowPayload reads the fields that the events of orders and refunds have in common.
 func rowPayload(r *eventReader, e *Event) {
 	e.Order = OrderID{Issuer: Issuer(r.number()), Partition: PartitionOf(e.SKU), SKU: e.Number, Counter: uint64(r.number())}
-	e.Qty, e.Restocked, e.ExpiresAt = r.number(), r.number(), Time(r.number())
+	e.Qty = r.number()
+	e.Restocked = r.number()
+	e.ExpiresAt = Time(r.number())
 	e.Late = e.Type == EventConfirmed && e.ExpiresAt != 0 && e.Time >= e.ExpiresAt
 	if reason := RefundReason(r.byte()); reason != 0 {
 		e.Reason = reason.String()
 	}
-	e.User, e.Key, e.ClientRef, e.PaymentID = r.text(), r.text(), r.text(), r.text()
+	e.User = r.text()
+	e.Key = r.text()
+	e.ClientRef = r.text()
+	e.PaymentID = r.text()
 }
 
 // refundPayload reads what Ledger.recordRefund writes.
@@ -215,7 +234,8 @@ func (r *eventReader) take(n uint64) (s string) {
 		r.failed = true
 		return ""
 	}
-	s, r.rest = r.rest[:n], r.rest[n:]
+	s = r.rest[:n]
+	r.rest = r.rest[n:]
 	return s
 }
 

@@ -86,7 +86,7 @@ type EventTypeInfo struct {
 	// State is the state that the event always gives its order, or 0.
 	State State
 	// payload reads what follows the balances in the feed's files. It must match the function in
-	// record.go that writes the event.
+	// ledger/changes_event.go that writes the event.
 	payload func(*eventReader, *Event)
 }
 

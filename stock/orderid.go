@@ -62,8 +62,9 @@ func ParseIssuer(s string) (_ Issuer, ok bool) {
 // The letter keeps a spreadsheet from reading an ID as a number. It also encodes ShadowBit: the
 // orders of a rehearsal start with r.
 const (
-	idLetter, shadowLetter = 'h', 'r'
-	lowerCase              = 'a' - 'A' // this bit is also set in 0 to 9
+	idLetter     = 'h'
+	shadowLetter = 'r'
+	lowerCase    = 'a' - 'A' // this bit is also set in 0 to 9
 	// idDigits is Crockford's alphabet, which sorts like its values and has no i, l, o and u.
 	idDigits        = "0123456789abcdefghjkmnpqrstvwxyz"
 	digitBits       = 5
@@ -89,7 +90,8 @@ func (id OrderID) String() string { return string(id.Append(make([]byte, 0, MaxO
 
 // Append appends the result of String to b.
 func (id OrderID) Append(b []byte) []byte {
-	letter, number := byte(idLetter), uint64(id.SKU&^ShadowBit)
+	letter := byte(idLetter)
+	number := uint64(id.SKU &^ ShadowBit)
 	if id.Shadow() {
 		letter = shadowLetter
 	}

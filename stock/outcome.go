@@ -332,8 +332,10 @@ func (c *Codec) Outcome(o *Outcome) {
 	flags := bit(o.Replayed) | bit(o.Unconfirmed)<<1 | uint64(o.Result)<<2 | uint64(o.Current)<<4
 	Uint(c, &flags, 15|uint64(StateLost)<<4)
 	if c.decoding {
-		o.Replayed, o.Unconfirmed = flags&1 != 0, flags&2 != 0
-		o.Result, o.Current = Result(flags>>2&3), State(flags>>4)
+		o.Replayed = flags&1 != 0
+		o.Unconfirmed = flags&2 != 0
+		o.Result = Result(flags >> 2 & 3)
+		o.Current = State(flags >> 4)
 	}
 	if Present(c, &o.Order) {
 		c.Order(o.Order)

@@ -61,12 +61,6 @@ func checkPools(s *Spec) string {
 		return ""
 	case slices.Contains(names, s.SKU):
 		return "must not have the SKU itself"
-	case s.Mode != ModeHold:
-		return "requires mode hold"
-	case s.Allocates():
-		return "is not allowed with ranks or waves"
-	case s.LatePaymentMS != 0:
-		return "is not allowed with late_payment_ms; extend the hold when a payment starts"
 	}
 	if IsShadow(s.SKU) {
 		for i, name := range names {

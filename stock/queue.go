@@ -23,7 +23,10 @@ type QueuePosition struct {
 
 // Before reports whether p is served earlier than o.
 func (p QueuePosition) Before(o QueuePosition) bool {
-	return p.Cohort < o.Cohort || p.Cohort == o.Cohort && p.Draw < o.Draw
+	if p.Cohort != o.Cohort {
+		return p.Cohort < o.Cohort
+	}
+	return p.Draw < o.Draw
 }
 
 func (p QueuePosition) compare(o QueuePosition) int {
@@ -92,7 +95,8 @@ func (q *Queue) Rank(p QueuePosition) (users int64) {
 		if cohort >= p.Cohort {
 			break
 		}
-		users, cohort = users+size, cohort+1
+		users += size
+		cohort++
 	}
 	return users
 }

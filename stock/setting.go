@@ -33,7 +33,7 @@ type SKUSetting struct {
 
 	field settingField
 	// check returns why the setting is invalid, or "". It is optional, and covers what a range
-	// cannot express, such as a relation to another setting.
+	// cannot express, such as a comparison with another setting. Combinations are in exclusion.go.
 	check func(*Spec) string
 	// checksPatch means that check also works on a patch alone, with absent settings as zero. The
 	// API can then refuse such a patch without a log entry.
@@ -194,7 +194,12 @@ func (s *Spec) Check() (field, reason string) {
 	if s.Stock < 0 || s.Stock > MaxStock {
 		return "stock", "must be 0 to 9007199254740991"
 	}
+	features := s.Features()
+	conflict := features.Conflict(features)
 	for _, setting := range skuSettings {
+		if conflict != nil && conflict.Field == setting.Name {
+			return conflict.Field, conflict.Reason
+		}
 		if reason := setting.invalidIn(s); reason != "" {
 			return setting.Name, reason
 		}
@@ -267,7 +272,8 @@ func SpecDifferences(a, b *Spec) (names []string) {
 	if a.Stock != b.Stock {
 		names = append(names, "stock")
 	}
-	effectiveA, effectiveB := a.Effective(), b.Effective()
+	effectiveA := a.Effective()
+	effectiveB := b.Effective()
 	for _, setting := range skuSettings {
 		if !setting.field.equal(a, b) && !setting.field.equal(&effectiveA, &effectiveB) {
 			names = append(names, setting.Name)
@@ -345,10 +351,12 @@ func (c *Codec) sku(s *SKU) {
 }
 
 // AddToHash mixes the spec into a state hash.
-func (s *Spec) AddToHash(d *statehash.Digest) {
+func (s *Spec) AddToHash(d *statehash.Digest) { s.addToHash(d, s.Stock) }
+
+func (s *Spec) addToHash(d *statehash.Digest, units int64) {
 	n := s.usedRows()
 	d.Texts(s.SKU)
-	d.Ints(s.Stock, int64(n))
+	d.Ints(units, int64(n))
 	for _, setting := range skuSettings[:n] {
 		switch v := setting.In(s).(type) {
 		case *string:
@@ -365,11 +373,14 @@ func (s *Spec) AddToHash(d *statehash.Digest) {
 	}
 }
 
-// SpecsHash returns the hash of a ledger's spec and of the spec that it was created with.
-func SpecsHash(spec, creation *Spec) statehash.Digest {
+// SpecsHash returns the hash of a ledger's spec, with units as its stock, and of the spec that the
+// ledger was created with.
+func SpecsHash(spec *Spec, units int64, creation *Spec) statehash.Digest {
 	var d statehash.Digest
-	spec.AddToHash(&d)
-	if *creation != *spec {
+	spec.addToHash(&d, units)
+	current := *spec
+	current.Stock = units
+	if *creation != current {
 		creation.AddToHash(&d)
 	}
 	return d

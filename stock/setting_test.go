@@ -72,7 +72,7 @@ func TestEverySetting(t *testing.T) {
 			if got := SpecDifferences(&zero, &changed); !slices.Equal(got, []string{s.Name}) {
 				t.Errorf("differs: %v", got)
 			}
-			if SpecsHash(&zero, &zero) == SpecsHash(&changed, &changed) || SpecsHash(&zero, &zero) == SpecsHash(&zero, &changed) {
+			if SpecsHash(&zero, zero.Stock, &zero) == SpecsHash(&changed, changed.Stock, &changed) || SpecsHash(&zero, zero.Stock, &zero) == SpecsHash(&zero, zero.Stock, &changed) {
 				t.Error("it has no part in the hash")
 			}
 			if got := recoded(t, (*Codec).Spec, changed); got != changed {
@@ -102,7 +102,7 @@ func TestEverySettingKeepsItsRange(t *testing.T) {
 		spec := defaults
 		field := reflect.ValueOf(s.In(&spec)).Elem()
 		isInteger := field.Type() == reflect.TypeFor[int64]() || field.Type() == reflect.TypeFor[int32]()
-		if isInteger != (s.Max > 0) || isInteger && field.OverflowInt(s.Max) {
+		if isInteger != (s.Max > 0) || (isInteger && field.OverflowInt(s.Max)) {
 			t.Errorf("%s: exactly the integers need a Max, which must fit their type", s.Name)
 		}
 		if !isInteger {
@@ -121,7 +121,7 @@ func TestEverySettingKeepsItsRange(t *testing.T) {
 func TestANewRowChangesNoOtherSKU(t *testing.T) {
 	spec, patch := DefaultSpec("tea"), Patch{MaxQty: new(int64(2))}
 	encode := func() []byte {
-		return fmt.Append(Encode((*Codec).Spec, &spec), Encode((*Codec).Patch, &patch), SpecsHash(&spec, &spec))
+		return fmt.Append(Encode((*Codec).Spec, &spec), Encode((*Codec).Patch, &patch), SpecsHash(&spec, spec.Stock, &spec))
 	}
 	withLastRow, table := encode(), skuSettings
 	defer func() { skuSettings = table }()

@@ -12,7 +12,8 @@ const (
 	ShadowBit uint32 = 1 << 31
 
 	// MinShadowTTLMS and MaxShadowTTLMS bound Spec.ShadowTTLMS, unless it is 0.
-	MinShadowTTLMS, MaxShadowTTLMS = 1000, 86_400_000
+	MinShadowTTLMS = 1000
+	MaxShadowTTLMS = 86_400_000
 	// DefaultShadowTTLMS is one hour.
 	DefaultShadowTTLMS = 3_600_000
 )

@@ -66,7 +66,8 @@ func (s *SKU) Effective() Spec { return s.Spec.Effective().WithTimes(s.CreatedAt
 
 // WithTimes fills in draw_at and the start of each wave. The result may not pass Check.
 func (s Spec) WithTimes(created, drawsAt Time) Spec {
-	s.DrawAt, s.Waves = cmp.Or(drawsAt, s.DrawAt), WavesOf(s.Waves.From(created)...)
+	s.DrawAt = cmp.Or(drawsAt, s.DrawAt)
+	s.Waves = WavesOf(s.Waves.From(created)...)
 	return s
 }
 
@@ -139,7 +140,8 @@ const (
 	// MaxBatch bounds ExpiryBatch and EvictBatch, to keep every apply short.
 	MaxBatch = 65536
 	// MinThinkMS and MaxThinkMS bound Spec.ThinkMS, unless it is 0.
-	MinThinkMS, MaxThinkMS = 1000, 3_600_000
+	MinThinkMS = 1000
+	MaxThinkMS = 3_600_000
 	// MaxUnpaidLimit bounds Spec.MaxUnpaid.
 	MaxUnpaidLimit = 1_000_000
 )

@@ -1,5 +1,6 @@
 // This file has the settings of a SKU and their table. To add a setting, follow
-// docs/design/recipes.md. setting.go has the code that the table drives.
+// docs/design/recipes.md. setting.go has the code that the table drives, and
+// exclusion.go lists the settings that exclude or require each other.
 
 package stock
 
@@ -139,7 +140,6 @@ var skuSettings = []*SKUSetting{
 		Name:  "queue",
 		Help:  "require an active queue ticket for orders; needs a limit per user",
 		field: mutable(func(s *Spec) *bool { return &s.Queue }, func(p *Patch) **bool { return &p.Queue }),
-		check: checkQueue,
 	},
 	{
 		Name: "think_ms", Max: MaxThinkMS,
@@ -179,7 +179,6 @@ var skuSettings = []*SKUSetting{
 		Name: "window_ms", Max: MaxWindowMS,
 		Help:  "length of an entry period that starts with the first entry (0: none)",
 		field: immutable(func(s *Spec) *int32 { return &s.WindowMS }, func(p *Patch) **int32 { return &p.WindowMS }),
-		check: checkWindow,
 	},
 	{
 		Name:  "public_source",
@@ -234,18 +233,6 @@ func checkMaxHold(s *Spec) string {
 	return ""
 }
 
-func checkQueue(s *Spec) string {
-	switch {
-	case s.Queue && s.LimitPerUser == 0:
-		return "requires limit_per_user"
-	case s.Queue && s.Mode == ModeOnPayment:
-		return "is not allowed in mode on_payment"
-	case s.Queue && s.Allocates():
-		return "is not allowed with ranks or waves"
-	}
-	return ""
-}
-
 func checkThink(s *Spec) string {
 	if s.ThinkMS != 0 && (s.ThinkMS < MinThinkMS || s.ThinkMS > MaxThinkMS) {
 		return "must be 0, or 1000 to 3600000"
@@ -273,8 +260,6 @@ func checkDeleteAfter(s *Spec) string {
 	case s.DeleteAfterMS == 0:
 	case s.DeleteAfterMS < MinDeleteAfterMS || s.DeleteAfterMS > MaxRetentionMS:
 		return "must be 0, or 1000 to 315360000000"
-	case s.ClosesAt == 0:
-		return "requires closes_at"
 	}
 	return ""
 }

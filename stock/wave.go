@@ -111,11 +111,8 @@ func CheckWaveName(name string) string {
 }
 
 func checkWaves(s *Spec) string {
-	switch {
-	case s.Waves == "":
+	if s.Waves == "" {
 		return ""
-	case s.Mode == ModeOnPayment:
-		return "is not allowed in mode on_payment"
 	}
 	return CheckWaves(s.Waves.List())
 }

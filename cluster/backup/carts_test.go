@@ -9,6 +9,7 @@ import (
 
 	"holdfast/internal/testkit/longtest"
 	"holdfast/stock"
+	"holdfast/stock/balance"
 	"holdfast/stock/ledger"
 )
 
@@ -330,7 +331,7 @@ func TestRestoreCartsLowersShortfall(t *testing.T) {
 	old := newShop(t)
 	m := old.sell()
 	old.now++
-	old.must(&ledger.Upsert{Meta: old.meta(), SKU: skuB, Count: &ledger.Count{OnHand: 2, At: old.now}})
+	old.must(&ledger.Upsert{Meta: old.meta(), SKU: skuB, Count: &balance.Count{OnHand: 2, At: old.now}})
 	before := old.ledger(skuB).View()
 	v := old.restore(cut{m.before, len(old.log), m.before}).ledger(skuB).View()
 	if before.Shortfall != 1 || v.Shortfall != 0 || v.Available != 1 || v.Spec.Stock != 1 {

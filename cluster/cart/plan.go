@@ -384,22 +384,24 @@ func (p *planner) verdict() (v verdict) {
 // checkSpecs returns a zero outcome if the SKUs can be in one order.
 func (p *planner) checkSpecs(items []*item) stock.Outcome {
 	several := p.order == nil || slices.ContainsFunc(items, func(it *item) bool { return it.SKU != p.coordinator })
-	var notHeld string
-	if p.order != nil && p.order.Mode != stock.ModeHold {
-		notHeld = p.coordinator
+	var refusal stock.Outcome
+	check := func(sku string, features stock.Features) {
+		if e := features.Conflict(stock.FeatureSeveralSKUs.If(several)); e != nil {
+			refusal = invalidLines(fmt.Sprintf("%s, and %s is not", e.Reason, quoted(sku)))
+		}
+	}
+	if p.order != nil { // The coordinator checks its other settings itself.
+		check(p.coordinator, (&stock.Spec{Mode: p.order.Mode}).Features())
 	}
 	for _, it := range items {
 		switch {
 		case it.pool && len(it.pools) > 0: // It was deleted and created again.
 			return invalidLines("have a SKU whose pool has pools; create that SKU again with other pools")
-		case it.spec != nil && it.spec.Mode != stock.ModeHold:
-			notHeld = it.SKU
+		case it.spec != nil:
+			check(it.SKU, it.spec.Features())
 		}
 	}
-	if several && notHeld != "" {
-		return invalidLines(fmt.Sprintf("can have several SKUs only if all are in mode hold, and %s is not", quoted(notHeld)))
-	}
-	return stock.Outcome{}
+	return refusal
 }
 
 // planOf returns the plan for the sorted items that have units.

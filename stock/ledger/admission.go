@@ -307,12 +307,16 @@ func (l *Ledger) owns(m *Meta, owner uint32) bool { return m.Admin || l.callers[
 
 // checkLimits refuses a command that would exceed a memory limit.
 func (a *Admission) checkLimits(l *Ledger, clock stock.Time, c Command, need claim) stock.Outcome {
-	m, traits := c.Head(), TraitsOf(c)
-	if need.record && a.recordsFull(l, l.useOf(m.Caller)) || need.refunds > a.recordLimit(l) {
+	m := c.Head()
+	traits := TraitsOf(c)
+	noRoom := need.record && a.recordsFull(l, l.useOf(m.Caller))
+	if noRoom || need.refunds > a.recordLimit(l) {
 		return tooManyRecords()
 	}
-	remembers := traits.duplicates == rememberOutcome || m.Retry && l.remembersRefusal(c)
-	if !remembers || l.Shadow() && c.Kind() == KindDelete {
+	refusableRetry := m.Retry && l.remembersRefusal(c)
+	remembers := traits.duplicates == rememberOutcome || refusableRetry
+	deletesShadow := l.Shadow() && c.Kind() == KindDelete
+	if !remembers || deletesShadow {
 		return stock.Outcome{}
 	}
 	full := a.outcomesFull(l, clock, m.Caller)
@@ -342,7 +346,8 @@ func (a *Admission) Finish(f *Flight) (joined []*Flight) {
 
 // TakeJoined returns the requests that wait for the flight's outcome, and detaches them.
 func (f *Flight) TakeJoined() (joined []*Flight) {
-	joined, f.joined = f.joined, nil
+	joined = f.joined
+	f.joined = nil
 	return joined
 }
 
@@ -398,7 +403,8 @@ func (a *Admission) unpark() {
 	a.parked[0] = nil
 	a.parked = a.parked[1:]
 	if len(a.parked) == 0 {
-		a.parked, a.parkedBy = nil, nil
+		a.parked = nil
+		a.parkedBy = nil
 	}
 }
 

@@ -3,7 +3,10 @@
 
 package ledger
 
-import "holdfast/stock"
+import (
+	"holdfast/stock"
+	"holdfast/stock/balance"
+)
 
 // followerRequest is a request that arrives in crowds, and is mostly refused.
 type followerRequest interface {
@@ -29,7 +32,8 @@ var noUnits stock.Availability
 
 // cannotSell reports whether the SKU's state refuses qty units to every user.
 func cannotSell(a *stock.Availability, qty int64, now stock.Time) bool {
-	return a.Available < max(qty, 1) || a.State(now) != "open"
+	published := balance.Published(a)
+	return published.Takeable() < max(qty, 1) || a.State(now) != "open"
 }
 
 // DecideAtFollower returns the reply that a leader with this ledger and clock would give without a
@@ -61,7 +65,8 @@ func (c *Place) expectsRefusal(a *stock.Availability, now stock.Time) bool {
 }
 
 func (c *Place) admitAtFollower(l *Ledger, clock stock.Time) (Action, stock.Outcome) {
-	if c.Options.orZero().Waitlist || l.entering(l.now) && clock >= l.firstOpening() {
+	entersDraw := l.entering(l.now) && clock >= l.firstOpening()
+	if c.Options.orZero().Waitlist || entersDraw {
 		return 0, stock.Outcome{}
 	}
 	if l.passesQueue(c.demand(), clock) {

@@ -48,22 +48,6 @@ type callerUse struct {
 	refundsDue int64
 }
 
-// countRow adds n, 1 or -1, to the derived counters. The stock bounds held and sold orders.
-func (l *Ledger) countRow(r *row, n int64) {
-	if r.state == stock.StateHeld && r.qty > 0 && !r.participant() {
-		l.expiring.add(r.expires, n*r.qty)
-	}
-	if r.state != stock.StateHeld && r.state != stock.StateConfirmed {
-		l.uses[r.caller].records += n
-	}
-	if r.state == stock.StateOpen || r.state == stock.StateEntered {
-		l.uses[r.caller].open += n
-	}
-	if r.state == stock.StateEntered {
-		l.countEntry(r, n)
-	}
-}
-
 // DefaultMaxRecords is the default limit of records without stock (100 to 400 bytes each) per
 // caller and SKU. Each unit of stock allows recordsPerUnit more.
 const DefaultMaxRecords = 1_000_000
@@ -80,7 +64,7 @@ func (a *Admission) recordLimit(l *Ledger) int64 {
 	if a.MemoryShort {
 		limit = 0
 	}
-	return limit + recordsPerUnit*l.spec.Stock
+	return limit + recordsPerUnit*l.balance.Stock()
 }
 
 func tooManyRecords() stock.Outcome {
@@ -105,7 +89,7 @@ func (l *Ledger) useOf(caller string) callerUse {
 // caller "" may use the whole limit.
 func ShareUsed(caller string, used, total, limit int64) bool {
 	free := limit - total
-	return free <= 0 || caller != "" && used >= free
+	return free <= 0 || (caller != "" && used >= free)
 }
 
 // The costs in Ledger.MemoryBytes, each with its entries in indexes.
@@ -113,7 +97,8 @@ const (
 	// ledgerBytes includes what the shard's actor keeps for a SKU.
 	ledgerBytes = 2048
 	// rowBytes and userBytes come on top of the packed bytes.
-	rowBytes, userBytes = 32, 24
+	rowBytes  = 32
+	userBytes = 24
 	// recordBytes is a return, refund, adjustment, vote or remembered outcome with long texts.
 	recordBytes = 640
 	// linkBytes is a participant's entry in cartRows, or a ranked entry.

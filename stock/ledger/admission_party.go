@@ -42,7 +42,10 @@ func (p Party) Ceiling(held, total, limit int64) int64 {
 }
 
 // BoundShadowPending and BoundShadowMemory are Detail.Bound of a shadow request that was shed.
-const BoundShadowPending, BoundShadowMemory = "shadow_pending", "shadow_memory"
+const (
+	BoundShadowPending = "shadow_pending"
+	BoundShadowMemory  = "shadow_memory"
+)
 
 // ShedFirst reports whether a request is refused long before real requests are. That applies to
 // all shadow requests except a deletion and the last steps of a cart (R34), which free memory.

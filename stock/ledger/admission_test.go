@@ -283,14 +283,20 @@ func TestAdmissionChecksSaleTimes(t *testing.T) {
 // All refusals apply at first; the test removes their causes in order of precedence.
 func TestAdmissionPrecedence(t *testing.T) {
 	spec := tea(stock.ModeHold, 1)
-	spec.LimitPerUser, spec.MaxQty, spec.OpensAt = 2, 5, 2000
+	spec.LimitPerUser = 2
+	spec.MaxQty = 5
+	spec.OpensAt = 2000
 	d := newLeader(t, spec, stock.DefaultSettings())
 	patch := func(p stock.Patch) func() {
 		return func() { d.apply(&Update{Meta: Meta{Key: fmt.Sprint("u", d.index)}, SKU: "tea", Patch: p}) }
 	}
 	d.apply(&Fence{Meta: Meta{Key: "k"}, SKU: "tea"})
 	d.apply(&Freeze{Meta: Meta{Key: "f"}, SKU: "tea", Frozen: true})
-	key, limit, most, opens, closes := "k", int64(0), int64(10), stock.Time(0), stock.Time(900)
+	key := "k"
+	limit := int64(0)
+	most := int64(10)
+	opens := stock.Time(0)
+	closes := stock.Time(900)
 	for _, step := range []struct {
 		want stock.Code
 		then func()
@@ -556,7 +562,10 @@ func TestCallersShareTheBoundsOfASKU(t *testing.T) {
 				return p
 			})
 		}
-		if a, b, c := retried("partner"), retried("shop"), retried("web"); a != 8 || b != 4 || c != 2 {
+		a := retried("partner")
+		b := retried("shop")
+		c := retried("web")
+		if a != 8 || b != 4 || c != 2 {
 			t.Errorf("%d, %d and %d retries are remembered", a, b, c)
 		}
 		operator := func(i int) Request { return &Freeze{Meta: Meta{Key: fmt.Sprint(i), Deadline: 2000}, SKU: "tea"} }

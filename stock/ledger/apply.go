@@ -10,7 +10,8 @@ func (l *Ledger) Apply(at stock.Position, c Command) stock.Outcome {
 	if erase, ok := c.(*EraseUser); ok {
 		return erase.apply(l) // leaves the ledger's time alone, so that Book.Apply may skip it
 	}
-	l.now, l.index = at.Now, at.Index
+	l.now = at.Now
+	l.index = at.Index
 	l.outcomes.expire(at.Now)
 	l.journal.events.begin(l)
 	if !l.idle() {
@@ -110,18 +111,14 @@ func (l *Ledger) rememberingRefusal(c ledgerCommand) stock.Outcome {
 
 // checkInvariants runs after every command. A broken ledger refuses all further changes (R8).
 func (l *Ledger) checkInvariants() {
-	if !l.broken && !l.balanced() {
+	if l.broken {
+		return
+	}
+	if l.balance.Check() != nil || l.waiting < 0 {
 		l.broken = true
 		l.touch()
 		l.recordSKU(stock.EventFrozen, skuChange{reason: "broken"})
 	}
-}
-
-// balanced checks the counters. The MaxStock bound rules out overflow in the sum.
-func (l *Ledger) balanced() bool {
-	units := l.spec.Stock
-	return min(l.available, l.held, l.sold, l.waiting) >= 0 && max(units, l.available, l.held, l.sold) <= stock.MaxStock &&
-		units == l.available+l.held+l.sold && l.countsBalanced()
 }
 
 func invalid(field, reason string) stock.Outcome {

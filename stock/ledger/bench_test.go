@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"holdfast/stock"
+	"holdfast/stock/balance"
 )
 
 // BenchmarkApply measures one order in one ledger, including key, limit and hash.
@@ -46,7 +47,9 @@ func bigLedger() *Ledger {
 	spec := stock.Spec{SKU: "shoe", Stock: stock.MaxStock, Mode: stock.ModeHold, HoldTTLMS: stock.MaxHoldTTLMS, LimitPerUser: 1, MaxQty: 1}
 	settings := stock.DefaultSettings()
 	settings.MaxOpenOrders = math.MaxInt64
-	return newLedger(spec, 1, 0, stock.MaxIssuer, settings, NewBook().journal)
+	l := newLedger(spec, 1, 0, stock.MaxIssuer, settings, NewBook().journal)
+	l.balance = balance.New(spec.Stock, 0)
+	return l
 }
 
 func heap() int64 {

@@ -100,7 +100,8 @@ func NewBook() *Book {
 
 // Begin starts a log entry. Log time advances to the proposal's clock and never goes back (R2).
 func (b *Book) Begin(h Header, index uint64) stock.Position {
-	b.now, b.index = max(b.now, h.Clock), index
+	b.now = max(b.now, h.Clock)
+	b.index = index
 	return stock.Position{Index: index, Now: b.now}
 }
 
@@ -160,7 +161,7 @@ func (b *Book) ownerOfSKU(sku string, r Request) Owner {
 
 func (b *Book) ownerOfOrder(id stock.OrderID) Owner {
 	s := b.slot(id.SKU)
-	if s == nil || !b.Owns(id.Partition) || id.Shadow() && s.deleted() {
+	if s == nil || !b.Owns(id.Partition) || (id.Shadow() && s.deleted()) {
 		return Owner{}
 	}
 	return s.owner()
@@ -267,7 +268,8 @@ func (b *Book) insert(position int, l *Ledger) {
 func (b *Book) Detach(number uint32) *Ledger {
 	s := b.slot(number)
 	l := s.ledger
-	s.ledger, s.dueAt = nil, 0
+	s.ledger = nil
+	s.dueAt = 0
 	b.sum -= s.cachedHash
 	s.cachedHash = 0
 	l.journal = b.journal.fork(number, l.rows.len(), b.index)

@@ -40,13 +40,18 @@ func (c *Init) applyToShard(b *Book, _ stock.Position) stock.Outcome {
 	if out := checkSettings(&c.Settings); out.Code != 0 {
 		return out
 	}
-	b.epoch, b.issuer, b.settings = c.Epoch, c.Issuer, c.Settings
+	b.epoch = c.Epoch
+	b.issuer = c.Issuer
+	b.settings = c.Settings
 	b.setPartitions(c.Partitions)
 	return stock.Outcome{Code: stock.OK}
 }
 
 func validPartitions(ps []stock.Partition) bool {
-	return len(ps) == 0 || len(ps) <= stock.Partitions && slices.Max(ps) < stock.Partitions
+	if len(ps) == 0 {
+		return true
+	}
+	return len(ps) <= stock.Partitions && slices.Max(ps) < stock.Partitions
 }
 
 // OpenTerm starts a term. The leader admits orders only after applying it (R14).
@@ -153,7 +158,8 @@ func (c *RaiseEpoch) fields(codec *stock.Codec) {
 
 func (c *RaiseEpoch) applyToShard(b *Book, _ stock.Position) stock.Outcome {
 	if c.Epoch > b.epoch {
-		b.epoch, b.issuer = c.Epoch, c.Issuer
+		b.epoch = c.Epoch
+		b.issuer = c.Issuer
 	}
 	return stock.Outcome{Code: stock.OK}
 }
@@ -163,7 +169,8 @@ func (*RaiseEpoch) reach(*Book, stock.Position) Reach { return allSKUs }
 func (c *RaiseEpoch) apply(l *Ledger) stock.Outcome {
 	if c.Epoch > l.epoch {
 		l.forgetSales()
-		l.epoch, l.issuer = c.Epoch, c.Issuer
+		l.epoch = c.Epoch
+		l.issuer = c.Issuer
 		if l.Shadow() && !l.Deleted() {
 			l.dropShadow()
 		}

@@ -79,7 +79,8 @@ func (p *Prefetcher) Add(l *Ledger, a *Admission, r any) {
 		return
 	}
 	caller, _ := l.findCaller(c.Caller)
-	key, user := xxhash.Sum64String(c.Key), xxhash.Sum64String(c.User)
+	key := xxhash.Sum64String(c.Key)
+	user := xxhash.Sum64String(c.User)
 	p.AddIndex(&l.keys, keyHash(caller, key))
 	p.AddIndex(&l.names, nameHash(user))
 	a.keys.Prefetch(&p.Prefetcher, key)

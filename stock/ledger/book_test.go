@@ -233,7 +233,9 @@ func TestStateDoesNotAliasCommands(t *testing.T) {
 		apply(1, c)
 	}
 	l := b.slots[0].ledger
-	row, a, rt := l.find(1), l.adjusts[0], l.returns.At(0)
+	row := l.find(1)
+	a := l.adjusts[0]
+	rt := l.returns.At(0)
 	kept := []string{
 		b.slots[0].ledger.Name(), l.spec.SKU, l.created().SKU, l.callers[0],
 		a.Caller, a.Key, a.Reason, a.SKU.SKU, rt.key,
@@ -249,7 +251,7 @@ func TestStateDoesNotAliasCommands(t *testing.T) {
 	}
 	from := uintptr(unsafe.Pointer(unsafe.StringData(entry)))
 	for i, s := range kept {
-		if at := uintptr(unsafe.Pointer(unsafe.StringData(s))); s == "" || at >= from && at < from+uintptr(len(entry)) {
+		if at := uintptr(unsafe.Pointer(unsafe.StringData(s))); s == "" || (at >= from && at < from+uintptr(len(entry))) {
 			t.Errorf("text %d, %q, shares memory with its command", i, s)
 		}
 	}

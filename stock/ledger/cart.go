@@ -135,29 +135,14 @@ func (l *Ledger) indexCart(counter uint64, k *cart) {
 func (k *cart) asPlaced(coordinator stock.Address) *stock.Cart {
 	first := &stock.Cart{Link: stock.SingleLink(), Contents: *cmp.Or(k.placed, &k.Contents)}
 	for i := range first.Parts {
-		first.Parts[i].Returned, first.Parts[i].Discarded = 0, 0
+		first.Parts[i].Returned = 0
+		first.Parts[i].Discarded = 0
 	}
 	if others := first.Others(coordinator); others > 0 {
-		first.Cart, first.Rows = k.Cart, 1+others
+		first.Cart = k.Cart
+		first.Rows = 1 + others
 	}
 	return first
-}
-
-// validCart is the part of validRow for the cart of a row.
-func (l *Ledger) validCart(r *row) bool {
-	k, c := new(cart), stock.NewDecoder(r.cart)
-	codeCart(c, k)
-	switch {
-	case c.End() != nil, r.state == stock.StateFence:
-		return false
-	case k.participant:
-		return r.isOrder() && len(r.key) == 0 && r.qty > 0 && 0 <= k.discarded && k.discarded <= r.returned
-	case r.state == stock.StatePlacing:
-		return len(k.Parts) == 0 && (k.open != nil) == (len(r.key) > 0) && (k.open != nil || k.unresolvedSince != 0)
-	}
-	own := k.PartOf(l.address())
-	return len(k.Parts) > 0 && own.Qty == r.qty && own.Returned == r.returned && own.Amount == r.amount &&
-		r.amended() && (k.open == nil || r.pending())
 }
 
 func codeCart(c *stock.Codec, k *cart) {

@@ -97,10 +97,13 @@ func (p *Plan) ownDemand(l *Ledger, order stock.OrderID, caller, user string) (d
 		return demand{}, refusedBy(p.Refusal.SKU, stock.Outcome{Code: p.Refusal.Code, Detail: p.Refusal.Detail})
 	case len(p.Parts) == 0:
 		return demand{}, refuse(stock.Outdated)
-	case l.spec.Mode != stock.ModeHold && p.Others(l.address()) > 0:
-		return demand{}, notAllHeld()
-	case l.spec.Allocates() && p.Others(l.address()) > 0:
-		return demand{}, refusedBy(l.spec.SKU, notInCart())
+	case p.Others(l.address()) > 0:
+		if e := l.conflict(stock.FeatureSeveralSKUs); e != nil {
+			return demand{}, e.Refusal()
+		}
+		if e := l.conflict(stock.FeatureLines); e != nil {
+			return demand{}, refusedBy(l.spec.SKU, e.Refusal())
+		}
 	}
 	return l.demandOf(caller, &Ask{Order: order, User: user, Qty: own.Qty, Pool: own.Pool, Ticket: p.Ticket}), stock.Outcome{}
 }
@@ -189,7 +192,8 @@ func (l *Ledger) joinTransaction(counter uint64, r *row, k *cart) stock.Outcome 
 // openTransaction reserves the coordinator's units and stores t. Without voters, it commits too.
 func (l *Ledger) openTransaction(counter uint64, r *row, k *cart, t *transaction, d *demand) stock.Outcome {
 	k.seq++
-	k.open, k.until = t, l.now.Add(stock.TransactionMS)
+	k.open = t
+	k.until = l.now.Add(stock.TransactionMS)
 	l.reserve(d, "", k.seq, k.until)
 	if len(k.voters(&t.Contents, l.address())) == 0 {
 		return l.commit(counter, r, k)
@@ -253,7 +257,8 @@ func (c *BeginPlace) apply(l *Ledger) stock.Outcome {
 		return out
 	}
 	if !d.known {
-		d.user, d.known = l.newUser(c.User), true
+		d.user = l.newUser(c.User)
+		d.known = true
 	}
 	r := row{
 		key: l.scratch(c.Key), clientRef: l.scratch(c.ClientRef), created: l.now, firstVersion: l.index,
@@ -268,13 +273,13 @@ func (c *BeginPlace) apply(l *Ledger) stock.Outcome {
 
 func (c *BeginPlace) demand(l *Ledger) (demand, stock.Outcome) {
 	d, out := c.Plan.ownDemand(l, stock.OrderID{}, c.Caller, c.User)
-	switch {
+	switch excluded := l.conflict(stock.FeatureSeveralSKUs); {
 	case out.Code != 0:
 		return d, out
 	case d.qty == 0: // The name has another number than in step 1, so its pools may differ.
 		return d, refuse(stock.Outdated)
-	case l.spec.Mode != stock.ModeHold:
-		return d, notAllHeld()
+	case excluded != nil:
+		return d, excluded.Refusal()
 	case c.Key == "" || c.Plan.HoldTTLMS == 0:
 		return d, invalid("lines", "need a key and a hold")
 	}
@@ -372,7 +377,8 @@ func (c *BeginChange) fields(codec *stock.Codec) {
 }
 
 func (c *BeginChange) apply(l *Ledger) stock.Outcome {
-	counter, r := c.Order.Counter, l.order(c.Order)
+	counter := c.Order.Counter
+	r := l.order(c.Order)
 	k := l.cartOf(&r)
 	if r.pending() && r.expires <= l.now && !l.broken && !c.late(l.now) && k.change != xxhash.Sum64String(c.Key) {
 		l.expireOrder(counter)
@@ -420,7 +426,8 @@ func (c *BeginChange) answer(l *Ledger, r *row, k *cart) stock.Outcome {
 
 func (c *BeginChange) demand(l *Ledger, r *row, k *cart, now stock.Time) (demand, stock.Outcome) {
 	d, out := c.Plan.ownDemand(l, c.Order, l.callers[r.caller], "")
-	d.user, d.known = r.user, true
+	d.user = r.user
+	d.known = true
 	if out.Code != 0 {
 		return d, out
 	}

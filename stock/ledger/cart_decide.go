@@ -70,23 +70,26 @@ func (l *Ledger) cartInProgress(id stock.OrderID) (row, *cart) {
 // commit makes the open transaction the order's next revision. The row takes over the coordinator's
 // prepared units.
 func (l *Ledger) commit(counter uint64, r *row, k *cart) stock.Outcome {
-	id, t := l.idOf(counter, r), k.open
-	own, placing := t.PartOf(l.address()), r.state == stock.StatePlacing
+	id := l.idOf(counter, r)
+	t := k.open
+	own := t.PartOf(l.address())
+	placing := r.state == stock.StatePlacing
 	prepared := l.takeRecord(id)
-	if l.spec.Mode == stock.ModeHold {
-		l.countTaken(prepared.Units)
-	}
 	l.edit(counter, r)
 	if placing {
 		l.startHold(r, k, own.Qty)
 	} else {
 		l.changeHold(r, k, own.Qty)
 	}
+	l.move(r.holder(), prepared.Units, l.recordStage(), stageOf(r.state))
 	r.amount = own.Amount
 	k.formerParts = k.withFormer(&t.Contents, &k.Contents, l.address())
-	k.Contents, k.change, k.open = t.Contents, t.change, nil
+	k.Contents = t.Contents
+	k.change = t.change
+	k.open = nil
 	k.Revision++
-	k.Rows, k.Pool = 1+k.Others(l.address()), own.Pool
+	k.Rows = 1 + k.Others(l.address())
+	k.Pool = own.Pool
 	if k.Rows > 1 {
 		k.Cart = id
 	}
@@ -104,15 +107,19 @@ func (l *Ledger) commit(counter uint64, r *row, k *cart) stock.Outcome {
 // startHold turns a placement into an order. Its hold starts only now, so that a short hold cannot
 // force aborts.
 func (l *Ledger) startHold(r *row, k *cart, qty int64) {
-	r.state, r.qty = stock.StateHeld, qty
-	r.created, r.firstVersion, r.version = l.now, l.index, 0
-	r.expires, k.latest = l.now.Add(k.open.holdTTLMS), l.now.Add(k.open.maxHoldMS)
-	r.placedQty, r.placedExpires = r.qty, r.expires
+	r.state = stock.StateHeld
+	r.qty = qty
+	r.created = l.now
+	r.firstVersion = l.index
+	r.version = 0
+	r.expires = l.now.Add(k.open.holdTTLMS)
+	k.latest = l.now.Add(k.open.maxHoldMS)
+	r.placedQty = r.qty
+	r.placedExpires = r.expires
 	l.countNewHold(qty)
 }
 
 func (l *Ledger) countNewHold(qty int64) {
-	l.waiting++
 	l.queue.countOrder(qty)
 	l.transitions().Accepted++
 }
@@ -126,7 +133,7 @@ func (l *Ledger) changeHold(r *row, k *cart, qty int64) {
 		k.placed = new(k.Contents)
 	}
 	if qty < r.qty {
-		l.free(r, r.qty-qty)
+		l.move(r.holder(), r.qty-qty, stageOf(r.state), stageFree)
 	}
 	r.qty = qty
 	if t.maxHoldMS > 0 {
@@ -196,7 +203,8 @@ func (l *Ledger) addDecision(counter uint64, r *row, k *cart) {
 
 func (l *Ledger) noteDecision(counter uint64, r *row) {
 	if l.decidedAt != l.index { // An offline replay never calls TakeDecided.
-		l.decided, l.decidedAt = nil, l.index
+		l.decided = nil
+		l.decidedAt = l.index
 	}
 	l.decided = append(l.decided, l.idOf(counter, r))
 }
@@ -207,7 +215,8 @@ func (l *Ledger) TakeDecided() (orders []stock.OrderID) {
 	if len(l.decided) == 0 {
 		return nil
 	}
-	orders, l.decided = l.decided, nil
+	orders = l.decided
+	l.decided = nil
 	return orders
 }
 
@@ -254,9 +263,15 @@ func (l *Ledger) Decision(id stock.OrderID) *stock.Decision {
 func (k *cart) status(id stock.OrderID, r *row) stock.Status {
 	s := stock.Status{Order: id, Seq: k.seq, Until: k.until}
 	if r.isOrder() {
-		s.State, s.Revision, s.Rows = r.state, k.Revision, k.Rows
-		s.ClientRef, s.PaymentID = string(r.clientRef), string(r.paymentID)
-		s.CreatedAt, s.ExpiresAt, s.ConfirmedAt, s.EndedAt = r.created, r.expires, r.confirmed, r.ended
+		s.State = r.state
+		s.Revision = k.Revision
+		s.Rows = k.Rows
+		s.ClientRef = string(r.clientRef)
+		s.PaymentID = string(r.paymentID)
+		s.CreatedAt = r.created
+		s.ExpiresAt = r.expires
+		s.ConfirmedAt = r.confirmed
+		s.EndedAt = r.ended
 	}
 	return s
 }
@@ -303,7 +318,8 @@ func (c *Done) apply(l *Ledger) stock.Outcome {
 
 // endDelivery records that no participant needs the order's decision any more.
 func (l *Ledger) endDelivery(counter uint64, r *row, k *cart) {
-	k.unresolvedSince, k.formerParts = 0, nil
+	k.unresolvedSince = 0
+	k.formerParts = nil
 	l.edit(counter, r)
 	l.setCart(counter, r, k)
 	l.store(counter, r)

@@ -144,7 +144,9 @@ func (a *cartAudit) apply(s stocktest.Step) stock.Outcome {
 	a.steps = append(a.steps, s)
 	at := a.book.Begin(ledger.Header{Clock: s.At.Now}, s.At.Index)
 	l := a.book.Owner(s.Command).Ledger
-	early, atFollower, before := stock.Outcome{}, stock.Outcome{}, new(stock.SKU)
+	early := stock.Outcome{}
+	atFollower := stock.Outcome{}
+	before := new(stock.SKU)
 	if l != nil {
 		a.compareCheck(l, s.Command)
 		early, before = a.admit(l, s.Command), l.View()
@@ -185,7 +187,7 @@ func (a *cartAudit) apply(s stocktest.Step) stock.Outcome {
 
 // admit returns the reply of an idle leader to a placement or a step of a cart, or zero.
 func (a *cartAudit) admit(l *ledger.Ledger, c ledger.Command) stock.Outcome {
-	if k := c.Kind(); k != ledger.KindPlace && k != ledger.KindBeginPlace && k != ledger.KindBeginChange && !betweenNodes(c) || c.Head() == nil {
+	if k := c.Kind(); (k != ledger.KindPlace && k != ledger.KindBeginPlace && k != ledger.KindBeginChange && !betweenNodes(c)) || c.Head() == nil {
 		return stock.Outcome{}
 	}
 	c = ledger.Clone(c).(ledger.Command)
@@ -217,7 +219,9 @@ func (a *cartAudit) compareCheck(l *ledger.Ledger, c ledger.Command) {
 	q := &ledger.Check{SKU: l.Name()}
 	switch c := c.(type) {
 	case *ledger.Place:
-		q.Caller, q.Ask, q.HoldTTLMS = c.Caller, ledger.Ask{User: c.User, Qty: min(c.Qty, 9), Ticket: c.Ticket}, c.HoldTTLMS
+		q.Caller = c.Caller
+		q.Ask = ledger.Ask{User: c.User, Qty: min(c.Qty, 9), Ticket: c.Ticket}
+		q.HoldTTLMS = c.HoldTTLMS
 	case *ledger.Prepare:
 		q.Caller, q.Ask = c.Caller, c.Ask
 	}
@@ -333,7 +337,7 @@ func (a *cartAudit) checkSettled() {
 		agrees := func(p stock.Part) bool {
 			return p.Number == row.ID.SKU && p.Qty == row.Qty && p.Returned == row.ReturnedQty && p.Amount == row.Amount
 		}
-		sameState := row.State == o.State || row.State == stock.StateReturned && o.State == stock.StateConfirmed
+		sameState := row.State == o.State || (row.State == stock.StateReturned && o.State == stock.StateConfirmed)
 		if !slices.ContainsFunc(o.Parts(), agrees) || !sameState || row.ExpiresAt != o.ExpiresAt || row.PaymentID != o.PaymentID {
 			a.failf("%+v differs from its order %+v with %+v", row, o, o.Parts())
 		}

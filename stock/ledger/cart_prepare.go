@@ -163,11 +163,13 @@ func (c *Prepare) apply(l *Ledger) stock.Outcome {
 // earlyVote returns the vote if it does not depend on the sale or the stock.
 func (c *Prepare) earlyVote(l *Ledger, now stock.Time) (stock.Outcome, bool) {
 	s := l.standingOf(c.Order)
-	switch {
+	switch excluded := l.conflict(stock.FeatureSeveralSKUs); {
 	case l.Deleted() || c.To != l.address() || c.Order.Shadow() != l.Shadow():
 		return refuse(stock.SKUNotFound), true
-	case l.spec.Mode != stock.ModeHold || l.issues(c.Order) || c.Qty < 1:
-		return notAllHeld(), true
+	case excluded != nil:
+		return excluded.Refusal(), true
+	case l.issues(c.Order) || c.Qty < 1:
+		return invalid("lines", "can be prepared only with units, and only at another SKU than the order's"), true
 	case l.broken:
 		return refuse(stock.Frozen), true
 	case c.Seq < s.seq() || now >= c.Until:
@@ -178,10 +180,6 @@ func (c *Prepare) earlyVote(l *Ledger, now stock.Time) (stock.Outcome, bool) {
 		return refuse(stock.DeadlineExceeded), true
 	}
 	return stock.Outcome{}, false
-}
-
-func notAllHeld() stock.Outcome {
-	return invalid("lines", "can have several SKUs only if all are in mode hold")
 }
 
 // admit votes no without a log entry if the applied state refuses the units.
@@ -248,7 +246,8 @@ type records struct {
 func (l *Ledger) addRecord(r record) {
 	t := &l.records
 	if t.byOrder == nil {
-		t.byOrder, t.newBy = make(map[stock.OrderID]*record), make(map[uint32]int32)
+		t.byOrder = make(map[stock.OrderID]*record)
+		t.newBy = make(map[uint32]int32)
 	}
 	t.byOrder[r.Order] = &r
 	t.hash += r.hash()
@@ -301,22 +300,6 @@ func (r *record) compare(o *record) int {
 	return cmp.Or(cmp.Compare(r.At, o.At), r.Order.Compare(o.Order))
 }
 
-// restoreRecords reports whether the records of a snapshot are consistent with the ledger.
-func (l *Ledger) restoreRecords(list []record) bool {
-	for i, r := range list {
-		tombstone := record{Order: r.Order, Seq: r.Seq, Until: r.Until, Caller: r.Caller}
-		voted := r.Voted && uint64(r.User) < l.users.len() && r.Units >= 0 && r.Units <= stock.MaxStock && r.At <= l.now
-		switch {
-		case i > 0 && list[i-1].compare(&r) >= 0, l.records.byOrder[r.Order] != nil:
-			return false
-		case int(r.Caller) >= len(l.callers), !voted && r != tombstone:
-			return false
-		}
-		l.addRecord(r)
-	}
-	return true
-}
-
 // expiredTombstones iterates over the orders whose Prepare can no longer be applied, in no order.
 func (l *Ledger) expiredTombstones(now stock.Time) iter.Seq[stock.OrderID] {
 	return func(yield func(stock.OrderID) bool) {
@@ -349,9 +332,11 @@ func (l *Ledger) standingOf(order stock.OrderID) (s standing) {
 		s.record = *r
 	}
 	if l.issues(order) {
-		s.counter, s.row = order.Counter, l.order(order)
+		s.counter = order.Counter
+		s.row = l.order(order)
 	} else if counter, ok := l.cartRows[order]; ok {
-		s.counter, s.row = uint64(counter), l.find(uint64(counter))
+		s.counter = uint64(counter)
+		s.row = l.find(uint64(counter))
 	}
 	return s
 }
@@ -383,9 +368,11 @@ func (l *Ledger) demandOf(caller string, a *Ask) demand {
 	}
 	switch {
 	case s.record.Voted:
-		d.user, d.known = s.record.User, true
+		d.user = s.record.User
+		d.known = true
 	case d.rise:
-		d.user, d.known = s.row.user, true
+		d.user = s.row.user
+		d.known = true
 	default:
 		d.user, d.known = l.userAt(a.User)
 	}
@@ -395,19 +382,18 @@ func (l *Ledger) demandOf(caller string, a *Ask) demand {
 // reserve prepares the units of a demand that has passed its checks.
 func (l *Ledger) reserve(d *demand, user string, seq uint64, until stock.Time) {
 	if !d.known {
-		d.user, d.known = l.newUser(user), true
+		d.user = l.newUser(user)
+		d.known = true
 		l.linkOrder(d.user, 0) // Every user has a list of orders, which is empty until the Resolve.
 	}
 	before := l.takeRecord(d.order)
+	firstUnits := !d.rise && d.units > 0
 	l.addRecord(record{
 		Order: d.order, Seq: seq, Until: until, Caller: l.internCaller(d.caller), Voted: true,
-		User: d.user, Units: before.Units + d.units, At: l.now, New: before.New || !d.rise && d.units > 0,
+		User: d.user, Units: before.Units + d.units, At: l.now, New: before.New || firstUnits,
 	})
-	l.addUsed(d.user, d.units)
-	if l.spec.Mode == stock.ModeHold && d.units > 0 {
-		l.available -= d.units
-		l.held += d.units
-		l.touch()
+	if d.units > 0 {
+		l.move(holder{user: d.user}, d.units, stageFree, l.recordStage())
 	}
 }
 
@@ -416,10 +402,7 @@ func (l *Ledger) releasePrepared(r *record) {
 	if r.Units == 0 {
 		return
 	}
-	l.addUsed(r.User, -r.Units)
-	l.held -= r.Units
-	l.restock(r.Units)
-	l.touch()
+	l.move(holder{user: r.User}, r.Units, l.recordStage(), stageFree)
 	l.recordReleased(r.Units)
 }
 
@@ -428,7 +411,7 @@ func (l *Ledger) releasePrepared(r *record) {
 // iterator would move the demand of every order to the heap.
 func (l *Ledger) fitsWithoutPrepared(d *demand, now stock.Time, fits func(gain inFlight) bool) bool {
 	var gain inFlight
-	units := -l.counts.Shortfall
+	units := -l.balance.Shortfall()
 	for _, r := range slices.Backward(l.records.voted) {
 		if now >= r.At.Add(PreparedWaitMS) {
 			return false

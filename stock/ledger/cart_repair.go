@@ -82,7 +82,8 @@ func (l *Ledger) cancelSoldOrder(id stock.OrderID, r *row) {
 
 // applyToParticipant never takes units: a SKU that lacks some gives up the rest.
 func (c *Repair) applyToParticipant(l *Ledger) {
-	s, step := l.standingOf(c.Order), Resolve{Status: c.Status, Part: c.Part}
+	s := l.standingOf(c.Order)
+	step := Resolve{Status: c.Status, Part: c.Part}
 	step.Until = 0 // No Prepare can arrive, so no tombstone is needed.
 	if !l.covers(&s, c.State, c.Part.Qty) {
 		step.Part = stock.Part{Address: c.Part.Address}
@@ -108,32 +109,31 @@ func (l *Ledger) covers(s *standing, order stock.State, qty int64) bool {
 	return order.Sold() && qty == s.row.qty
 }
 
-// undoSale makes a sold row held or cancelled. The sale leaves SoldTotal, or paying again would
-// count it twice. Returned units are already back in the stock or discarded, and stay there.
+// undoSale makes a sold row held or cancelled. Returned units are already back in the stock or
+// discarded, and stay there.
 func (l *Ledger) undoSale(counter uint64, r *row, to stock.State) {
-	units, k := r.returnable(), r.loadCart()
+	units := r.returnable()
+	k := r.loadCart()
 	l.edit(counter, r)
-	l.sold -= units
-	if l.counts.SoldTotal < stock.MaxStock {
-		l.counts.SoldTotal -= r.qty
-	}
-	l.version = l.index
+	l.move(r.holder(), units, stageSold, stageOf(to))
+	l.balance.VoidSale(r.qty)
 	k.discarded = 0
 	for i := range k.Parts {
-		k.Parts[i].Returned, k.Parts[i].Discarded = 0, 0
+		k.Parts[i].Returned = 0
+		k.Parts[i].Discarded = 0
 	}
 	l.setCart(counter, r, k)
-	r.state, r.paymentID, r.returned, r.confirmed, r.ended = to, nil, 0, 0, 0
+	r.state = to
+	r.paymentID = nil
+	r.returned = 0
+	r.confirmed = 0
+	r.ended = 0
 	if to == stock.StateHeld {
-		l.held += units
-		l.waiting++
 		l.save(counter, r)
 		l.recordOrder(stock.EventHeld, counter, r, orderChange{qty: units})
 		return
 	}
 	r.ended = l.now
-	l.restock(units)
-	l.addUsed(r.user, -units)
 	l.transitions().Cancelled++
 	l.save(counter, r)
 	l.recordFreed(stock.EventCancelled, counter, r, units)
@@ -226,8 +226,10 @@ func (p *repairPlan) planOrder(l *Ledger, counter uint64, r *row) {
 	cancels := len(partial.Lacking) > 0
 	if cancels {
 		p.cancelled = append(p.cancelled, partial)
-		status.State, status.EndedAt = stock.StateCancelled, p.books[l.partition].now
-		status.PaymentID, status.ConfirmedAt = "", 0
+		status.State = stock.StateCancelled
+		status.EndedAt = p.books[l.partition].now
+		status.PaymentID = ""
+		status.ConfirmedAt = 0
 	}
 	if cancels || l.inProgress[counter] {
 		p.add(&Repair{Status: status, Part: stock.Part{Address: l.address()}})
@@ -250,7 +252,8 @@ func (p *repairPlan) planOrder(l *Ledger, counter uint64, r *row) {
 // left memory, and its units are then still counted as sold (R27). Only the participant's log time
 // can show that, because a shard that was read before the sale lacks the row too.
 func (p *repairPlan) hasUnits(order *stock.Status, part stock.Part) bool {
-	b, l := p.books[stock.PartitionOf(part.SKU)], p.ledger(part.Address)
+	b := p.books[stock.PartitionOf(part.SKU)]
+	l := p.ledger(part.Address)
 	sold := order.State.Sold()
 	switch {
 	case l == nil && part.Number <= b.lastNumber: // The SKU was deleted.
@@ -270,8 +273,10 @@ func (b *Book) pastRetention(sale stock.Time) bool { return b.now >= sale.Add(b.
 // planOutsider releases what a ledger has of an order that does not list it: a removed line, or a
 // line or a whole order that is newer than the coordinator's state.
 func (p *repairPlan) planOutsider(l *Ledger, id stock.OrderID) {
-	s, b := l.standingOf(id), p.books[id.Partition]
-	status, coordinator := stock.Status{Order: id}, b.Ledger(id.SKU)
+	s := l.standingOf(id)
+	b := p.books[id.Partition]
+	status := stock.Status{Order: id}
+	coordinator := b.Ledger(id.SKU)
 	var r row
 	if coordinator != nil && coordinator.issues(id) {
 		r = coordinator.find(id.Counter)

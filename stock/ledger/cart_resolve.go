@@ -52,8 +52,9 @@ func (c *Resolve) apply(l *Ledger) stock.Outcome {
 func (c *Resolve) follow(l *Ledger, s *standing) {
 	l.takeRecord(c.Order)
 	prepared := s.record
-	prepared.Units -= max(0, c.Part.Qty-s.rowUnits())
-	l.countTaken(s.record.Units - prepared.Units)
+	committed := max(0, c.Part.Qty-s.rowUnits())
+	prepared.Units -= committed
+	l.move(holder{user: prepared.User}, committed, stagePrepared, stageHeld)
 	switch {
 	case c.Part.Qty > 0 && s.rowUnits() == 0:
 		s.counter, s.row = c.addRow(l, &s.record)
@@ -109,7 +110,8 @@ func (c *Resolve) addRow(l *Ledger, prepared *record) (uint64, row) {
 // followLines gives an existing row the order's revision, and cancels the row of a removed line.
 // Saving the row restarts its retention, so it stays in memory as long as the coordinator's.
 func (c *Resolve) followLines(l *Ledger, counter uint64, r *row) {
-	before, next := r.loadCart(), c.cart()
+	before := r.loadCart()
+	next := c.cart()
 	next.discarded = before.discarded
 	// A removed line keeps its last revision. Otherwise a reader could not tell it from the current
 	// lines once the order is cancelled too.
@@ -122,9 +124,11 @@ func (c *Resolve) followLines(l *Ledger, counter uint64, r *row) {
 	if changed && c.Part.Qty > 0 {
 		r.placedQty, r.placedExpires = r.asPlaced()
 		if c.Part.Qty < r.qty {
-			l.free(r, r.qty-c.Part.Qty)
+			l.move(r.holder(), r.qty-c.Part.Qty, stageOf(r.state), stageFree)
 		}
-		r.qty, r.amount, r.expires = c.Part.Qty, c.Part.Amount, c.ExpiresAt
+		r.qty = c.Part.Qty
+		r.amount = c.Part.Amount
+		r.expires = c.ExpiresAt
 	}
 	l.save(counter, r)
 	switch {
@@ -149,7 +153,8 @@ func (c *Resolve) followState(l *Ledger, counter uint64, r *row) {
 	if r.state != stock.StateConfirmed || c.Part.Returned <= r.returned {
 		return
 	}
-	k, units := r.loadCart(), c.Part.Returned-r.returned
+	k := r.loadCart()
+	units := c.Part.Returned - r.returned
 	discarded := min(max(c.Part.Discarded-k.discarded, 0), units)
 	k.discarded += discarded
 	l.edit(counter, r)

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"holdfast/stock"
+	"holdfast/stock/balance"
 )
 
 // entryNode runs the steps of carts on one shard without faults. TestCarts adds the faults.
@@ -110,7 +111,9 @@ func (n *entryNode) wantBalances(want ...string) {
 		n.Fatalf("the snapshot restores another state: %v", err)
 	}
 	var got []string
-	restored.Each(func(l *Ledger) { got = append(got, fmt.Sprintf("%d/%d/%d", l.available, l.held, l.sold)) })
+	restored.Each(func(l *Ledger) {
+		got = append(got, fmt.Sprintf("%d/%d/%d", l.balance.Available(), l.balance.Held(), l.balance.Sold()))
+	})
 	if !slices.Equal(got, want) {
 		n.Fatalf("balances %v, want %v", got, want)
 	}
@@ -289,7 +292,7 @@ func TestPagesOfLargeCartsFitTheirReservation(t *testing.T) {
 	for i := range carts {
 		n.run(n.placement("ann", fmt.Sprint("k", i), lines), "ann")
 	}
-	n.want(&Upsert{SKU: name(0), Count: &Count{At: n.now + 1}}, stock.OK)
+	n.want(&Upsert{SKU: name(0), Count: &balance.Count{At: n.now + 1}}, stock.OK)
 	for _, q := range []Request{&ListOrders{SKU: name(0), User: "ann", Limit: 1}, &GetShortfall{SKU: name(0)}} {
 		page := n.want(q, stock.OK).Page
 		size := len(stock.Encode((*stock.Codec).Page, page))
@@ -306,7 +309,7 @@ func TestShortfallOmitsCartsWithoutItsUnits(t *testing.T) {
 	holder := n.run(n.placement("ann", "a", both), "ann").Order.ID
 	former := n.run(n.placement("bob", "b", both), "bob").Order.ID
 	n.run(n.change(former, 1, quantities{"shoe": 1}), "bob")
-	n.want(&Upsert{SKU: "cap", Count: &Count{At: n.now + 1}}, stock.OK)
+	n.want(&Upsert{SKU: "cap", Count: &balance.Count{At: n.now + 1}}, stock.OK)
 	if orders := n.want(&GetShortfall{SKU: "cap"}, stock.OK).Page.Orders; len(orders) != 1 || orders[0].ID != holder {
 		t.Errorf("the shortfall lists %+v, want only %v", orders, holder)
 	}

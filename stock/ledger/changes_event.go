@@ -63,7 +63,8 @@ func (e *eventBuffer) take() []byte {
 		return nil
 	}
 	data := e.data
-	e.data, e.number = data[:0], 0
+	e.data = data[:0]
+	e.number = 0
 	if cap(data) > maxKeptEventBytes {
 		e.data = nil
 	}
@@ -81,7 +82,7 @@ func (e *eventBuffer) fork() *eventBuffer {
 // begin must be called before a command changes the ledger.
 func (e *eventBuffer) begin(l *Ledger) {
 	if e != nil {
-		e.available = l.available
+		e.available = l.balance.Available()
 	}
 }
 
@@ -89,7 +90,9 @@ func (e *eventBuffer) begin(l *Ledger) {
 func (e *eventBuffer) open(l *Ledger, t stock.EventType) []byte {
 	b := e.data
 	if e.number != l.number || e.epoch != l.epoch {
-		e.run, e.number, e.epoch = len(b), l.number, l.epoch
+		e.run = len(b)
+		e.number = l.number
+		e.epoch = l.epoch
 		b = binary.LittleEndian.AppendUint32(append(b, 0, 0, 0, 0), l.number)
 		b = appendText(appendNumber(appendNumber(b, l.epoch), l.issuer), l.spec.SKU)
 	}
@@ -98,7 +101,7 @@ func (e *eventBuffer) open(l *Ledger, t stock.EventType) []byte {
 		t |= stock.EventAfterDeletion
 	}
 	b = append(b, 0, 0, byte(t))
-	return appendNumber(appendNumber(appendNumber(b, l.net()), l.held), l.sold)
+	return appendNumber(appendNumber(appendNumber(b, l.balance.Net()), l.balance.Held()), l.balance.Sold())
 }
 
 // finish keeps the event that open began, and fills in its length.
@@ -119,7 +122,7 @@ func (e *eventBuffer) close(l *Ledger, b []byte) {
 
 // recordLevel creates only the second event of close, for prepared units, which have no event.
 func (l *Ledger) recordLevel() {
-	if e := l.events(); e != nil && e.available > 0 && l.available <= 0 {
+	if e := l.events(); e != nil && e.available > 0 && l.balance.Available() <= 0 {
 		e.addLevel(l)
 	}
 }
@@ -132,12 +135,12 @@ func (l *Ledger) recordReleased(units int64) {
 
 func (e *eventBuffer) addLevel(l *Ledger) {
 	switch {
-	case e.available > 0 && l.available <= 0:
+	case e.available > 0 && l.balance.Available() <= 0:
 		e.finish(e.open(l, stock.EventDepleted))
-	case e.available <= 0 && l.available > 0:
+	case e.available <= 0 && l.balance.Available() > 0:
 		e.finish(e.open(l, stock.EventReplenished))
 	}
-	e.available = l.available
+	e.available = l.balance.Available()
 	binary.LittleEndian.PutUint32(e.data[e.run:], uint32(len(e.data)-e.run))
 }
 
@@ -240,7 +243,7 @@ func (l *Ledger) recordAccepted(c *Place, counter uint64, r *row) {
 // recordFreed creates the event of an order that gave up units.
 func (l *Ledger) recordFreed(t stock.EventType, counter uint64, r *row, qty int64) {
 	if e := l.events(); e != nil {
-		l.recordOrder(t, counter, r, orderChange{qty: qty, restocked: max(0, l.available-e.available)})
+		l.recordOrder(t, counter, r, orderChange{qty: qty, restocked: max(0, l.balance.Available()-e.available)})
 	}
 }
 
@@ -249,7 +252,8 @@ func (l *Ledger) recordRefund(t stock.EventType, f *refundRecord) {
 		return
 	}
 	r := l.order(l.orderOfRefund(f))
-	r.issuer, r.paymentID = f.issuer, l.scratch(f.paymentID)
+	r.issuer = f.issuer
+	r.paymentID = l.scratch(f.paymentID)
 	l.recordOrder(t, f.counter, &r, orderChange{qty: r.qty, reason: f.reason, owner: l.callers[f.caller]})
 }
 
@@ -267,7 +271,7 @@ func (l *Ledger) recordSKU(t stock.EventType, c skuChange) {
 	}
 	var spec []byte
 	if t.Has(stock.FieldSettings) {
-		spec = stock.Encode((*stock.Codec).Spec, new(l.spec.WithTimes(l.createdAt, l.View().DrawsAt)))
+		spec = stock.Encode((*stock.Codec).Spec, new(l.currentSpec().WithTimes(l.createdAt, l.View().DrawsAt)))
 	}
 	b := appendText(appendNumber(e.open(l, t), c.delta), c.reason)
 	e.close(l, appendText(appendText(b, strings.Join(c.changed, ",")), spec))

@@ -48,7 +48,11 @@ func (c *consumer) apply(e *stock.Event) error {
 	}
 	switch e.Type {
 	case stock.EventDeleted:
-		s.DeletedAt, s.Hot, s.Queue, s.ClosesAt, s.LatePaymentMS = e.Time, false, false, 0, 0
+		s.DeletedAt = e.Time
+		s.Hot = false
+		s.Queue = false
+		s.ClosesAt = 0
+		s.LatePaymentMS = 0
 	case stock.EventUpdated:
 		s.Spec = *e.Spec
 	case stock.EventAdjusted:
@@ -60,7 +64,9 @@ func (c *consumer) apply(e *stock.Event) error {
 		if e.Delta == 0 && e.Shortfall == s.Shortfall {
 			return errors.New("the count changed nothing")
 		}
-		s.Stock, s.Available, s.Shortfall = s.Stock+e.Delta, s.Available+e.Delta, e.Shortfall
+		s.Stock += e.Delta
+		s.Available += e.Delta
+		s.Shortfall = e.Shortfall
 	case stock.EventFrozen, stock.EventUnfrozen:
 		s.Frozen = !s.Frozen
 	case stock.EventRefundDue:
@@ -93,7 +99,9 @@ func (c *consumer) apply(e *stock.Event) error {
 
 func coverShortfall(s *stock.SKU) {
 	n := min(s.Available, s.Shortfall)
-	s.Stock, s.Available, s.Shortfall = s.Stock-n, s.Available-n, s.Shortfall-n
+	s.Stock -= n
+	s.Available -= n
+	s.Shortfall -= n
 }
 
 var stateAfter = map[stock.EventType]stock.State{
@@ -137,7 +145,10 @@ func (c *consumer) applyToOrder(s *stock.SKU, e *stock.Event) error {
 	if state, ok := stateAfter[e.Type]; ok {
 		o.State = state
 	}
-	o.PaymentID, o.ExpiresAt, o.UpdatedAt, o.Version = e.PaymentID, e.ExpiresAt, e.Time, e.Index
+	o.PaymentID = e.PaymentID
+	o.ExpiresAt = e.ExpiresAt
+	o.UpdatedAt = e.Time
+	o.Version = e.Index
 	o.Amount = e.Amount
 	take(1)
 	if e.Type == stock.EventReturned && e.Restocked == 0 && e.Shortfall == s.Shortfall {
@@ -171,7 +182,10 @@ func (c *consumer) compare(l *ledger.Ledger) error {
 	want := *l.View()
 	shown := want.Effective()
 	want.DrawAt, want.Waves = shown.DrawAt, shown.Waves
-	want.Version, want.CountedAt, want.Commitment, want.DrawsAt = 0, 0, stock.Hash{}, 0
+	want.Version = 0
+	want.CountedAt = 0
+	want.Commitment = stock.Hash{}
+	want.DrawsAt = 0
 	if got := c.skus[l.Number()]; *got != want || c.due[l.Number()] != 0 {
 		return fmt.Errorf("the events lead to %+v and lack %v, the ledger has %+v", *got, c.due[l.Number()], want)
 	}
@@ -312,9 +326,19 @@ func TestFeedEventsKeepTheirFormat(t *testing.T) {
 	}
 	for i := range want {
 		e := &want[i]
-		e.Epoch, e.Issuer, e.Index, e.Number, e.Seq, e.Time, e.SKU = 2, 2, 7, 1, uint32(i), 100, "hat"
+		e.Epoch = 2
+		e.Issuer = 2
+		e.Index = 7
+		e.Number = 1
+		e.Seq = uint32(i)
+		e.Time = 100
+		e.SKU = "hat"
 		if e.Type.Has(stock.FieldOrder) {
-			e.Order, e.User, e.ClientRef, e.Qty, e.ExpiresAt = id, "ada", "r", 1, 120
+			e.Order = id
+			e.User = "ada"
+			e.ClientRef = "r"
+			e.Qty = 1
+			e.ExpiresAt = 120
 		}
 		if stock.EventTypesOf("order").Has(e.Type) {
 			e.Link = stock.Link{Rows: 1, Revision: 1}

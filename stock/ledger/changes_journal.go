@@ -57,7 +57,9 @@ func (j *Journal) record(index uint64, number uint32, counter uint64) {
 func (j *Journal) full() bool { return j.changes.n >= max(j.max, 2*j.rebuilt) }
 
 func (j *Journal) reset(upTo uint64) {
-	j.changes, j.from, j.rebuilt = changeList{}, upTo, 0
+	j.changes = changeList{}
+	j.from = upTo
+	j.rebuilt = 0
 	j.resets++
 }
 
@@ -86,14 +88,16 @@ func (j *Journal) Changes(s Span, ledgers func(uint32) *Ledger, all func(func(*L
 	j.trim(min(s.Durable, s.Since))
 	out := stock.Changes{UpTo: max(s.Applied, s.Since)}
 	touched := make(map[uint32]*Ledger)
-	last, examined := uint64(0), 0
+	last := uint64(0)
+	examined := 0
 	first := j.changes.search(func(n changeRef) bool { return n.index > s.Since })
 	out.Orders = slices.Grow(out.Orders, j.expectedRows(first, s.Limit))
 	for i := first; i < j.changes.n; i++ {
 		n := j.changes.at(i)
 		work := max(len(out.Orders)+len(out.Refunds)+len(touched), examined/examinedPerRow)
 		if work >= s.Limit && n.index != last {
-			out.UpTo, out.More = n.index-1, true
+			out.UpTo = n.index - 1
+			out.More = true
 			break
 		}
 		last = n.index
@@ -148,7 +152,8 @@ func (l *Ledger) appendChanged(out *stock.Changes, counter, index uint64) {
 // trim drops only durable entries, because a failed flush requests the others again.
 func (j *Journal) trim(durable uint64) {
 	j.changes.shift(j.changes.search(func(n changeRef) bool { return n.index > durable }))
-	j.from, j.rebuilt = max(j.from, durable), min(j.rebuilt, j.changes.n)
+	j.from = max(j.from, durable)
+	j.rebuilt = min(j.rebuilt, j.changes.n)
 }
 
 func (j *Journal) rebuild(since uint64, all func(func(*Ledger))) {
@@ -291,9 +296,11 @@ func (s *changeList) push(n changeRef) {
 	k := len(s.chunks) - 1
 	switch {
 	case k < 0:
-		s.chunks, k = append(s.chunks, nil), 0
+		s.chunks = append(s.chunks, nil)
+		k = 0
 	case len(s.chunks[k]) == changeChunkSize:
-		s.chunks, k = append(s.chunks, make([]changeRef, 0, changeChunkSize)), k+1
+		s.chunks = append(s.chunks, make([]changeRef, 0, changeChunkSize))
+		k++
 	}
 	s.chunks[k] = append(s.chunks[k], n)
 	s.n++
@@ -311,7 +318,8 @@ func (s *changeList) shift(k int) {
 		s.chunks = s.chunks[1:]
 	}
 	if s.n == 0 && len(s.chunks) > 0 {
-		s.chunks[0], s.head = s.chunks[0][:0], 0
+		s.chunks[0] = s.chunks[0][:0]
+		s.head = 0
 	}
 }
 
@@ -345,7 +353,8 @@ func (b *Book) TakeChangeCount() int64 { return b.journal.takeCount() }
 func (l *Ledger) TakeChangeCount() int64 { return l.journal.takeCount() }
 
 func (j *Journal) takeCount() (n int64) {
-	n, j.recorded = j.recorded, 0
+	n = j.recorded
+	j.recorded = 0
 	return n
 }
 
@@ -370,7 +379,8 @@ func (b *Book) TakeTransitions() Transitions { return b.journal.transitions.take
 func (l *Ledger) TakeTransitions() Transitions { return l.journal.transitions.take() }
 
 func (t *Transitions) take() (old Transitions) {
-	old, *t = *t, Transitions{}
+	old = *t
+	*t = Transitions{}
 	return old
 }
 

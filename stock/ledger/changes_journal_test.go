@@ -208,7 +208,10 @@ func TestJournalsMissNothing(t *testing.T) {
 		apply(1, create("hat", 100_000))
 		detached := make(map[uint32]*Ledger)
 		stored := make(map[stock.OrderID]stock.Order)
-		cursor, durable, flushed, ids := uint64(0), uint64(0), b.index, []stock.OrderID(nil)
+		cursor := uint64(0)
+		durable := uint64(0)
+		flushed := b.index
+		ids := []stock.OrderID(nil)
 		flush := func(limit int) {
 			c := b.Changes(Span{Since: cursor, Limit: limit, Durable: durable})
 			for _, l := range detached {

@@ -288,7 +288,8 @@ func define[T any, P interface {
 	*T
 	Request
 }](t Traits, to recipient) Traits {
-	t.Name, t.recipient = reflect.TypeFor[T]().Name(), to
+	t.Name = reflect.TypeFor[T]().Name()
+	t.recipient = to
 	t.New = func() Request { return P(new(T)) }
 	t.clone = func(r Request) Request { return P(new(*r.(P))) }
 	return t

@@ -114,7 +114,7 @@ func orderField(r ledger.Request) (stock.OrderID, bool) {
 
 func checkTarget(t *testing.T, r ledger.Request) {
 	target, traits := r.Target(), ledger.TraitsOf(r)
-	if id, ok := orderField(r); ok != target.IsOrder() || ok && id != target.Order || target.IsLedger() != betweenNodes(r) {
+	if id, ok := orderField(r); ok != target.IsOrder() || (ok && id != target.Order) || target.IsLedger() != betweenNodes(r) {
 		t.Errorf("ownership: Target must return the order in %+v, or nothing checks its owner", r)
 	}
 	if traits.ForShard() != (!target.IsSKU() && !target.IsOrder() && !target.IsLedger()) {
@@ -251,7 +251,9 @@ func (all observations) delayCopies(steps []stocktest.Step) {
 		c := ledger.Clone(s.Command).(ledger.Command)
 		m := c.Head()
 		if m != nil {
-			m.Key, m.Deadline, m.Retry = strconv.Itoa(i), at.Now+timeoutMS, true
+			m.Key = strconv.Itoa(i)
+			m.Deadline = at.Now + timeoutMS
+			m.Retry = true
 		}
 		out := book.Apply(at, c)
 		code := out.Code
@@ -267,7 +269,7 @@ func (all observations) delayCopies(steps []stocktest.Step) {
 				all.of(d.Kind()).appliedTwice++
 			}
 		}
-		missing := code == stock.OrderNotFound || c.Target().IsSKU() && book.Owner(c).Number == 0
+		missing := code == stock.OrderNotFound || (c.Target().IsSKU() && book.Owner(c).Number == 0)
 		// A 503 covers only its own request, so an earlier copy of a cart may still succeed.
 		overloadedCart := code == stock.Overloaded && c.Kind() == ledger.KindBeginPlace
 		if m != nil && !missing && !overloadedCart && !undecided(c, out) {
@@ -281,7 +283,7 @@ func (all observations) delayCopies(steps []stocktest.Step) {
 // not apply to a vote against a commit, because a Resolve undoes a late yes; TestCarts checks that.
 func undecided(c ledger.Command, out stock.Outcome) bool {
 	internal := out.Code == stock.Busy || out.Code == stock.HasPools || out.Code == stock.Outdated
-	return internal || out.Transaction != nil || c.Kind() == ledger.KindPrepare && out.Code != stock.OK
+	return internal || out.Transaction != nil || (c.Kind() == ledger.KindPrepare && out.Code != stock.OK)
 }
 
 func TestEveryCodeHasARow(t *testing.T) {

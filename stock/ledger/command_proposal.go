@@ -95,7 +95,8 @@ func (w *ProposalWriter) Reset(h Header) {
 // proposal is full, ErrMalformed if a field exceeds its limit, or ErrUnknownCommand for a level
 // that this binary does not support.
 func (w *ProposalWriter) Add(cmd Command) error {
-	c, before := &w.enc, w.Len()
+	c := &w.enc
+	before := w.Len()
 	cmd.fields(c)
 	if w.Len() > w.maxBytes {
 		c.Stop(fmt.Errorf("%w: %d bytes, limit %d", stock.ErrTooLarge, w.Len(), w.maxBytes))
@@ -165,7 +166,8 @@ func DecodeProposal(data []byte) (Proposal, error) {
 	if !bytes.Equal(data[payloadAt:commandsAt], canonical) || count > uint32(len(data)-commandsAt) {
 		return Proposal{}, fmt.Errorf("%w: invalid proposal header", stock.ErrMalformed)
 	}
-	p, c := Proposal{Header: h}, stock.NewDecoder(data[commandsAt:])
+	p := Proposal{Header: h}
+	c := stock.NewDecoder(data[commandsAt:])
 	if count > 0 {
 		p.Commands = make([]Command, count)
 	}

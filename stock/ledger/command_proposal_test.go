@@ -18,6 +18,7 @@ import (
 	"pgregory.net/rapid"
 
 	"holdfast/stock"
+	"holdfast/stock/balance"
 	"holdfast/stock/internal/formattest"
 )
 
@@ -289,7 +290,11 @@ var update = flag.Bool("update", false, "rewrite the golden files of the present
 func everyCommand() Proposal {
 	meta := func(key string) Meta { return Meta{Caller: "shop", Key: key, Deadline: 1_700_000_005_000} }
 	id := stock.OrderID{Issuer: 2, Partition: 1023, SKU: 70_000, Counter: 1 << 40}
-	ttl, limit, opens, clears, hot := int64(60_000), int64(-1), stock.Time(1_700_000_000_000), stock.Time(0), true
+	ttl := int64(60_000)
+	limit := int64(-1)
+	opens := stock.Time(1_700_000_000_000)
+	clears := stock.Time(0)
+	hot := true
 	settings := stock.Settings{RetentionMS: 24 * 3600 * 1000, MaxOpenOrders: 10_000_000, ExpiryBatch: 1024, EvictBatch: 16384}
 	retried := meta("k-retried")
 	retried.Retry = true
@@ -309,7 +314,7 @@ func everyCommand() Proposal {
 			}},
 			&Update{Meta: meta("k-empty"), SKU: "sneaker-42"},
 			&Adjust{Meta: meta("k-adjust"), SKU: "sneaker-42", Delta: -1000, Reason: "miscounted"},
-			&Upsert{Meta: meta("k-count"), SKU: "sneaker-42", Count: &Count{OnHand: 80, SoldSeen: 10, At: opens}},
+			&Upsert{Meta: meta("k-count"), SKU: "sneaker-42", Count: &balance.Count{OnHand: 80, SoldSeen: 10, At: opens}},
 			&Upsert{Meta: meta("k-item"), SKU: "sneaker-42", Stock: new(int64(30)), Patch: stock.Patch{Mode: new(stock.ModeOnOrder), Hot: &hot}},
 			&Upsert{Meta: meta("k-raffle"), SKU: "job", Stock: new(int64(1)), Seed: stock.Hash{1, 31: 2}, Patch: stock.Patch{
 				Allocation: new(stock.AllocationScore), WindowMS: new(int32(3000)), PublicSource: new("dice"),

@@ -15,13 +15,13 @@ import (
 type outcomeCache struct {
 	// list is in insertion order. Entries are immutable, so a shallow copy is a snapshot.
 	list   []*remembered
-	hash   statehash.Chain
 	shares *shares // nil while the list is empty
 }
 
-// shares counts the remembered outcomes per caller, for admission. It also has their index, which
-// thus takes no room in an idle ledger.
+// shares counts the remembered outcomes per caller, for admission. It also has their hash and
+// index, which thus take no room in an idle ledger.
 type shares struct {
+	hash  statehash.Chain
 	index map[outcomeKey]*remembered // nil up to fewRemembered
 	// owners is parallel to the list. After a restore, an owner is the caller in the key.
 	owners []string
@@ -51,7 +51,18 @@ type remembered struct {
 }
 
 func (k *outcomeKey) isAdmin() bool {
-	return k.Space == spaceAdmin || k.Space == spaceRetries && kinds[Kind(k.Counter)].Class != Client
+	if k.Space == spaceAdmin {
+		return true
+	}
+	return k.Space == spaceRetries && kinds[Kind(k.Counter)].Class != Client
+}
+
+// hash returns the outcomes' share of the state hash.
+func (m *outcomeCache) hash() statehash.Chain {
+	if m.shares == nil {
+		return 0
+	}
+	return m.shares.hash
 }
 
 // get returns an outcome that has not expired.
@@ -77,7 +88,8 @@ func (m *outcomeCache) rememberFor(caller string, k outcomeKey, until, now stock
 		return
 	}
 	// The strings alias a whole request or log entry.
-	caller, k.Key = strings.Clone(caller), strings.Clone(k.Key)
+	caller = strings.Clone(caller)
+	k.Key = strings.Clone(k.Key)
 	if k.Caller != "" {
 		k.Caller = caller
 	}
@@ -88,9 +100,10 @@ func (m *outcomeCache) add(owner string, r *remembered) {
 	if m.shares == nil {
 		m.shares = new(shares)
 	}
-	m.list, m.shares.owners = append(m.list, r), append(m.shares.owners, owner)
+	m.list = append(m.list, r)
+	m.shares.owners = append(m.shares.owners, owner)
 	m.shares.count(owner, &r.Key, 1)
-	m.hash.Push(r.hash())
+	m.shares.hash.Push(r.hash())
 	switch {
 	case m.shares.index != nil:
 		m.shares.index[r.Key] = r
@@ -133,7 +146,7 @@ func (m *outcomeCache) expire(now stock.Time) {
 	n := 0
 	for n < min(len(m.list), expireOutcomes) && m.list[n].Until <= now {
 		r := m.list[n]
-		m.hash.Shift(r.hash(), len(m.list)-n)
+		m.shares.hash.Shift(r.hash(), len(m.list)-n)
 		m.shares.count(m.shares.owners[n], &r.Key, -1)
 		m.shares.owners[n] = ""
 		if m.shares.index[r.Key] == r {
@@ -143,10 +156,12 @@ func (m *outcomeCache) expire(now stock.Time) {
 		n++
 	}
 	if n == len(m.list) {
-		m.list, m.shares = nil, nil
+		m.list = nil
+		m.shares = nil
 		return
 	}
-	m.list, m.shares.owners = m.list[n:], m.shares.owners[n:]
+	m.list = m.list[n:]
+	m.shares.owners = m.shares.owners[n:]
 }
 
 func (s *shares) count(owner string, k *outcomeKey, n int64) {

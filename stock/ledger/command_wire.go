@@ -94,7 +94,8 @@ func AppendRequest(b []byte, r Request) ([]byte, error) {
 	c := encoders.Get().(*stock.Codec)
 	c.SetBytes(b)
 	r.fields(c)
-	out, err := c.Bytes(), c.Err()
+	out := c.Bytes()
+	err := c.Err()
 	*c = stock.Codec{}
 	encoders.Put(c)
 	if err != nil {

@@ -46,7 +46,10 @@ func (l *Ledger) entering(now stock.Time) bool {
 
 // mayGrant reports whether all entries have their ranks. A SKU without a draw needs none.
 func (a *allocation) mayGrant() bool {
-	return a.Draw == 0 || a.Draw == stock.DrawDrawn && a.Ranked == a.LastEntry
+	if a.Draw == 0 {
+		return true
+	}
+	return a.Draw == stock.DrawDrawn && a.Ranked == a.LastEntry
 }
 
 // addToDraw extends the digest. The first entry starts the window.
@@ -60,7 +63,8 @@ func (l *Ledger) addToDraw(counter uint64, r *row) {
 	b = strconv.AppendInt(append(b, ','), r.qty, 10)
 	b = strconv.AppendInt(append(b, ','), int64(r.entry.score), 10)
 	b = append(append(b, ','), a.wave(r.entry.wave).Name...)
-	a.Digest, a.LastEntry = hashOf(b), counter
+	a.Digest = hashOf(b)
+	a.LastEntry = counter
 }
 
 // dueDrawStep is the part of dueStep for the draw.
@@ -148,7 +152,8 @@ func (l *Ledger) viewDraw() *stock.Draw {
 		d.Digest = a.Digest
 	}
 	if a.Draw == stock.DrawDrawn {
-		d.Seed, d.PublicValue = a.Seed, a.PublicValue
+		d.Seed = a.Seed
+		d.PublicValue = a.PublicValue
 	}
 	return d
 }

@@ -3,7 +3,7 @@
 //	entered -> held | cancelled | lost
 //
 // An order becomes an entry in the entry period of a ranked SKU (draw.go), or if it requests the
-// waitlist and would be refused for stock. Rule R39 decides which entry wins next (ranking.go).
+// waitlist and would be refused for stock. Rule R39 decides which entry wins next (nextEntry).
 // Wins and losses are steps of Expire, so that the work of one apply is bounded (R3).
 
 package ledger
@@ -68,25 +68,6 @@ func codeRowEntry(c *stock.Codec, e *rowEntry) {
 	stock.Uint(c, &e.wave, stock.MaxWaves)
 	c.Bool(&e.entered)
 	c.Check(*e != rowEntry{}, "empty entry")
-}
-
-// validEntry is the part of validRow for the fields of an entry.
-func (l *Ledger) validEntry(r *row) bool {
-	e := r.entry
-	waiting := r.state == stock.StateEntered || r.state == stock.StateLost
-	switch {
-	case !r.isOrder() || r.participant():
-		return e == rowEntry{}
-	case int(e.wave) > len(l.allocation.allWaves()), (e.wave == 0) != (l.spec.Waves == ""):
-		return false
-	case e.score != 0 && l.spec.Allocation != stock.AllocationScore:
-		return false
-	case !e.entered:
-		return e.won == 0 && !waiting
-	case e.won == 0:
-		return (waiting || r.state == stock.StateCancelled) && r.qty <= stock.MaxEntryQty && r.expires == 0 && len(r.cart) == 0
-	}
-	return !waiting && r.created <= e.won && e.won <= r.updated
 }
 
 // entryAsPlaced returns Order.Entry of the first response, or nil.
@@ -174,29 +155,6 @@ func (l *Ledger) storedAllocation() *allocationState {
 	return &l.allocation.allocationState
 }
 
-// validAllocation reports whether the allocation in a snapshot is consistent with the head.
-func (h *ledgerHead) validAllocation() bool {
-	s := h.Allocation
-	if s == nil {
-		return !h.Spec.Allocates()
-	}
-	waves := len(h.Spec.Waves.List())
-	for i, taken := range s.Taken {
-		if taken < 0 || taken > 0 && i >= waves {
-			return false
-		}
-	}
-	switch {
-	case !h.Spec.Allocates(), s.Draw > stock.DrawCalledOff, (s.Draw != 0) != h.Spec.Ranked(), s.Announced>>waves != 0:
-		return false
-	case s.Draw == 0 && s.LastEntry > 0, s.Draw != stock.DrawDrawn && s.PublicValue != "":
-		return false
-	case s.Ranked > 0 && !s.Draw.Decided():
-		return false
-	}
-	return s.Ranked <= s.LastEntry && s.LastEntry <= h.Rows && len(s.PublicValue) <= stock.MaxPublicValueBytes
-}
-
 // countEntry is the part of countRow for an order in StateEntered.
 func (l *Ledger) countEntry(r *row, n int64) {
 	if l.allocation == nil {
@@ -220,70 +178,62 @@ func (l *Ledger) closed(now stock.Time) bool { return l.spec.ClosesAt != 0 && no
 // checkOptions is the part of checkSale for ranks, waves and the waitlist.
 func (l *Ledger) checkOptions(d *demand, now stock.Time) stock.Outcome {
 	o := d.options.orZero()
-	mayEnter := o.Waitlist || l.entering(now)
-	switch {
-	case l.spec.Allocates() && (d.line || o.Line):
+	if l.spec.Allocates() && (d.line || o.Line) {
 		return l.checkLine(d)
-	case o.Score != 0 && l.spec.Allocation != stock.AllocationScore:
-		return invalid("score", "needs a SKU with the allocation score")
-	case o.Wave != "" && l.spec.Waves == "":
-		return invalid("wave", "is not allowed, because the SKU has no waves")
-	case l.spec.Waves != "" && l.allocation.waveNumber(o.Wave) == 0:
+	}
+	features := l.spec.Features()
+	if e := features.Conflict(stock.FeatureScore.If(o.Score != 0) | stock.FeatureWave.If(o.Wave != "")); e != nil {
+		return e.Refusal()
+	}
+	if l.spec.Waves != "" && l.allocation.waveNumber(o.Wave) == 0 {
 		return invalid("wave", "must name one of the SKU's waves, which GET /v1/skus/{sku} lists")
-	case o.Waitlist && waitlistConflict(&l.spec) != "":
-		return invalid("waitlist", waitlistConflict(&l.spec))
-	case now < l.waveOf(d).OpensAt:
-		return refuseWith(stock.NotStarted, stock.Detail{OpensAt: l.waveOf(d).OpensAt})
-	case mayEnter && d.holdTTLMS != 0:
-		return invalid("hold_ttl_ms", "is not allowed on an order that could become an entry; a winner gets the SKU's hold")
-	case mayEnter && d.qty > stock.MaxEntryQty:
+	}
+	if e := features.Conflict(stock.FeatureWaitlist.If(o.Waitlist)); e != nil {
+		return e.Refusal()
+	}
+	if opensAt := l.waveOf(d).OpensAt; now < opensAt {
+		return refuseWith(stock.NotStarted, stock.Detail{OpensAt: opensAt})
+	}
+	if !o.Waitlist && !l.entering(now) {
+		return stock.Outcome{}
+	}
+	features |= stock.FeatureEntry
+	if e := features.Conflict(stock.FeatureOwnHold.If(d.holdTTLMS != 0)); e != nil {
+		return e.Refusal()
+	}
+	if d.qty > stock.MaxEntryQty {
 		return refuseWith(stock.QtyAboveMax, stock.Detail{MaxQty: min(stock.MaxEntryQty, l.spec.MaxQty)})
 	}
 	return stock.Outcome{}
 }
 
-// checkLine refuses a step of a cart on a SKU with ranks or waves, unless it takes no units.
+// checkLine is checkOptions for a step of a cart on a SKU with ranks or waves.
 func (l *Ledger) checkLine(d *demand) stock.Outcome {
-	switch {
-	case d.units == 0:
+	wanted := stock.FeatureLines
+	if d.rise {
+		wanted = stock.FeatureRise
+	}
+	switch e := l.conflict(wanted); {
+	case e == nil || d.units == 0:
 		return stock.Outcome{}
-	case d.rise:
-		return invalid("qty", "cannot rise on a SKU with ranks or waves; place another order")
-	case d.pool:
+	case d.pool && !d.rise:
 		return invalid("pools", "cannot have a SKU with ranks or waves")
+	default:
+		return e.Refusal()
 	}
-	return notInCart()
-}
-
-func notInCart() stock.Outcome {
-	return invalid("lines", "cannot have a SKU with ranks or waves; order that SKU by itself, with sku and qty")
-}
-
-// waitlistConflict returns why the SKU cannot have a waitlist, or "".
-func waitlistConflict(s *stock.Spec) string {
-	switch {
-	case s.Mode != stock.ModeHold:
-		return "needs a SKU in mode hold"
-	case s.Queue:
-		return "is not allowed on a SKU with a queue"
-	case s.Pools != "":
-		return "is not allowed on a SKU with pools"
-	case s.ClosesAt == 0:
-		return "needs a SKU with closes_at, so that every entry ends"
-	}
-	return ""
 }
 
 // checkEntrants returns the refusal of a new spec that would break what entrants rely on, or zero.
 func (l *Ledger) checkEntrants(next *stock.Spec, now stock.Time) stock.Outcome {
-	switch {
-	case !l.spec.Ranked() && l.Entries() == 0:
-	case next.ClosesAt == 0:
-		return invalid("closes_at", "cannot be cleared on a SKU that is ranked or has entries")
-	case next.ClosesAt != l.spec.ClosesAt && l.closed(now):
+	if !l.spec.Ranked() && l.Entries() == 0 {
+		return stock.Outcome{}
+	}
+	moved := next.ClosesAt != 0 && next.ClosesAt != l.spec.ClosesAt
+	if moved && l.closed(now) {
 		return invalid("closes_at", "has passed, and is final on a SKU that is ranked or has entries")
-	case next.Queue:
-		return invalid("queue", "cannot be turned on for a SKU that is ranked or has entries")
+	}
+	if e := next.Features().Conflict(stock.FeatureEntrants); e != nil {
+		return e.Refusal()
 	}
 	return stock.Outcome{}
 }
@@ -291,7 +241,10 @@ func (l *Ledger) checkEntrants(next *stock.Spec, now stock.Time) stock.Outcome {
 // wouldEnter reports whether an order becomes an entry unless a due hold is released first. Only
 // log time ends the entry period, because the next leader's clock may be behind (R9).
 func (l *Ledger) wouldEnter(d *demand) bool {
-	return l.entering(l.now) || d.options != nil && d.options.Waitlist && l.checkUnits(d, 0) != 0
+	if l.entering(l.now) {
+		return true
+	}
+	return d.options != nil && d.options.Waitlist && l.checkUnits(d, 0) != 0
 }
 
 // entryOf returns the fields of a new row.
@@ -339,7 +292,7 @@ func (l *Ledger) entriesGoFirst() bool {
 	if a == nil {
 		return false
 	}
-	_, _, found := a.nextEntry(l.available + l.held)
+	_, _, found := a.nextEntry(l.balance.Takeable() + l.balance.Held())
 	return found || !a.mayGrant()
 }
 
@@ -347,14 +300,14 @@ func (l *Ledger) entriesGoFirst() bool {
 // entries wait behind the next entry, because a hold may still give it the units that it lacks.
 func (l *Ledger) winner(now stock.Time) (c ranking.Class, best ranking.Rank, found bool) {
 	a := l.allocation
-	if l.frozen || l.available == 0 || !a.mayGrant() {
+	if l.frozen || l.balance.Takeable() == 0 || !a.mayGrant() {
 		return c, best, false
 	}
 	if l.closed(now) {
-		return a.nextEntry(l.available)
+		return a.nextEntry(l.balance.Takeable())
 	}
-	c, best, found = a.nextEntry(l.available + l.held)
-	return c, best, found && c.Qty <= l.available
+	c, best, found = a.nextEntry(l.balance.Takeable() + l.balance.Held())
+	return c, best, found && c.Qty <= l.balance.Takeable()
 }
 
 // dueStep returns the next step of the allocation at a time, or nil. It changes nothing.
@@ -415,12 +368,10 @@ func (l *Ledger) grant() {
 	counter := uint64(best.Counter)
 	r := l.find(counter)
 	l.edit(counter, &r)
-	r.state, r.entry.won, r.expires = stock.StateHeld, l.now, l.now.Add(l.spec.HoldTTLMS)
-	l.available -= r.qty
-	l.held += r.qty
-	l.countTaken(r.qty)
-	l.addToWave(&r, r.qty)
-	l.version = l.index
+	r.state = stock.StateHeld
+	r.entry.won = l.now
+	r.expires = l.now.Add(l.spec.HoldTTLMS)
+	l.move(r.holder(), r.qty, stageEntered, stageHeld)
 	l.transitions().Won++
 	l.save(counter, &r)
 	l.due.Push(deadline.Item{At: r.expires, Counter: counter})
@@ -475,13 +426,6 @@ func (a *allocation) fitsWave(number uint8, units int64) bool {
 	return limit == 0 || units <= limit-a.Taken[number-1]
 }
 
-// addToWave counts units that an order has taken. Negative units were released or returned.
-func (l *Ledger) addToWave(r *row, units int64) {
-	if r.entry.wave != 0 {
-		l.allocation.Taken[r.entry.wave-1] += units
-	}
-}
-
 // firstOpening returns the time before which the SKU refuses every order, or 0.
 func (l *Ledger) firstOpening() stock.Time {
 	waves := l.allocation.allWaves()
@@ -502,7 +446,7 @@ func (l *Ledger) firstOpening() stock.Time {
 // could take all available units, no further buyers are needed, and no higher incentive.
 func (l *Ledger) waveToAnnounce(now stock.Time) uint8 {
 	a := l.allocation
-	if l.frozen || now < l.spec.OpensAt || l.closed(now) || l.available <= a.units {
+	if l.frozen || now < l.spec.OpensAt || l.closed(now) || l.balance.Takeable() <= a.units {
 		return 0
 	}
 	for i := range a.waves {

@@ -45,7 +45,9 @@ func BenchmarkEntry(b *testing.B) {
 	for b.Loop() {
 		heldBytes, heldNS := measure(firstCome(orders))
 		entryBytes, entryNS := measure(raffle)
-		extra, ratios, times = append(extra, entryBytes-heldBytes), append(ratios, entryNS/heldNS), append(times, entryNS)
+		extra = append(extra, entryBytes-heldBytes)
+		ratios = append(ratios, entryNS/heldNS)
+		times = append(times, entryNS)
 	}
 	b.ReportMetric(median(extra), "extra-B/entry")
 	b.ReportMetric(median(times), "ns/entry")
@@ -103,7 +105,11 @@ func runJob(b *testing.B, apply func(stock.Time, Command) stock.Outcome, name st
 		waves[i] = stock.Wave{Name: fmt.Sprint("ring-", i), Relative: true, Incentive: int64(100 * i)}
 	}
 	spec := byScore(1)
-	spec.SKU, spec.DrawAt, spec.WindowMS, spec.Waves, spec.DeleteAfterMS = name, 0, 1, stock.WavesOf(waves...), deleteAfterMS
+	spec.SKU = name
+	spec.DrawAt = 0
+	spec.WindowMS = 1
+	spec.Waves = stock.WavesOf(waves...)
+	spec.DeleteAfterMS = deleteAfterMS
 	now = must(&Create{Spec: spec, Seed: stock.Hash{1}}).SKU.CreatedAt
 	var best stock.OrderID
 	for i := range 50 {

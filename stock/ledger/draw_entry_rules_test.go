@@ -295,7 +295,11 @@ func TestAllocationAtAdmission(t *testing.T) {
 	})
 }
 
-func (d *leader) take(b ballot) { d.book, d.l, d.index = b.book, b.Ledger, b.book.index }
+func (d *leader) take(b ballot) {
+	d.book = b.book
+	d.l = b.Ledger
+	d.index = b.book.index
+}
 
 // wantProposed expects that a follower forwards an order, and that the leader proposes it.
 func (d *leader) wantProposed(c *Place) {

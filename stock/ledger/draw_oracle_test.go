@@ -138,7 +138,7 @@ func (a *allocationAudit) compareEarly(who string, early, applied stock.Outcome)
 func (a *allocationAudit) compareSteps(l *ledger.Ledger, now stock.Time) string {
 	want, wanted := a.oracle.NextStep(l.Name(), now)
 	got, ok := l.NextStep()
-	if ok != wanted || ok && max(got, now) != want {
+	if ok != wanted || (ok && max(got, now) != want) {
 		return fmt.Sprintf("next step: want %d (%t), got %d (%t)", want, wanted, got, ok)
 	}
 	if want, got := a.oracle.Announced(l.Name()), a.announced[l.Number()]; !slices.Equal(want, got) {

@@ -25,11 +25,15 @@ func (l *Ledger) UnitsOf(order stock.OrderID) int64 {
 func MakeValid(v any) {
 	switch v := v.(type) {
 	case *stock.Part:
-		v.Qty, v.Returned, v.Discarded = 103, 102, 101
+		v.Qty = 103
+		v.Returned = 102
+		v.Discarded = 101
 	case *stock.Contents:
 		line, pool := v.Parts[0], v.Parts[0]
 		line.Pool, line.Pools = false, []uint8{1}
-		pool.SKU, pool.Pools, pool.Amount = line.SKU+"s", nil, stock.NoAmount
+		pool.SKU = line.SKU + "s"
+		pool.Pools = nil
+		pool.Amount = stock.NoAmount
 		v.Parts = []stock.Part{line, pool}
 	case *stock.DroppedLine:
 		v.Code = stock.SoldOut

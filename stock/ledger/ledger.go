@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"holdfast/stock"
+	"holdfast/stock/balance"
 	"holdfast/stock/internal/deadline"
 	"holdfast/stock/internal/hashindex"
 	"holdfast/stock/internal/paged"
@@ -13,10 +14,10 @@ import (
 // Ledger holds the counters, orders and idempotency keys of one SKU. Its state depends only on the
 // commands addressed to it (R1, R3). One actor owns it; it is not safe for concurrent use.
 type Ledger struct {
-	// Invariant: spec.Stock == available + held + sold, and none of them is negative.
-	spec                  stock.Spec
-	available, held, sold int64
-	counts                counts
+	// spec has the current settings. Its Stock stays that of the creation; see currentSpec.
+	spec stock.Spec
+	// balance has the units. units.go lists the code that uses it.
+	balance balance.Balance
 	// creation is the original spec, for recognizing a repeated Create; nil while it equals spec.
 	creation *stock.Spec
 	settings stock.Settings
@@ -51,12 +52,15 @@ type scopedKey struct {
 	key    string
 }
 
+// newLedger returns a ledger without units.
 func newLedger(spec stock.Spec, number uint32, epoch uint16, issuer stock.Issuer, settings stock.Settings, journal *Journal) *Ledger {
 	// Decoded strings share the memory of their log entry.
-	spec.SKU, spec.PublicSource = strings.Clone(spec.SKU), strings.Clone(spec.PublicSource)
-	spec.Pools, spec.Waves = stock.Pools(strings.Clone(string(spec.Pools))), stock.Waves(strings.Clone(string(spec.Waves)))
+	spec.SKU = strings.Clone(spec.SKU)
+	spec.PublicSource = strings.Clone(spec.PublicSource)
+	spec.Pools = stock.Pools(strings.Clone(string(spec.Pools)))
+	spec.Waves = stock.Waves(strings.Clone(string(spec.Waves)))
 	return &Ledger{
-		spec: spec, available: spec.Stock, settings: settings, tables: noTables,
+		spec: spec, settings: settings, tables: noTables,
 		number: number, epoch: epoch, issuer: issuer, partition: stock.PartitionOf(spec.SKU),
 		journal: journal,
 	}
@@ -95,7 +99,7 @@ type tables struct {
 	hash uint64
 	// activity is nil until Spec.AutoFreeze has counted an order.
 	activity *activity
-	// Invariant: waiting is the number of open, held and entered orders.
+	// waiting is the number of open, held and entered orders. Only countRow changes it.
 	waiting     int64
 	adjustsHash statehash.Chain
 	// maybeSold is the highest counter of an order that may have been sold and is not in memory.
@@ -165,6 +169,18 @@ func (l *Ledger) created() *stock.Spec {
 	return l.creation
 }
 
+// currentSpec returns the spec with the current stock.
+func (l *Ledger) currentSpec() stock.Spec {
+	spec := l.spec
+	spec.Stock = l.balance.Stock()
+	return spec
+}
+
+// conflict returns the exclusion that keeps the SKU from one of the wanted features, or nil.
+func (l *Ledger) conflict(wanted stock.Features) *stock.Exclusion {
+	return l.spec.Features().Conflict(wanted)
+}
+
 // keepCreation must be called before changing the spec.
 func (l *Ledger) keepCreation() {
 	if l.creation == nil {
@@ -188,28 +204,35 @@ func (l *Ledger) Orders() []stock.Order {
 
 // View returns the current state of the SKU.
 func (l *Ledger) View() *stock.SKU {
+	c := l.balance.Counters()
 	s := &stock.SKU{
-		Spec: l.spec, Number: l.number, Available: l.available, Held: l.held, Sold: l.sold,
-		SoldTotal: l.counts.SoldTotal, Shortfall: l.counts.Shortfall, CountedAt: l.counts.CountedAt,
+		Spec: l.currentSpec(), Number: l.number, Available: c.Available, Held: c.Held, Sold: c.Sold,
+		SoldTotal: c.SoldTotal, Shortfall: c.Shortfall, CountedAt: c.CountedAt,
 		Frozen: l.frozen || l.broken, Broken: l.broken, Version: l.version,
 		CreatedAt: l.createdAt, DeletedAt: l.deletedAt(),
 	}
 	if a := l.allocation; a != nil {
-		s.Entries, s.Commitment, s.DrawsAt = a.entries, a.commitment, a.DrawAt
+		s.Entries = a.entries
+		s.Commitment = a.commitment
+		s.DrawsAt = a.DrawAt
 	}
 	return s
 }
 
 // Availability returns the public part of View.
 func (l *Ledger) Availability() stock.Availability {
+	c := l.balance.Counters()
 	v := stock.Availability{
-		SKU: l.spec.SKU, Frozen: l.frozen || l.broken, Available: l.available, Held: l.held, Sold: l.sold,
-		Shortfall: l.counts.Shortfall, OpensAt: l.spec.OpensAt, ClosesAt: l.spec.ClosesAt, Public: l.spec.Public, Index: l.version,
-		AutoFrozen: l.autoFrozen(), NotInCarts: l.spec.Mode != stock.ModeHold || l.spec.Allocates(),
+		SKU: l.spec.SKU, Frozen: l.frozen || l.broken, Available: c.Available, Held: c.Held, Sold: c.Sold,
+		Shortfall: c.Shortfall, OpensAt: l.spec.OpensAt, ClosesAt: l.spec.ClosesAt, Public: l.spec.Public, Index: l.version,
+		AutoFrozen: l.autoFrozen(), NotInCarts: l.conflict(stock.FeatureSeveralSKUs|stock.FeatureLines) != nil,
 	}
 	if a := l.allocation; a != nil {
-		v.Entries, v.Draw, v.DrawAt, v.OpensAt = a.entries, a.Draw, a.DrawAt, l.firstOpening()
-		v.Allocating = l.available > 0 && l.entriesGoFirst()
+		v.Entries = a.entries
+		v.Draw = a.Draw
+		v.DrawAt = a.DrawAt
+		v.OpensAt = l.firstOpening()
+		v.Allocating = l.balance.Takeable() > 0 && l.entriesGoFirst()
 	}
 	return v
 }

@@ -9,6 +9,7 @@ import (
 	"unsafe"
 
 	"holdfast/stock"
+	"holdfast/stock/balance"
 )
 
 // shard returns a book that owns every partition and a function that applies commands to it, one
@@ -128,12 +129,19 @@ func restored(t testing.TB, b *Book) *Book {
 	return r
 }
 
+// damageBalance changes counters as a flipped bit would.
+func (l *Ledger) damageBalance(change func(*balance.Counters)) {
+	c := l.balance.Counters()
+	change(&c)
+	l.balance = balance.Restore(c)
+}
+
 // A broken invariant permanently freezes only that SKU.
 func TestBrokenInvariantFreezes(t *testing.T) {
 	b, apply := shard(t)
 	apply(1, create("shoe", 5))
 	apply(1, create("hat", 5))
-	b.slots[0].ledger.available++
+	b.slots[0].ledger.damageBalance(func(c *balance.Counters) { c.Available++ })
 	apply(2, order("shoe", "u", "k1", 1))
 	if out := apply(3, order("shoe", "u", "k2", 1)); out.Code != stock.Frozen || !b.slots[0].ledger.Broken() {
 		t.Fatalf("a ledger that does not add up answers %v", out.Code)
@@ -182,7 +190,7 @@ func TestBrokenSKURefusesChanges(t *testing.T) {
 	apply(3, &Confirm{Meta: Meta{Key: "c"}, Order: id(2), PaymentID: "p"})
 	apply(3, &Adjust{Meta: Meta{Key: "a"}, SKU: "tea", Delta: 1})
 	l := b.slots[0].ledger
-	l.held--
+	l.damageBalance(func(c *balance.Counters) { c.Held-- })
 	apply(4, &Expire{SKU: "tea"})
 	if !l.Broken() || !l.View().Frozen || !l.Availability().Frozen {
 		t.Fatal("not broken")
@@ -278,7 +286,7 @@ func TestCountersAtTheirBounds(t *testing.T) {
 			t.Errorf("%s: %v, want %v", name, out.Code, c.want)
 		}
 	}
-	if l := b.slots[0].ledger; l.Broken() || l.available != stock.MaxStock {
+	if l := b.slots[0].ledger; l.Broken() || l.balance.Available() != stock.MaxStock {
 		t.Errorf("%+v", l.View())
 	}
 	// Reservations must not overflow either, or they would look like free stock.
@@ -385,7 +393,7 @@ func TestExhaustedCountersRefuseOrders(t *testing.T) {
 	if out := apply(3, &Confirm{Order: kept.ID, PaymentID: "p"}); out.Code != stock.OK {
 		t.Errorf("a confirm: %+v", out)
 	}
-	if out := apply(3, &Return{Meta: Meta{Key: "r"}, Order: kept.ID, Qty: 1}); out.Code != stock.InvalidValue || l.sold != 1 {
+	if out := apply(3, &Return{Meta: Meta{Key: "r"}, Order: kept.ID, Qty: 1}); out.Code != stock.InvalidValue || l.balance.Sold() != 1 {
 		t.Errorf("a return: %+v", out)
 	}
 	if out := apply(3, order("tea", "ann", "k", 1)); !out.Replayed {
@@ -486,7 +494,7 @@ func TestCreationSpecSurvivesChanges(t *testing.T) {
 			change(apply)
 			for _, b := range []*Book{b, restored(t, b)} {
 				l := b.slots[0].ledger
-				if l.spec == c.Spec || *l.created() != c.Spec {
+				if l.currentSpec() == c.Spec || *l.created() != c.Spec {
 					t.Errorf("created as %+v and now %+v", *l.created(), l.spec)
 				}
 			}
@@ -504,6 +512,7 @@ func TestRestoreCopiesCreationSpec(t *testing.T) {
 	b, apply := shard(t)
 	apply(1, create("tea", 9))
 	apply(2, &Adjust{Meta: Meta{Key: "a"}, SKU: "tea", Delta: 3})
+	apply(3, &Update{Meta: Meta{Key: "u"}, SKU: "tea", Patch: stock.Patch{Public: new(true)}})
 	h := b.slots[0].ledger.head()
 	l := newLedger(h.Spec, h.Number, h.Epoch, h.Issuer, h.Settings, nil)
 	if err := l.restore(&h); err != nil {

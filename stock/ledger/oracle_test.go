@@ -86,7 +86,7 @@ func compareWithOracle(steps []stocktest.Step, cuts bool, step int) (diff string
 		for k, b := range books {
 			at := b.Begin(ledger.Header{Clock: s.At.Now}, s.At.Index)
 			got := b.Apply(at, s.Command)
-			if k == 0 && (step == 1 || cuts && i%8 == 0) && b.Hash() != b.Cut().Hash() {
+			if k == 0 && (step == 1 || (cuts && i%8 == 0)) && b.Hash() != b.Cut().Hash() {
 				return fmt.Sprintf("step %d, %v: the hash kept up is not the one from scratch", i, s), accepted, uint64(i)
 			}
 			if !meaningful {

@@ -54,7 +54,9 @@ func TestRefundsAddUp(t *testing.T) {
 		n := newEntryNode(t, nil)
 		o := drawSale(rt, n)
 		n.book.RecordEvents()
-		refunds, inEvents, inOutcomes := map[*Return]stock.Amount{}, map[string]int64{}, int64(0)
+		refunds := map[*Return]stock.Amount{}
+		inEvents := map[string]int64{}
+		inOutcomes := int64(0)
 		for o.State != stock.StateReturned {
 			c := drawReturn(rt, o, len(refunds))
 			out := n.run(c, "ann")

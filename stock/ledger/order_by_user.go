@@ -17,7 +17,8 @@ type orderLink struct{ older, newer uint32 }
 
 // link returns the neighbours of an order in memory.
 func (p *rows) link(counter uint32) orderLink {
-	links, k := p.pages[(counter-1)/paged.PageRows].links, int((counter-1)%paged.PageRows)
+	links := p.pages[(counter-1)/paged.PageRows].links
+	k := int((counter - 1) % paged.PageRows)
 	if k >= len(links) {
 		return orderLink{}
 	}
@@ -26,7 +27,8 @@ func (p *rows) link(counter uint32) orderLink {
 
 // mutLink is link for writing. A cut may share the links, but never reads them.
 func (p *rows) mutLink(counter uint32) *orderLink {
-	pg, k := p.writable(uint64(counter-1)/paged.PageRows), int((counter-1)%paged.PageRows)
+	pg := p.writable(uint64(counter-1) / paged.PageRows)
+	k := int((counter - 1) % paged.PageRows)
 	if k >= len(pg.links) {
 		links := make([]orderLink, min(cap(pg.at), paged.PageRows))
 		copy(links, pg.links)
@@ -108,7 +110,8 @@ func (l *Ledger) switchUnpaid(before *stock.Spec) {
 	if (l.spec.MaxUnpaid == 0) == (before.MaxUnpaid == 0) || l.idle() {
 		return
 	}
-	l.unpaid, l.unpaidAfter = nil, 0
+	l.unpaid = nil
+	l.unpaidAfter = 0
 	if l.spec.MaxUnpaid != 0 {
 		l.unpaidAfter = l.rows.len()
 	}

@@ -69,27 +69,10 @@ func (c *Cancel) preview(l *Ledger) (stock.Outcome, bool) {
 
 // release frees the units of an unpaid order. Call it between edit and save.
 func (l *Ledger) release(r *row, s stock.State, ended stock.Time) {
-	l.free(r, r.qty)
-	r.state, r.ended = s, ended
-	l.waiting--
-	if l.queue.covers(r) {
+	l.move(r.holder(), r.qty, stageOf(r.state), stageFree)
+	r.state = s
+	r.ended = ended
+	if l.queue.covers(r.holder()) {
 		l.queue.countEnd(r)
-	}
-}
-
-// free returns units of a pending order to the stock and to the user's limit. It ends the
-// user's turn in the queue, or the user could order the same units again with a new deadline.
-func (l *Ledger) free(r *row, units int64) {
-	if r.state == stock.StateHeld {
-		l.held -= units
-		l.restock(units)
-		l.addToWave(r, -units)
-	}
-	if r.state != stock.StateOpen {
-		l.version = l.index
-	}
-	l.addUsed(r.user, -units)
-	if l.queue.covers(r) && units > 0 {
-		l.useUpTickets(r.user)
 	}
 }

@@ -50,7 +50,7 @@ func (c *Confirm) apply(l *Ledger) stock.Outcome {
 		return l.refuseConfirm(&p, stock.RefundChanged, r.revisionMismatch())
 	case r.state == stock.StateOpen && l.frozen:
 		return refuse(stock.Frozen)
-	case r.state == stock.StateOpen && r.qty > l.available: // the order stays open (R7)
+	case r.state == stock.StateOpen && r.qty > l.balance.Takeable(): // the order stays open (R7)
 		return l.refuseConfirm(&p, stock.RefundSoldOut, l.explainStock(l.checkStock(r.qty, 0)))
 	}
 	return l.sell(c.Order.Counter, r, c.PaymentID)
@@ -85,7 +85,7 @@ func (c *Confirm) claim(l *Ledger, _ stock.Time) claim {
 	if p.row.state == stock.StateOpen {
 		need.units = p.row.qty
 	}
-	if refused || need.units > l.available || p.row.changedFrom(c.Revision) {
+	if refused || need.units > l.balance.Takeable() || p.row.changedFrom(c.Revision) {
 		need.refunds = l.refundsWith(&p)
 	}
 	return need
@@ -101,27 +101,13 @@ func (l *Ledger) sell(counter uint64, r *row, paymentID string) stock.Outcome {
 func (l *Ledger) markSold(counter uint64, r *row, paymentID string, at stock.Time) {
 	l.countSettled(r, stock.StateConfirmed)
 	l.editOrder(counter, r)
-	switch r.state {
-	case stock.StateHeld:
-		l.held -= r.qty
-		l.waiting--
-	case stock.StateOpen:
-		l.available -= r.qty
-		l.countTaken(r.qty)
-		l.waiting--
-	case stock.StateExpired:
-		l.available -= r.qty
-		l.countTaken(r.qty)
-		l.addUsed(r.user, r.qty)
-		l.addToWave(r, r.qty)
-		r.ended = 0
-	}
 	event := stock.EventPaymentRecorded
 	if !r.sold() {
 		event = stock.EventConfirmed
-		l.addSold(r.qty)
-		l.version = l.index
-		r.state, r.confirmed = stock.StateConfirmed, at
+		l.move(r.holder(), r.qty, stageOf(r.state), stageSold)
+		r.ended = 0 // set if the payment is late
+		r.state = stock.StateConfirmed
+		r.confirmed = at
 		l.transitions().Confirmed++
 	}
 	r.paymentID = l.scratch(paymentID)

@@ -179,13 +179,15 @@ func (l *Ledger) requeueGroup(stale deadline.Item) {
 // nextEvictable finds the settled order whose retention ends first. If that order can be evicted,
 // it returns the index that starts with it, and otherwise nil.
 func (l *Ledger) nextEvictable(now stock.Time, flushed uint64, early bool) *deadline.Queue {
-	if l.spec.ClosesAt != 0 && now < l.spec.ClosesAt || l.keepsKeys(now) {
+	closesLater := l.spec.ClosesAt != 0 && now < l.spec.ClosesAt
+	if closesLater || l.keepsKeys(now) {
 		return nil
 	}
 	if l.spec.Ranked() && !l.Deleted() && now < l.spec.ClosesAt.Add(l.retention()) { // for GetDraw
 		return nil
 	}
-	q, retention := &l.settled, l.retention()
+	q := &l.settled
+	retention := l.retention()
 	next, ok := q.FirstCurrent(l.stillSettled)
 	next.At = next.At.Add(retention)
 	if !early && !l.Deleted() {
@@ -194,7 +196,9 @@ func (l *Ledger) nextEvictable(now stock.Time, flushed uint64, early bool) *dead
 	if sale, found := l.oldestSale(now, retention); found {
 		sale.At = sale.At.Add(retention)
 		if !ok || sale.Before(next) {
-			q, next, ok = &l.sales, sale, true
+			q = &l.sales
+			next = sale
+			ok = true
 		}
 	}
 	if !ok || next.At > now {
@@ -310,7 +314,7 @@ func (b *Book) Evictable(now stock.Time, flushed uint64, early bool, start uint3
 			return span, s.number - 1
 		}
 		l := s.ledger
-		if l == nil || !l.Evictable(now, flushed, early) && !b.hasStaleOutcome(l, now) {
+		if l == nil || (!l.Evictable(now, flushed, early) && !b.hasStaleOutcome(l, now)) {
 			continue
 		}
 		if span == nil {

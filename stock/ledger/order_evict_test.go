@@ -55,7 +55,9 @@ func TestSalesAreEvictedOldestFirst(t *testing.T) {
 		const orders = 3*saleGroup + 1
 		b, apply := shard(t)
 		settings := stock.DefaultSettings()
-		settings.RetentionMS, settings.SoldRetentionMS, settings.EvictBatch = 1, 1, 1
+		settings.RetentionMS = 1
+		settings.SoldRetentionMS = 1
+		settings.EvictBatch = 1
 		apply(1, &SetSettings{Meta: Meta{Key: "s"}, Settings: settings})
 		c := create("shoe", 10*orders)
 		c.Spec.MaxQty = 10

@@ -166,11 +166,15 @@ func (b *Book) reschedule(s *slot) {
 // orders, so that NextDue drops the stale ones.
 func (s *slot) scheduled() bool {
 	l := s.ledger
-	if l.allocation != nil || l.spec.DeleteAfterMS != 0 || l.Shadow() && s.dueAt == 0 {
+	unscheduledShadow := l.Shadow() && s.dueAt == 0
+	if l.allocation != nil || l.spec.DeleteAfterMS != 0 || unscheduledShadow {
 		return false
 	}
 	e, ok := l.due.First()
-	return !ok || s.dueAt != 0 && s.dueAt <= e.At && int64(l.due.Len()) <= l.waiting
+	if !ok {
+		return true
+	}
+	return s.dueAt != 0 && s.dueAt <= e.At && int64(l.due.Len()) <= l.waiting
 }
 
 // NextDue returns the earliest NextWake of the attached ledgers.
@@ -226,7 +230,8 @@ type expiringSecond struct{ second, units int64 }
 
 // add counts units whose hold ends at the given time. Negative units undo an earlier call.
 func (e *expiringUnits) add(at stock.Time, units int64) {
-	s, second := *e, int64(at)/1000
+	s := *e
+	second := int64(at) / 1000
 	i := len(s) - 1 // A new hold usually ends last.
 	found := i >= 0 && s[i].second == second
 	if !found {

@@ -92,7 +92,8 @@ func (q *ListOrders) maxPageBytes() int { return maxOrderPageBytes(q.Limit) }
 func (q *ListOrders) answer(_ *Admission, l *Ledger, _ stock.Time, _ *Flight) (Action, stock.Outcome) {
 	page := &stock.Page{SKU: l.spec.SKU, Number: l.number}
 	user, known := l.userAt(q.User)
-	if !known || q.Number != 0 && q.Number != l.number {
+	otherLedger := q.Number != 0 && q.Number != l.number
+	if !known || otherLedger {
 		return Reply, stock.Outcome{Code: stock.OK, Page: page}
 	}
 	counter, examined := l.seekOrder(user, cmp.Or(q.From, math.MaxUint64))
@@ -176,9 +177,11 @@ func (s RefundSKUs) Answer(q *FindRefunds) stock.Outcome {
 		s = s[:firstShadow]
 	}
 	first, _ := s.search(q.From)
-	rest, page := s[first:], &stock.Page{}
+	rest := s[first:]
+	page := &stock.Page{}
 	if len(rest) > stock.MaxRefundSKUs {
-		rest, page.Next = rest[:stock.MaxRefundSKUs], uint64(rest[stock.MaxRefundSKUs].Number)
+		page.Next = uint64(rest[stock.MaxRefundSKUs].Number)
+		rest = rest[:stock.MaxRefundSKUs]
 	}
 	page.SKUs = append(page.SKUs, rest...)
 	return stock.Outcome{Code: stock.OK, Page: page}

@@ -28,17 +28,17 @@ func compareListings(o *stocktest.Oracle, b *ledger.Book) (diff string) {
 		for r := range readers {
 			for user := range users {
 				want := slices.DeleteFunc(slices.Clone(orders), func(o stock.Order) bool {
-					return o.ID.SKU != l.Number() || o.User != user || !r.Admin && o.Caller != r.Caller
+					return o.ID.SKU != l.Number() || o.User != user || (!r.Admin && o.Caller != r.Caller)
 				})
 				if d := stocktest.CompareOrders(want, listOrders(l, r, user)); d != "" {
 					diff = fmt.Sprintf("orders of %s in %s for %+v: %s", user, l.Name(), r, d)
 				}
 			}
 			want := slices.DeleteFunc(slices.Clone(refunds), func(f stock.Refund) bool {
-				return f.Order.SKU != l.Number() || f.RefundedAt != 0 || !r.Admin && f.Owner != r.Caller
+				return f.Order.SKU != l.Number() || f.RefundedAt != 0 || (!r.Admin && f.Owner != r.Caller)
 			})
 			got, listed := listRefunds(l, r), l.RefundSKU().Records > 0
-			if !slices.Equal(want, got) || r.Admin && listed != (len(want) > 0) {
+			if !slices.Equal(want, got) || (r.Admin && listed != (len(want) > 0)) {
 				diff = fmt.Sprintf("refunds of %s for %+v: want %+v, got %+v, listed %v", l.Name(), r, want, got, listed)
 			}
 		}

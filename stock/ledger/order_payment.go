@@ -95,7 +95,11 @@ func (c *Pay) claim(l *Ledger, clock stock.Time) claim {
 	case l.paymentTakesStock(r, clock):
 		need.units = r.qty
 	}
-	if need.units == 0 || need.units > l.spareUnits() || l.allocation != nil && l.lateRefundReason(r, inFlight{}) != 0 {
+	buys := need.units != 0 && need.units <= l.spareUnits()
+	if buys && l.allocation != nil {
+		buys = l.lateRefundReason(r, inFlight{}) == 0
+	}
+	if !buys {
 		need.refunds = l.refundsWith(&p)
 	}
 	return need
@@ -147,7 +151,10 @@ func (l *Ledger) forgetSales() {
 // that has had several SKUs has no late payments, because its participants have released them.
 func (l *Ledger) paymentTakesStock(r *row, now stock.Time) bool {
 	late := r.state == stock.StateExpired && now < r.expires.Add(min(l.spec.LatePaymentMS, l.settings.RetentionMS))
-	return r.state == stock.StateOpen || late && r.link().Cart == stock.OrderID{}
+	if r.state == stock.StateOpen {
+		return true
+	}
+	return late && r.link().Cart == stock.OrderID{}
 }
 
 // refundReason returns 0 if a new payment buys the order.
@@ -161,7 +168,7 @@ func (l *Ledger) refundReason(r *row) stock.RefundReason {
 		return stock.RefundCancelled
 	case r.state == stock.StateEntered, r.state == stock.StateLost:
 		return stock.RefundNotWon
-	case r.state == stock.StateOpen && l.available < r.qty:
+	case r.state == stock.StateOpen && l.balance.Takeable() < r.qty:
 		return stock.RefundSoldOut
 	case r.pending(), r.state == stock.StateConfirmed:
 		return 0

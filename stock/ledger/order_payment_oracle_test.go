@@ -132,7 +132,7 @@ func (a *paymentAudit) checkResult(command ledger.Command, out stock.Outcome) st
 	case *ledger.MarkRefunded:
 		key = paymentKey{c.Order, c.PaymentID}
 	}
-	if _, confirm := command.(*ledger.Confirm); confirm && refusesForGood(out.Code) || out.Code == stock.TooManyRefunds {
+	if _, confirm := command.(*ledger.Confirm); (confirm && refusesForGood(out.Code)) || out.Code == stock.TooManyRefunds {
 		if a.bought[key] {
 			return "the payment bought its order, and was then refused"
 		}

@@ -24,7 +24,9 @@ func newShop(t testing.TB, mode stock.Mode, units int64) *shop {
 	s := &shop{t: t, book: b, apply: apply}
 	settings, c := stock.DefaultSettings(), create("tea", units)
 	settings.RetentionMS, settings.SoldRetentionMS = 2000, 10_000
-	c.Spec.Mode, c.Spec.MaxHoldMS, c.Spec.LatePaymentMS = mode, 3000, 500
+	c.Spec.Mode = mode
+	c.Spec.MaxHoldMS = 3000
+	c.Spec.LatePaymentMS = 500
 	for _, c := range []Command{&SetSettings{Settings: settings}, c} {
 		s.want(0, c, stock.OK)
 	}
@@ -53,7 +55,7 @@ func (s *shop) place(now stock.Time, user string, qty int64) stock.OrderID {
 func (s *shop) pay(now stock.Time, id stock.OrderID, payment string, want stock.RefundReason) stock.Outcome {
 	s.t.Helper()
 	out := s.want(now, &Pay{Meta: Meta{Caller: "shop"}, Order: id, PaymentID: payment}, stock.OK)
-	if f := out.Refund; f == nil && want != 0 || f != nil && f.Reason != want {
+	if f := out.Refund; (f == nil && want != 0) || (f != nil && f.Reason != want) {
 		s.t.Fatalf("payment %s at %d: refund %+v, want %v", payment, now, f, want)
 	}
 	return out
@@ -68,11 +70,13 @@ func TestChangeHeldOrder(t *testing.T) {
 	place := order("tea", "ann", "k", 5)
 	first := *s.want(100, place, stock.OK).Order
 	id := first.ID
-	delayed, lower, tooLong := &Amend{Order: id, ExpiresAt: 1500}, changeQty(id, "tea", 1, 2), changeQty(id, "tea", 2, 1)
+	delayed := &Amend{Order: id, ExpiresAt: 1500}
+	lower := changeQty(id, "tea", 1, 2)
+	tooLong := changeQty(id, "tea", 2, 1)
 	lower.ExpiresAt, tooLong.ExpiresAt = 3100, 3101
 	s.want(200, delayed, stock.OK)
 	last := *s.want(300, lower, stock.OK).Order
-	if last.Qty != 2 || last.ExpiresAt != 3100 || s.available != 7 || s.held != 2 || s.used("ann") != 2 {
+	if last.Qty != 2 || last.ExpiresAt != 3100 || s.balance.Available() != 7 || s.balance.Held() != 2 || s.used("ann") != 2 {
 		t.Fatalf("%+v of %+v", last, s.View())
 	}
 	if got := s.Expiring(300); got != [ExpiringSeconds]int64{3: 2} {
@@ -82,7 +86,7 @@ func TestChangeHeldOrder(t *testing.T) {
 	s.want(400, tooLong, stock.HoldAboveMax)
 	s.want(400, &Place{Meta: Meta{Key: "long"}, SKU: "tea", User: "bob", Qty: 1, HoldTTLMS: 3001}, stock.HoldAboveMax)
 	s.want(400, &Update{SKU: "tea", Patch: stock.Patch{MaxHoldMS: new(int64(0))}}, stock.OK)
-	if got := *s.want(500, delayed, stock.OK).Order; !reflect.DeepEqual(got, last) || s.available != 7 {
+	if got := *s.want(500, delayed, stock.OK).Order; !reflect.DeepEqual(got, last) || s.balance.Available() != 7 {
 		t.Errorf("a delayed duplicate made the order %+v", got)
 	}
 	first.Cart = &stock.Cart{Link: first.Link(), Contents: stock.Contents{Parts: first.Parts()}}
@@ -90,11 +94,11 @@ func TestChangeHeldOrder(t *testing.T) {
 		t.Errorf("a retried placement returned %+v, want %+v", got, first)
 	}
 	s.want(3099, &Expire{SKU: "tea"}, stock.OK)
-	if at, _ := s.book.NextDue(); at != 3100 || s.held != 2 {
-		t.Fatalf("due at %d with %d units held", at, s.held)
+	if at, _ := s.book.NextDue(); at != 3100 || s.balance.Held() != 2 {
+		t.Fatalf("due at %d with %d units held", at, s.balance.Held())
 	}
 	s.want(3100, changeQty(id, "tea", 2, 1), stock.InvalidState)
-	if s.available != 9 || s.used("ann") != 0 {
+	if s.balance.Available() != 9 || s.used("ann") != 0 {
 		t.Errorf("after the expiry: %+v", s.View())
 	}
 }
@@ -109,7 +113,7 @@ func TestLatePaymentIsDecidedOnce(t *testing.T) {
 	s.want(1300, &Pay{Order: ann, PaymentID: "b"}, stock.Frozen)
 	s.pay(1300, bob, "c", stock.RefundCancelled)
 	s.want(1400, &Freeze{SKU: "tea"}, stock.OK)
-	if o := s.pay(1499, ann, "b", 0).Order; !o.PaidLate() || o.ExpiredAt != 0 || s.sold != 1 || s.used("ann") != 1 {
+	if o := s.pay(1499, ann, "b", 0).Order; !o.PaidLate() || o.ExpiredAt != 0 || s.balance.Sold() != 1 || s.used("ann") != 1 {
 		t.Errorf("%+v of %+v", o, s.View())
 	}
 	s.pay(1499, ann, "a", stock.RefundSoldOut)
@@ -119,7 +123,9 @@ func TestLatePaymentIsDecidedOnce(t *testing.T) {
 // An order that may have been sold must never get a refund for being absent.
 func TestPaymentForEvictedOrder(t *testing.T) {
 	s := newShop(t, stock.ModeHold, 9)
-	below, sold, above := s.place(0, "ann", 1), s.place(0, "bob", 1), s.place(0, "eve", 1)
+	below := s.place(0, "ann", 1)
+	sold := s.place(0, "bob", 1)
+	above := s.place(0, "eve", 1)
 	s.pay(1, sold, "p", 0)
 	s.want(1000, &Expire{SKU: "tea"}, stock.OK)
 	s.flush(3000)

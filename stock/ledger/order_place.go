@@ -172,13 +172,18 @@ func (c *Place) differs(first *stock.Order) []string {
 
 // optionsDiffer does not compare Waitlist, which an order does not store.
 func (c *Place) optionsDiffer(first *stock.Entry) []string {
-	o, e := c.Options.orZero(), cmp.Or(first, &stock.Entry{})
+	o := c.Options.orZero()
+	e := cmp.Or(first, &stock.Entry{})
 	return differing(comparison{"score", o.Score == e.Score}, comparison{"wave", o.Wave == e.Wave})
 }
 
 // copyTo sets the fields of o that the client chooses.
 func (c *Place) copyTo(o *stock.Order) {
-	o.User, o.Key, o.Qty, o.Amount, o.ClientRef = c.User, c.Key, c.Qty, c.Amount, c.ClientRef
+	o.User = c.User
+	o.Key = c.Key
+	o.Qty = c.Qty
+	o.Amount = c.Amount
+	o.ClientRef = c.ClientRef
 }
 
 // checkSale checks the rules that depend on neither stock nor the user's other orders.
@@ -206,8 +211,8 @@ func (l *Ledger) checkSale(d *demand, now stock.Time) stock.Outcome {
 	case d.holdTTLMS == 0:
 	case d.holdTTLMS < 0:
 		return invalid("hold_ttl_ms", "must be at least 1")
-	case l.spec.Mode == stock.ModeOnOrder:
-		return invalid("hold_ttl_ms", "is not allowed in mode on_order")
+	case l.conflict(stock.FeatureOwnHold) != nil:
+		return l.conflict(stock.FeatureOwnHold).Refusal()
 	case d.holdTTLMS > l.spec.MaxHold():
 		return refuseWith(stock.HoldAboveMax, stock.Detail{Limit: l.spec.MaxHold()})
 	}
@@ -269,19 +274,6 @@ func (l *Ledger) checkUnits(d *demand, inFlight int64) stock.Code {
 	return 0
 }
 
-// checkStock returns 0 if qty units are available besides those in flight.
-func (l *Ledger) checkStock(qty, inFlight int64) stock.Code {
-	switch {
-	case l.available-inFlight >= qty:
-		return 0
-	case l.available > 0:
-		return stock.InsufficientStock
-	case l.held > 0:
-		return stock.SoldOutPending
-	}
-	return stock.SoldOut
-}
-
 // checkDemand runs all checks of a demand whose user has been looked up.
 func (l *Ledger) checkDemand(d *demand) stock.Outcome {
 	if out := l.checkSale(d, l.now); out.Code != 0 {
@@ -323,7 +315,8 @@ func (l *Ledger) explain(code stock.Code, d *demand) stock.Outcome {
 	case stock.LimitExceeded:
 		detail := &stock.Detail{Limit: l.spec.LimitPerUser}
 		if d.known {
-			detail.Used, detail.Order = l.usedBy(d.user, true), l.newestUnpaid(d.user, d.caller)
+			detail.Used = l.usedBy(d.user, true)
+			detail.Order = l.newestUnpaid(d.user, d.caller)
 		}
 		return stock.Outcome{Code: code, Detail: detail}
 	case stock.TooManyUnpaid:
@@ -332,18 +325,6 @@ func (l *Ledger) explain(code stock.Code, d *demand) stock.Outcome {
 		})
 	}
 	return l.explainStock(code)
-}
-
-// explainStock adds the details to a result of checkStock.
-func (l *Ledger) explainStock(code stock.Code) stock.Outcome {
-	switch code {
-	case stock.InsufficientStock:
-		return refuseWith(code, stock.Detail{Available: l.available})
-	case stock.SoldOutPending:
-		at, _ := l.NextDue()
-		return refuseWith(code, stock.Detail{Held: l.held, NextReleaseAt: at})
-	}
-	return refuse(code)
 }
 
 func tooManyOpen() stock.Outcome {
@@ -361,31 +342,15 @@ func (l *Ledger) accept(c *Place, d *demand) stock.Outcome {
 	}
 	if d.entry {
 		r.state = stock.StateEntered
-	} else {
-		l.addToWave(&r, c.Qty)
 	}
-	switch r.state {
-	case stock.StateEntered:
-		l.waiting++
-	case stock.StateHeld:
-		l.available -= c.Qty
-		l.countTaken(c.Qty)
-		l.held += c.Qty
-	case stock.StateConfirmed:
-		l.available -= c.Qty
-		l.countTaken(c.Qty)
-		l.addSold(c.Qty)
+	l.move(r.holder(), c.Qty, stageFree, stageOf(r.state))
+	if r.state == stock.StateConfirmed {
 		r.confirmed = l.now
-	}
-	if r.state != stock.StateOpen {
-		l.version = l.index
 	}
 	if r.pending() {
 		r.expires = l.now.Add(cmp.Or(c.HoldTTLMS, l.spec.HoldTTLMS))
-		l.waiting++
 	}
 	l.queue.countOrder(c.Qty)
-	l.addUsed(r.user, c.Qty)
 	l.transitions().Accepted++
 	counter := l.add(&r)
 	l.linkOrder(r.user, uint32(counter))

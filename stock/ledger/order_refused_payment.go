@@ -107,7 +107,8 @@ type payment struct {
 func (l *Ledger) findPayment(caller string, order stock.OrderID, id string) payment {
 	p := payment{id: id, order: order, row: l.order(order), owner: caller}
 	if owner, known := l.ownerOf(order, &p.row); known {
-		p.owner, p.ownsOrder = l.callers[owner], true
+		p.owner = l.callers[owner]
+		p.ownsOrder = true
 	}
 	owned := 0
 	for _, i := range l.refundsFor(order) {

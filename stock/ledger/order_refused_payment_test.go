@@ -46,7 +46,7 @@ func (w *paymentWalk) step(name string) (broken string) {
 		w.bought, w.refused = w.bought || out.Code == stock.OK, w.refused || out.Code != stock.OK
 	case "payments":
 		out := w.send(&Pay{m, w.id, "p", 0})
-		if out.Code != stock.OK || out.Refund != nil && !slices.Contains(w.Refunds(), *out.Refund) {
+		if out.Code != stock.OK || (out.Refund != nil && !slices.Contains(w.Refunds(), *out.Refund)) {
 			return "the payment has no recorded result"
 		}
 		if w.paidBack && (out.Refund == nil || out.Refund.RefundedAt == 0) {
@@ -55,12 +55,12 @@ func (w *paymentWalk) step(name string) (broken string) {
 		w.bought, w.refused = w.bought || out.Refund == nil, w.refused || out.Refund != nil
 	case "refunds":
 		out := w.send(&MarkRefunded{m, w.id, "p"})
-		if w.bought && out.Code != stock.PaymentBoughtOrder || !w.bought && out.Code != stock.OK {
+		if (w.bought && out.Code != stock.PaymentBoughtOrder) || (!w.bought && out.Code != stock.OK) {
 			return "the refund got " + out.Code.String()
 		}
 		w.paidBack, w.refused = !w.bought, w.refused || !w.bought
 	}
-	if r := w.order(w.id); w.bought && w.refused || w.bought != (string(r.paymentID) == "p") {
+	if r := w.order(w.id); (w.bought && w.refused) || w.bought != (string(r.paymentID) == "p") {
 		return "the payment has two results"
 	}
 	return ""

@@ -37,7 +37,8 @@ func (c *Return) fields(codec *stock.Codec) {
 }
 
 func (c *Return) apply(l *Ledger) stock.Outcome {
-	counter, r := c.Order.Counter, l.order(c.Order)
+	counter := c.Order.Counter
+	r := l.order(c.Order)
 	if r.state == 0 {
 		return refuse(stock.OrderNotFound)
 	}
@@ -64,7 +65,8 @@ func (c *Return) apply(l *Ledger) stock.Outcome {
 func (c *Return) selects(p *stock.Part) bool { return !p.Pool && (c.SKU == "" || c.SKU == p.SKU) }
 
 func (c *Return) check(l *Ledger, r *row, parts []stock.Part) stock.Outcome {
-	lines, returnable := 0, int64(0)
+	lines := 0
+	returnable := int64(0)
 	for _, p := range parts {
 		if c.selects(&p) {
 			lines++
@@ -118,22 +120,14 @@ func (c *Return) addTo(parts []stock.Part) (refund stock.Amount) {
 // takeBack returns units of a sold row and saves it; edit must precede. The discarded units leave
 // the stock. A coordinator has no units in the return of another line.
 func (l *Ledger) takeBack(counter uint64, r *row, units, discarded int64, whole bool) {
-	l.sold -= units
-	l.addToWave(r, -units)
-	l.version = l.index
-	l.restock(units - discarded)
-	if discarded > 0 {
-		l.addStock(-discarded)
-	}
+	l.move(r.holder(), units-discarded, stageSold, stageFree)
+	l.move(r.holder(), discarded, stageSold, stageDiscarded)
 	r.returned += units
 	if whole {
-		r.state, r.ended = stock.StateReturned, l.now
+		r.state = stock.StateReturned
+		r.ended = l.now
 	}
-	l.addUsed(r.user, -units)
-	if l.queue.covers(r) && units > 0 {
-		l.useUpTickets(r.user)
-	}
-	if l.queue.covers(r) {
+	if l.queue.covers(r.holder()) {
 		l.queue.countEnd(r)
 	}
 	l.save(counter, r)
@@ -164,7 +158,10 @@ func (c *Return) preview(l *Ledger) (stock.Outcome, bool) {
 	}
 	r := l.find(rt.counter)
 	o := l.view(rt.counter, &r)
-	o.State, o.ReturnedQty, o.UpdatedAt, o.Version = rt.state, rt.total, rt.at, rt.version
+	o.State = rt.state
+	o.ReturnedQty = rt.total
+	o.UpdatedAt = rt.at
+	o.Version = rt.version
 	o.ReturnedAt = 0
 	if rt.state == stock.StateReturned {
 		o.ReturnedAt = rt.at
@@ -227,7 +224,8 @@ func (l *Ledger) addReturn(c *Return, r *row, parts []stock.Part) {
 
 func (l *Ledger) indexReturn(i uint64, rt *returnRecord) {
 	if l.returnKeys == nil {
-		l.returnKeys, l.lastReturn = make(map[scopedKey]uint64), make(map[uint64]uint64)
+		l.returnKeys = make(map[scopedKey]uint64)
+		l.lastReturn = make(map[uint64]uint64)
 	}
 	l.uses[rt.caller].records++
 	l.returnKeys[scopedKey{rt.caller, rt.key}] = i

@@ -1,7 +1,7 @@
 // This file holds the replicated state of a SKU's waiting room, because the log decides who may
-// order (R29). queue_serving.go decides how far the serving position moves, queue_leader.go supplies its
-// inputs, and queue_sync.go tells the nodes. Apply uses integers only, because floating-point
-// results differ between architectures.
+// order (R29). queue_serving.go decides how far the serving position moves, queue_leader.go
+// supplies its inputs, and queue_sync.go tells the nodes. Apply uses integers only, because
+// floating-point results differ between architectures.
 
 package ledger
 
@@ -73,7 +73,8 @@ func (c *AdvanceQueue) apply(l *Ledger) stock.Outcome {
 	step := *c
 	if l.now < l.spec.OpensAt {
 		// The opening was postponed while the step was in flight.
-		step.Close, step.Serving = false, stock.QueuePosition{}
+		step.Close = false
+		step.Serving = stock.QueuePosition{}
 	}
 	if r := l.queue; r != nil && r.Queue.ID == c.Queue {
 		before := r.Activated
@@ -95,7 +96,9 @@ func (r queueRecord) advanced(c *AdvanceQueue, now stock.Time) queueRecord {
 			r.FirstJoin = now
 		}
 		if c.Close && q.CanClose() {
-			q.Open, q.Sizes, r.FirstJoin = q.Open+1, append(q.Sizes, 0), 0
+			q.Open++
+			q.Sizes = append(q.Sizes, 0)
+			r.FirstJoin = 0
 		}
 	}
 	if q.Serving.Before(c.Serving) && !q.End().Before(c.Serving) {
@@ -105,7 +108,7 @@ func (r queueRecord) advanced(c *AdvanceQueue, now stock.Time) queueRecord {
 	q.Sizes = q.Sizes[min(q.Serving.Cohort, q.Open)-q.FirstCohort():]
 	if users > 0 {
 		recent := r.Recent
-		for len(recent) >= maxActivations || len(recent) > 0 && now >= recent[0].At.Add(arrivalWindowMS) {
+		for len(recent) >= maxActivations || (len(recent) > 0 && now >= recent[0].At.Add(arrivalWindowMS)) {
 			recent = recent[1:]
 		}
 		r.Recent = append(slices.Clip(recent), activation{now, users})
@@ -150,7 +153,7 @@ func cohortKey(queue uint64, cohort uint32) uint64 { return queue + uint64(cohor
 
 // covers reports whether the order was placed with a ticket of this queue. The end of any other
 // order, such as a return from an earlier sale, must not cost its user a place. r may be nil.
-func (r *queueRecord) covers(order *row) bool { return r != nil && order.firstVersion > r.Queue.ID }
+func (r *queueRecord) covers(order holder) bool { return r != nil && order.placedAt > r.Queue.ID }
 
 // useUpTickets sends a user who has given units back to the end of the queue. Only tickets of the
 // open cohort and of later ones stay valid, so tickets collected in advance are used up too.
@@ -168,9 +171,9 @@ func (l *Ledger) ticketUsed(d *demand) bool {
 // spareUnits returns the available units less one for each user who waits. It may be negative.
 func (l *Ledger) spareUnits() int64 {
 	if l.queue == nil {
-		return l.available
+		return l.balance.Takeable()
 	}
-	return l.available - l.queue.Queue.Ahead(l.queue.Queue.End())
+	return l.balance.Takeable() - l.queue.Queue.Ahead(l.queue.Queue.End())
 }
 
 // countOrder ignores a nil record.
@@ -202,14 +205,4 @@ func hashQueue(d *statehash.Digest, r *queueRecord) {
 	for _, a := range r.Recent {
 		d.Ints(int64(a.At), a.Users)
 	}
-}
-
-// validQueue reports whether the queue of a restored ledger matches its spec.
-func (h *ledgerHead) validQueue() bool {
-	r := h.Queue
-	if r == nil || !h.Spec.Queue {
-		return r == nil && !h.Spec.Queue
-	}
-	return r.Queue.Valid() && r.Queue.ID <= h.Index && len(r.Recent) <= maxActivations &&
-		min(r.Activated, r.Orders, r.Units, r.Released) >= 0 && max(r.Activated, r.Units) <= stock.MaxStock
 }

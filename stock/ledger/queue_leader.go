@@ -108,7 +108,8 @@ func (a *Admission) leadQueue(l *Ledger, clock stock.Time) *queueLeader {
 func (s *queueLeader) takeOver(l *Ledger, now stock.Time) {
 	q := &l.queue.Queue
 	if q.Begun() && q.Serving != q.End() && now >= l.spec.OpensAt.Add(arrivalWindowMS) {
-		s.paced, s.reservedUntil = true, now.Add(headStartMS)
+		s.paced = true
+		s.reservedUntil = now.Add(headStartMS)
 	}
 }
 
@@ -120,7 +121,8 @@ func (s *queueLeader) closeCohort(q *stock.Queue) {
 			s.counted[user] = s.cohort
 		}
 	}
-	s.cohort, s.sketch = q.Open, nil
+	s.cohort = q.Open
+	s.sketch = nil
 }
 
 // newUsers estimates the users of the open cohort who do not wait in an earlier one. The sketch is
@@ -141,7 +143,8 @@ func (s *queueLeader) newUsers(q *stock.Queue) int64 {
 // ServeQueue evaluates the serving rule and returns the step to propose, or nil. The leader calls
 // it at NextServe, with no earlier step in flight. l must have a queue.
 func (a *Admission) ServeQueue(l *Ledger, clock stock.Time) *AdvanceQueue {
-	s, applied := a.leadQueue(l, clock), &l.queue.Queue
+	s := a.leadQueue(l, clock)
+	applied := &l.queue.Queue
 	s.prune(applied, clock)
 	s.sample(l, clock)
 	c := &AdvanceQueue{SKU: l.spec.SKU, Queue: applied.ID, Cohort: applied.Open, Size: s.newUsers(applied)}
@@ -156,7 +159,8 @@ func (a *Admission) ServeQueue(l *Ledger, clock stock.Time) *AdvanceQueue {
 		users = max(users, 1) // While stock is idle, later users are active at once.
 	}
 	// A cohort that is served completely closes early if its next users are not needed.
-	c.Close = q.CanClose() && (everyone && users == 0 || r.cohortOver(l.spec.OpensAt, clock))
+	early := everyone && users == 0
+	c.Close = q.CanClose() && (early || r.cohortOver(l.spec.OpensAt, clock))
 	r = r.advanced(c, clock)
 	c.Serving = q.Serving
 	if users > 0 {
@@ -165,7 +169,8 @@ func (a *Admission) ServeQueue(l *Ledger, clock stock.Time) *AdvanceQueue {
 	if users > 0 && s.paced {
 		c.Serving = s.rule.giveHeadStart(c.Serving, s.present(), d, clock)
 	}
-	if l.broken || !c.Close && c.Size <= applied.OpenSize() && c.Serving == applied.Serving {
+	unchanged := !c.Close && c.Size <= applied.OpenSize() && c.Serving == applied.Serving
+	if l.broken || unchanged {
 		return nil
 	}
 	return c
@@ -177,12 +182,13 @@ func (a *Admission) ServeQueue(l *Ledger, clock stock.Time) *AdvanceQueue {
 // PollSlowdown polls per user ahead. A faster serving position would pass sleeping users, and a
 // script behind them would take their units. So the rule is paced to that speed (ADR 49).
 func (s *queueLeader) servingInput(l *Ledger, now stock.Time) servingInput {
-	d, q := servingInput{retrying: int64(len(s.refused))}, &l.queue.Queue
-	if l.unsold() == 0 && l.queue.Activated > 0 {
+	d := servingInput{retrying: int64(len(s.refused))}
+	q := &l.queue.Queue
+	if l.balance.Unsold() == 0 && l.queue.Activated > 0 {
 		s.reservedUntil = now.Add(s.soldOutPollMS(l) + headStartMS)
 	}
 	if l.selling(now) && now >= s.reservedUntil {
-		d.available = l.available
+		d.available = l.balance.Takeable()
 		s.rule.idleSince = max(s.rule.idleSince, l.spec.OpensAt)
 		s.rule.stalledSince = max(s.rule.stalledSince, l.spec.OpensAt)
 	}
@@ -237,7 +243,7 @@ func (l *Ledger) NextServe(clock stock.Time) stock.Time {
 // IdleStockSince returns since when units have been available without progress, as of the last
 // ServeQueue. It returns 0 if no unit is available or no user waits.
 func (a *Admission) IdleStockSince(l *Ledger, clock stock.Time) stock.Time {
-	if a.queue == nil || l.queue == nil || l.available == 0 || !l.selling(clock) {
+	if a.queue == nil || l.queue == nil || l.balance.Takeable() == 0 || !l.selling(clock) {
 		return 0
 	}
 	if q := &l.queue.Queue; q.Ahead(q.End()) == 0 {
@@ -248,7 +254,8 @@ func (a *Admission) IdleStockSince(l *Ledger, clock stock.Time) stock.Time {
 
 func (s *queueLeader) prune(q *stock.Queue, now stock.Time) {
 	if now >= s.pollingSince.Add(pollingMS) {
-		s.polling, s.pollingSince = [2]stock.Front{nil, s.polling[0]}, now
+		s.polling = [2]stock.Front{nil, s.polling[0]}
+		s.pollingSince = now
 	}
 	for i := range s.polling {
 		s.polling[i] = slices.DeleteFunc(s.polling[i], q.Active)
@@ -300,7 +307,7 @@ func (s *queueLeader) likely(l *Ledger, now stock.Time) int64 {
 	showUp := min(1, float64(r.Orders+int64(len(s.refused))+5)/float64(r.Activated+20))
 	// The factor 2 and the 30 extra units are a margin for chance and for errors of the estimates.
 	// A user who leaves too early loses more than a user who waits in vain.
-	return int64(min(float64(2*l.unsold()+30)/(showUp*s.paidShare(l, now)), maxStep))
+	return int64(min(float64(2*l.balance.Unsold()+30)/(showUp*s.paidShare(l, now)), maxStep))
 }
 
 // retriesTooSoon reports whether the user was refused for lack of stock within RetryIntervalMS.
@@ -329,6 +336,7 @@ func (s *queueLeader) noteRefusal(user string, code stock.Code, now stock.Time) 
 // TakeUntracked returns and resets the number of refusals that did not limit their user's retries,
 // because too many users were retrying. It must follow ServeQueue.
 func (a *Admission) TakeUntracked() (refusals int64) {
-	refusals, a.queue.untracked = a.queue.untracked, 0
+	refusals = a.queue.untracked
+	a.queue.untracked = 0
 	return refusals
 }

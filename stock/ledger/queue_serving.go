@@ -22,7 +22,8 @@ const (
 	stallLimitMS = 20_000
 	// headStartMS is how long returned units are left to the users whose turn it is. maxHeadStarts
 	// bounds the head starts without progress, because a user who polls need not order.
-	headStartMS, maxHeadStarts = 3000, 4
+	headStartMS   = 3000
+	maxHeadStarts = 4
 	// paceWindowMS is the period for which demand.pace limits the activations.
 	paceWindowMS = 2000
 	// maxStep exceeds the users of any queue.
@@ -78,7 +79,8 @@ func (s servingRule) next(r *queueRecord, d servingInput, now stock.Time) (servi
 	}
 	users := 0.0
 	if now >= max(s.idleSince, s.idleStepAt).Add(idleLimit) {
-		s.idleStep, s.idleStepAt = min(max(2*s.idleStep, max(1, free)/s.showUp), maxStep), now
+		s.idleStep = min(max(2*s.idleStep, max(1, free)/s.showUp), maxStep)
+		s.idleStepAt = now
 		users = s.idleStep
 	} else if missing := free - float64(d.retrying) - s.expected(r, now); missing >= 1 {
 		users = missing / s.showUp
@@ -113,13 +115,17 @@ func (s *servingRule) watchOrders(r *queueRecord, available int64, now stock.Tim
 		s.mostOrders = s.orders // The withdrawn orders have delayed no user.
 	}
 	if available == 0 || r.Orders > s.mostOrders {
-		s.mostOrders, s.stalledSince, s.headStarts = r.Orders, now, 0
+		s.mostOrders = r.Orders
+		s.stalledSince = now
+		s.headStarts = 0
 	}
 	if available == 0 {
 		s.headStartEnd = 0
 	}
-	if available == 0 || r.Orders > s.orders && !s.stalled(now) {
-		s.idleSince, s.idleStep = now, 0
+	selling := r.Orders > s.orders && !s.stalled(now)
+	if available == 0 || selling {
+		s.idleSince = now
+		s.idleStep = 0
 	}
 	s.orders = r.Orders
 }
@@ -148,7 +154,12 @@ func (s *servingRule) learn(r *queueRecord, retrying int64, now stock.Time) {
 	// Users count only after settleMS, because the first seconds would make the share look too low.
 	// The share of minSettled users or fewer is noise. The floor minShowUp bounds a step, which is
 	// divided by the share. With this weight, the estimate follows a change within a few seconds.
-	const settleMS, minSettled, minShowUp, weight = 5000, 20, 1.0 / 1024, 0.2
+	const (
+		settleMS   = 5000
+		minSettled = 20
+		minShowUp  = 1.0 / 1024
+		weight     = 0.2
+	)
 	if now < s.learnedAt.Add(1000) {
 		return
 	}

@@ -52,7 +52,7 @@ func (q *SyncQueue) fields(codec *stock.Codec) {
 // answer merges a node's report and returns the state of the queue.
 func (q *SyncQueue) answer(a *Admission, l *Ledger, clock stock.Time, _ *Flight) (Action, stock.Outcome) {
 	state := &stock.QueueState{
-		ThinkMS: l.spec.ThinkMS, OpensAt: l.spec.OpensAt, ClosesAt: l.spec.ClosesAt, Units: l.unsold(), Now: clock,
+		ThinkMS: l.spec.ThinkMS, OpensAt: l.spec.OpensAt, ClosesAt: l.spec.ClosesAt, Units: l.balance.Unsold(), Now: clock,
 	}
 	if l.queue == nil {
 		return Reply, stock.Outcome{Code: stock.OK, Queue: state}
@@ -71,7 +71,9 @@ func (q *SyncQueue) answer(a *Admission, l *Ledger, clock stock.Time, _ *Flight)
 	if _, known := s.nodes[q.Node]; known || len(s.nodes) < maxSyncNodes {
 		s.nodes[strings.Clone(q.Node)] = nodeSync{clock, min(max(q.PollRate, 0), math.MaxInt32)}
 	}
-	state.PollRate, state.SoldOutPollMS = s.pollRate(), s.soldOutPollMS(l)
-	state.Queue, state.Likely = l.queue.Queue, s.likely(l, clock)
+	state.PollRate = s.pollRate()
+	state.SoldOutPollMS = s.soldOutPollMS(l)
+	state.Queue = l.queue.Queue
+	state.Likely = s.likely(l, clock)
 	return Reply, stock.Outcome{Code: stock.OK, Queue: state}
 }

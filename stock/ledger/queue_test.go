@@ -32,7 +32,10 @@ func newRoom(t testing.TB, units int64, change func(*stock.Spec)) *room {
 	r.book, r.apply = shard(t)
 	r.apply(0, &RaiseLevel{Level: stock.Level})
 	c := create("tea", units)
-	c.Spec.Queue, c.Spec.LimitPerUser, c.Spec.OpensAt, c.Spec.HoldTTLMS = true, 5, opening, 60_000
+	c.Spec.Queue = true
+	c.Spec.LimitPerUser = 5
+	c.Spec.OpensAt = opening
+	c.Spec.HoldTTLMS = 60_000
 	if change != nil {
 		change(&c.Spec)
 	}

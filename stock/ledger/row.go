@@ -89,57 +89,6 @@ func codeRow(c *stock.Codec, r *row) {
 	c.Check(r.amended() || r.placedExpires == 0, "first deadline of an unchanged order")
 }
 
-// validRow reports whether a row of a snapshot is consistent with the ledger.
-func (l *Ledger) validRow(r *row) bool {
-	if int(r.caller) >= len(l.callers) || r.version > l.index || r.firstVersion > r.version ||
-		r.updated > l.now || r.created > r.updated || !l.validEntry(r) {
-		return false
-	}
-	if len(r.cart) > 0 {
-		return l.validCartRow(r) && l.validCart(r)
-	}
-	if r.created < 0 || r.pending() && r.expires < r.created {
-		return false
-	}
-	if r.amended() && (r.placedQty < r.qty || r.placedExpires <= r.created || r.placedExpires > r.expires) {
-		return false
-	}
-	if r.state == stock.StateFence {
-		return r.qty == 0 && r.returned == 0 && !r.amount.Present() && r.user == 0 && len(r.clientRef) == 0 && len(r.paymentID) == 0
-	}
-	if uint64(r.user) >= l.users.len() || r.qty < 1 || r.qty > stock.MaxStock || r.returned < 0 || r.returned > r.qty {
-		return false
-	}
-	switch r.state {
-	case stock.StateOpen, stock.StateHeld:
-		return r.state == l.initialState() && r.returned == 0
-	case stock.StateEntered, stock.StateLost:
-		return l.spec.Mode == stock.ModeHold && r.returned == 0
-	case stock.StateCancelled, stock.StateExpired:
-		return l.spec.Mode != stock.ModeOnOrder && r.returned == 0
-	case stock.StateConfirmed:
-		return r.returnable() > 0
-	case stock.StateReturned:
-		return r.returnable() == 0
-	}
-	return false
-}
-
-// validCartRow is the rest of validRow for a row with a cart. Its quantity can rise or be 0, its
-// deadline can fall, and a coordinator's state is that of all lines.
-func (l *Ledger) validCartRow(r *row) bool {
-	if r.created < 0 || uint64(r.user) >= l.users.len() || r.qty > stock.MaxStock || r.returned < 0 || r.returned > r.qty {
-		return false
-	}
-	switch r.state {
-	case stock.StateOpen, stock.StateHeld:
-		return r.state == l.initialState() && r.returned == 0
-	case stock.StateReturned:
-		return r.returnable() == 0
-	}
-	return r.state == stock.StateConfirmed || r.state != 0 && r.returned == 0
-}
-
 // hash returns the row's share of the state hash, which replicas compare (R24). It runs for every
 // change of an order, so it mixes the fields directly instead of hashing their encoding.
 func (r *row) hash(counter uint64) uint64 {
@@ -186,9 +135,14 @@ func (l *Ledger) viewInto(o *stock.Order, counter uint64, r *row) {
 		k := r.loadCart()
 		o.Cart = &stock.Cart{Link: k.Link, Contents: k.Contents}
 	}
-	o.PaymentID, o.ReturnedQty, o.State = string(r.paymentID), r.returned, r.state
-	o.Qty, o.ExpiresAt = r.qty, r.expires
-	o.ConfirmedAt, o.UpdatedAt, o.Version = r.confirmed, r.updated, r.version
+	o.PaymentID = string(r.paymentID)
+	o.ReturnedQty = r.returned
+	o.State = r.state
+	o.Qty = r.qty
+	o.ExpiresAt = r.expires
+	o.ConfirmedAt = r.confirmed
+	o.UpdatedAt = r.updated
+	o.Version = r.version
 	switch r.state {
 	case stock.StateCancelled:
 		o.CancelledAt = r.ended

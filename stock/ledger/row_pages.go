@@ -43,7 +43,10 @@ type rowPage struct {
 const minRowBytes = 48
 
 // The size of a table's Buffer is about a byte per row, within these bounds.
-const minTextBytes, maxTextBytes = 64, 4096
+const (
+	minTextBytes = 64
+	maxTextBytes = 4096
+)
 
 // len includes dropped rows.
 func (p *rows) len() uint64 { return p.n }
@@ -90,7 +93,8 @@ func (p *rows) numbers(i uint64) (r row) {
 
 // store replaces the existing row i.
 func (p *rows) store(i uint64, r *row) {
-	pg, k := p.writable(i/paged.PageRows), i%paged.PageRows
+	pg := p.writable(i / paged.PageRows)
+	k := i % paged.PageRows
 	waited := p.erase(pg, k)
 	p.write(pg, k, r)
 	// A full page without pending orders rarely changes again, so trim it.
@@ -170,7 +174,8 @@ func (pg *rowPage) spare() int { return cap(pg.data) - int(pg.used) }
 
 // rewrite compacts the page into a new array with room for more bytes.
 func (pg *rowPage) rewrite(more int) {
-	old, size := *pg, max(int(pg.used)+more, minRowBytes)
+	old := *pg
+	size := max(int(pg.used)+more, minRowBytes)
 	// Aligning a row wastes less than one unit.
 	pg.shift = uint8(bits.Len(uint(size / (math.MaxUint16 - paged.PageRows))))
 	pg.data = slices.Grow([]byte(nil), size+paged.PageRows*(1<<pg.shift-1))
@@ -197,7 +202,8 @@ func (p *rows) writable(k uint64) *rowPage {
 
 // drop deletes row i, and frees a full page once all its rows are dropped.
 func (p *rows) drop(i uint64) {
-	pg, k := p.writable(i/paged.PageRows), i%paged.PageRows
+	pg := p.writable(i / paged.PageRows)
+	k := i % paged.PageRows
 	p.erase(pg, k)
 	pg.live--
 	p.alive--

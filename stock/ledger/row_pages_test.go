@@ -49,7 +49,9 @@ func (r *row) same(o *row) bool {
 
 // numbers returns the row without its texts.
 func (r row) numbers() row {
-	r.key, r.clientRef, r.paymentID = nil, nil, nil
+	r.key = nil
+	r.clientRef = nil
+	r.paymentID = nil
 	return r
 }
 
@@ -144,7 +146,7 @@ func rowsDiffer(got *rows, want map[uint64]row, n uint64) string {
 	}
 	seen, last := 0, uint64(0)
 	for i, r := range got.all() {
-		if w := want[i]; !r.same(&w) || seen > 0 && i <= last {
+		if w := want[i]; !r.same(&w) || (seen > 0 && i <= last) {
 			return fmt.Sprintf("visited row %d behind %d as %+v, want %+v", i, last, r, w)
 		}
 		seen, last = seen+1, i
@@ -180,7 +182,9 @@ func (m *rowsModel) some(n int, what func(i uint64)) {
 
 // write changes a row and checks that an earlier load is unaffected.
 func (m *rowsModel) write(i uint64) {
-	was, want, r := m.got.load(i), m.want[i], m.fresh()
+	was := m.got.load(i)
+	want := m.want[i]
+	r := m.fresh()
 	m.got.store(i, &r)
 	m.want[i] = r
 	if !was.same(&want) {
@@ -194,7 +198,9 @@ func (m *rowsModel) drop(i uint64) {
 }
 
 func (m *rowsModel) cut() {
-	view, want, n := m.got.cut(), maps.Clone(m.want), m.n
+	view := m.got.cut()
+	want := maps.Clone(m.want)
+	n := m.n
 	check := func() string { return rowsDiffer(&view, want, n) }
 	m.cuts = append(m.cuts, check)
 	m.wg.Go(func() {

@@ -70,7 +70,8 @@ func (l *Ledger) unindexKey(counter uint64, r *row) {
 // setVersion reports whether an earlier command of the same log entry already changed the row.
 func (l *Ledger) setVersion(r *row) (journaled bool) {
 	journaled = r.version == l.index
-	r.updated, r.version = l.now, l.index
+	r.updated = l.now
+	r.version = l.index
 	return journaled
 }
 
@@ -87,6 +88,29 @@ func (l *Ledger) afterStore(counter uint64, r *row, journaled bool) {
 	}
 }
 
+// countRow adds n, 1 or -1, to the numbers that follow from a row's state. Held and sold orders are
+// not records of their caller, because the stock bounds them.
+func (l *Ledger) countRow(r *row, n int64) {
+	switch r.state {
+	case stock.StateConfirmed:
+	case stock.StateHeld:
+		l.waiting += n
+		if r.qty > 0 && !r.participant() {
+			l.expiring.add(r.expires, n*r.qty)
+		}
+	case stock.StateOpen, stock.StateEntered:
+		l.waiting += n
+		l.uses[r.caller].records += n
+		l.uses[r.caller].open += n
+		if r.state == stock.StateEntered {
+			l.countEntry(r, n)
+		}
+	default:
+		l.uses[r.caller].records += n
+	}
+}
+
+// addUsed is the part of Ledger.move for a user's total.
 func (l *Ledger) addUsed(user uint32, delta int64) {
 	var buf nameBuffer
 	u := l.users.get(user, &buf)
@@ -112,7 +136,8 @@ func (l *Ledger) userAt(name string) (uint32, bool) {
 }
 
 func (l *Ledger) newUser(name string) uint32 {
-	i, hash := l.users.push([]byte(name)), xxhash.Sum64String(name)
+	i := l.users.push([]byte(name))
+	hash := xxhash.Sum64String(name)
 	if name != "" { // the index has no empty name, as after an erasure
 		l.names.Add(nameHash(hash), i+1)
 	}
@@ -139,7 +164,8 @@ func (l *Ledger) internCaller(name string) uint32 {
 		return i
 	}
 	i = uint32(len(l.callers))
-	l.callers, l.uses = append(l.callers, strings.Clone(name)), append(l.uses, callerUse{})
+	l.callers = append(l.callers, strings.Clone(name))
+	l.uses = append(l.uses, callerUse{})
 	switch {
 	case l.callerAt != nil:
 		l.callerAt[l.callers[i]] = i

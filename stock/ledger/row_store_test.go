@@ -97,7 +97,9 @@ func TestUsersThatCollide(t *testing.T) {
 // has happened to the own order.
 func TestForeignOrderIDIsNotFound(t *testing.T) {
 	s := newShop(t, stock.ModeHold, 9)
-	sold, evicted, refunded := s.place(0, "ann", 1), s.place(0, "bob", 1), s.place(0, "eve", 1)
+	sold := s.place(0, "ann", 1)
+	evicted := s.place(0, "bob", 1)
+	refunded := s.place(0, "eve", 1)
 	s.pay(1, sold, "p", 0)
 	s.want(2, &Return{Meta: Meta{Caller: "shop", Key: "k"}, Order: sold, Qty: 1}, stock.OK)
 	s.want(1000, &Expire{SKU: "tea"}, stock.OK)

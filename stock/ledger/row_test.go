@@ -46,8 +46,8 @@ func setRowField(r *row, i, n int) {
 	}
 }
 
-// TestNoFormForgetsAField in cmd/holdfast/node/formstest follows the fields that clients see. This test also
-// covers the fields that only the ledger uses.
+// TestNoFormForgetsAField in cmd/holdfast/node/formstest follows the fields that clients see. This
+// test also covers the fields that only the ledger uses.
 func TestEveryFormOfARowKeepsEveryField(t *testing.T) {
 	var full row
 	for i := range rowFields {

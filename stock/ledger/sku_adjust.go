@@ -35,22 +35,15 @@ func (c *Adjust) apply(l *Ledger) stock.Outcome {
 		return refuse(stock.Frozen)
 	case c.late(l.now):
 		return refuse(stock.DeadlineExceeded)
-	case c.Delta > stock.MaxStock-l.spec.Stock:
+	case c.Delta > stock.MaxStock-l.balance.Stock():
 		return invalid("delta", "overflows a counter")
 	}
-	for n := int64(0); l.available+c.Delta < 0; n++ {
-		if n >= l.settings.ExpiryBatch || l.held == 0 || !l.releaseOne() {
-			return refuseWith(stock.InsufficientStock, stock.Detail{Available: l.available})
+	for n := int64(0); l.balance.Takeable()+c.Delta < 0; n++ {
+		if n >= l.settings.ExpiryBatch || l.balance.Held() == 0 || !l.releaseOne() {
+			return refuseWith(stock.InsufficientStock, stock.Detail{Available: l.balance.Takeable()})
 		}
 	}
-	l.addStock(c.Delta)
-	if c.Delta > 0 {
-		l.restock(c.Delta)
-	} else {
-		l.available += c.Delta
-	}
-	// An earlier count does not know these units, and would undo the adjustment.
-	l.counts.CountedAt = max(l.counts.CountedAt, l.now)
+	l.balance.Adjust(c.Delta, l.now)
 	l.touch()
 	l.recordSKU(stock.EventAdjusted, skuChange{delta: c.Delta, reason: c.Reason})
 	l.addAdjustment(&adjustment{

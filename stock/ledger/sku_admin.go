@@ -2,7 +2,10 @@
 
 package ledger
 
-import "holdfast/stock"
+import (
+	"holdfast/stock"
+	"holdfast/stock/balance"
+)
 
 // Create creates a SKU.
 type Create struct {
@@ -77,8 +80,11 @@ func (b *Book) takeNumber(name string) uint32 {
 // create adds the ledger of a new SKU.
 func (b *Book) create(spec stock.Spec, seed stock.Hash, at stock.Position) *Ledger {
 	l := newLedger(spec, b.takeNumber(spec.SKU), b.epoch, b.issuer, b.settings, b.journal)
-	l.level, l.now, l.index = b.level, at.Now, at.Index
-	l.createdAt, l.counts.CountedAt = at.Now, at.Now
+	l.level = b.level
+	l.now = at.Now
+	l.index = at.Index
+	l.createdAt = at.Now
+	l.balance = balance.New(spec.Stock, at.Now)
 	l.startAllocation(seed)
 	l.switchQueue(&stock.Spec{})
 	l.switchUnpaid(&stock.Spec{})

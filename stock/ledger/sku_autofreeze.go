@@ -1,5 +1,5 @@
 // This file has the setting auto_freeze, which freezes a SKU whose orders are abandoned too often
-// or whose units go too fast (R8). The rules of orders report to countTaken and countSettled.
+// or whose units go too fast (R8). Ledger.move counts the units, and countSettled the orders.
 // applyAutoFreeze runs only after a rule has finished, so that no rule checks an open SKU and then
 // takes units of a frozen one.
 
@@ -31,14 +31,6 @@ type activity struct {
 type takenUnits struct {
 	At    stock.Time
 	Units int64
-}
-
-// countTaken counts units that an order now holds or has bought. Prepared units count only when a
-// row takes them over, because their transaction may abort.
-func (l *Ledger) countTaken(units int64) {
-	if l.spec.AutoFreeze.MaxUnitsPerMinute != 0 && units > 0 && !l.frozen {
-		l.ensureActivity().take(l.now, units)
-	}
 }
 
 // countSettled must be called before a row changes to the given state. It skips entries, which have
@@ -88,7 +80,8 @@ func (l *Ledger) freezeIfExceeded() {
 	if l.broken || l.Deleted() || !l.activity.exceeds(l.spec.AutoFreeze) {
 		return
 	}
-	l.frozen, l.activity = true, &activity{Exceeded: true}
+	l.frozen = true
+	l.activity = &activity{Exceeded: true}
 	l.touch()
 	l.recordSKU(stock.EventFrozen, skuChange{reason: "auto_freeze"})
 }
@@ -132,27 +125,6 @@ func (a *activity) clone() *activity {
 	c := *a
 	c.Recent = slices.Clone(a.Recent)
 	return &c
-}
-
-// validActivity reports whether the activity in a snapshot is consistent with its ledger.
-func (h *ledgerHead) validActivity() bool {
-	a := h.Activity
-	switch {
-	case a == nil:
-		return true
-	case h.Spec.AutoFreeze == stock.AutoFreeze{}, h.Rows == 0, a.Exceeded != h.Frozen:
-		return false
-	case a.Abandoned < 0, a.Abandoned > a.Settled:
-		return false
-	}
-	sum, previous := int64(0), h.Now-minuteMS
-	for _, t := range a.Recent {
-		if t.At <= previous || t.At > h.Now || t.Units < 1 {
-			return false
-		}
-		sum, previous = sum+t.Units, t.At
-	}
-	return sum == a.Units
 }
 
 func hashActivity(d *statehash.Digest, a *activity) {

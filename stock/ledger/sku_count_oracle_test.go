@@ -76,7 +76,7 @@ func TestCataloguePreviewsMatchApply(t *testing.T) {
 		for i, s := range stocktest.RandomCounts(seed, 90) {
 			at := book.Begin(ledger.Header{Clock: s.At.Now}, s.At.Index)
 			c, ok := s.Command.(*ledger.Upsert)
-			if !ok || c.Deadline != 0 && c.Deadline <= at.Now {
+			if !ok || (c.Deadline != 0 && c.Deadline <= at.Now) {
 				book.Apply(at, s.Command)
 				continue
 			}

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"holdfast/stock"
+	"holdfast/stock/balance"
 	"holdfast/stock/internal/paged"
 )
 
@@ -54,7 +55,7 @@ func (w *warehouse) sell(qty int64) stock.OrderID {
 
 // count returns a count from just after the last command.
 func (w *warehouse) count(onHand, soldSeen int64) *Upsert {
-	return &Upsert{SKU: "tea", Count: &Count{OnHand: onHand, SoldSeen: soldSeen, At: w.now + 1}}
+	return &Upsert{SKU: "tea", Count: &balance.Count{OnHand: onHand, SoldSeen: soldSeen, At: w.now + 1}}
 }
 
 func (w *warehouse) has(available, held, sold, shortfall int64) {
@@ -74,11 +75,11 @@ func TestCountSubtractsUnseenSalesAndHolds(t *testing.T) {
 	w.has(70, 6, 14, 0)
 
 	w.do(&Adjust{SKU: "tea", Delta: 1})
-	again := &Upsert{SKU: "tea", Count: &Count{OnHand: 78, SoldSeen: 12, At: first.Count.At}}
+	again := &Upsert{SKU: "tea", Count: &balance.Count{OnHand: 78, SoldSeen: 12, At: first.Count.At}}
 	if out := w.do(again); out.Result != stock.Unchanged {
 		t.Errorf("the last count again: %v", out.Result)
 	}
-	beforeAdjustment := &Upsert{SKU: "tea", Count: &Count{OnHand: 80, SoldSeen: 10, At: first.Count.At + 1}}
+	beforeAdjustment := &Upsert{SKU: "tea", Count: &balance.Count{OnHand: 80, SoldSeen: 10, At: first.Count.At + 1}}
 	if out := w.try(beforeAdjustment); out.Code != stock.StaleCount || out.Detail.CountedAt != w.tea.View().CountedAt {
 		t.Errorf("a count from before the adjustment: %+v", out)
 	}
@@ -87,7 +88,9 @@ func TestCountSubtractsUnseenSalesAndHolds(t *testing.T) {
 
 func TestReturnedUnitsLowerTheShortfallFirst(t *testing.T) {
 	w := newWarehouse(t, 30)
-	paid, cancelled, lowered := w.hold(2), w.hold(2), w.hold(3)
+	paid := w.hold(2)
+	cancelled := w.hold(2)
+	lowered := w.hold(3)
 	w.do(w.count(0, 0))
 	w.has(0, 7, 0, 7)
 	w.do(&Confirm{Order: paid, PaymentID: "p"})
@@ -99,7 +102,7 @@ func TestReturnedUnitsLowerTheShortfallFirst(t *testing.T) {
 	w.do(&Return{Order: paid, Qty: 1, Restock: true})
 	w.do(&Adjust{SKU: "tea", Delta: 2})
 	w.has(0, 2, 0, 1)
-	if n := w.tea.unsold(); n != 1 {
+	if n := w.tea.balance.Unsold(); n != 1 {
 		t.Errorf("the waiting room expects %d units, want 1", n)
 	}
 	w.now += stock.DefaultHoldTTLMS
@@ -109,7 +112,7 @@ func TestReturnedUnitsLowerTheShortfallFirst(t *testing.T) {
 
 func TestShortfallWithAvailableUnitsBreaksTheSKU(t *testing.T) {
 	w := newWarehouse(t, 30)
-	w.tea.counts.Shortfall = 1
+	w.tea.damageBalance(func(c *balance.Counters) { c.Shortfall = 1 })
 	w.try(&Expire{SKU: "tea"})
 	if !w.tea.Broken() {
 		t.Error("the SKU is not broken")
@@ -190,8 +193,8 @@ func TestShortfallListsTheNewestHeldOrders(t *testing.T) {
 	for _, c := range []struct {
 		shortfall int64
 		orders    int
-	}{{0, 0}, {1, 1}, {2, 1}, {3, 2}, {5, 3}, {w.tea.held, MaxShortfallOrders}} {
-		w.do(w.count(w.tea.held-c.shortfall, w.tea.sold))
+	}{{0, 0}, {1, 1}, {2, 1}, {3, 2}, {5, 3}, {w.tea.balance.Held(), MaxShortfallOrders}} {
+		w.do(w.count(w.tea.balance.Held()-c.shortfall, w.tea.balance.Sold()))
 		out := w.tea.Read(&GetShortfall{SKU: "tea"})
 		same := slices.EqualFunc(out.Page.Orders, held[:c.orders], func(o stock.Order, id stock.OrderID) bool { return o.ID == id })
 		if !same || out.SKU.Shortfall != c.shortfall {

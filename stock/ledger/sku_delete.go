@@ -22,7 +22,8 @@ const (
 	// deleteRetryMS is the pause after a timed deletion has reached MaxDeletedPerName.
 	deleteRetryMS = 10_000
 	// The default and the longest timeout of a request.
-	timedDeleteTimeoutMS, longestTimeoutMS = 5000, 60_000
+	timedDeleteTimeoutMS = 5000
+	longestTimeoutMS     = 60_000
 
 	// MaxDeletedPerName bounds the deleted ledgers of one name that have keys, because each request
 	// for the name searches them.
@@ -83,7 +84,10 @@ func (c *Delete) apply(l *Ledger) stock.Outcome {
 	}
 	l.keepCreation()
 	before := l.spec
-	l.spec.Hot, l.spec.Queue, l.spec.ClosesAt, l.spec.LatePaymentMS = false, false, 0, 0
+	l.spec.Hot = false
+	l.spec.Queue = false
+	l.spec.ClosesAt = 0
+	l.spec.LatePaymentMS = 0
 	l.switchQueue(&before)
 	l.touch()
 	l.recordSKU(stock.EventDeleted, skuChange{})
@@ -99,7 +103,8 @@ func (c *Delete) apply(l *Ledger) stock.Outcome {
 // preview keeps a mistaken Delete from demoting a SKU in the middle of its sale. Only the log
 // refuses a retry (R4) or ends a sale (R9).
 func (c *Delete) preview(l *Ledger) (stock.Outcome, bool) {
-	if c.Retry || l.Shadow() || l.broken || l.Deleted() || l.waiting == 0 && l.spec.ClosesAt != 0 {
+	mayHaveEnded := l.waiting == 0 && l.spec.ClosesAt != 0
+	if c.Retry || l.Shadow() || l.broken || l.Deleted() || mayHaveEnded {
 		return stock.Outcome{}, false
 	}
 	out := l.checkUnused()
@@ -188,7 +193,10 @@ func (c *Place) knownTo(l *Ledger, now stock.Time) bool {
 func (c *Fence) knownTo(l *Ledger, _ stock.Time) bool { return l.hasRow(c.Caller, c.Key) }
 
 func (q *GetOutcome) knownTo(l *Ledger, now stock.Time) bool {
-	return l.hasRow(q.Caller, q.Key) || q.Refusals && l.remembers(refusalKey(&Meta{Caller: q.Caller, Key: q.Key}), now)
+	if l.hasRow(q.Caller, q.Key) {
+		return true
+	}
+	return q.Refusals && l.remembers(refusalKey(&Meta{Caller: q.Caller, Key: q.Key}), now)
 }
 
 func (c *Adjust) knownTo(l *Ledger, now stock.Time) bool {
@@ -226,7 +234,8 @@ func (l *Ledger) dropUsers() {
 	if l.rows.live() > 0 || l.users.len() == 0 {
 		return
 	}
-	l.users, l.names = userTable{}, hashindex.Index{}
+	l.users = userTable{}
+	l.names = hashindex.Index{}
 	// Subtracting each user's hash would take long, and only refunds are left.
 	l.hash = (&LedgerCut{refunds: l.refunds}).tablesHash()
 }
@@ -274,7 +283,8 @@ func (b *Book) MayDetach(l *Ledger) bool {
 // link makes s the newest ledger of its name.
 func (b *Book) link(s *slot) {
 	name := s.ledger.spec.SKU
-	s.previous, b.byName[name] = b.byName[name], s
+	s.previous = b.byName[name]
+	b.byName[name] = s
 	b.unlink(name, func(old *slot) bool { return old != s && !old.ledger.hasKeys(b.now) })
 }
 
@@ -283,7 +293,8 @@ func (b *Book) unlink(name string, match func(*slot) bool) {
 	head := slot{previous: b.byName[name]}
 	for s := &head; s.previous != nil; {
 		if old := s.previous; match(old) {
-			s.previous, old.previous = old.previous, nil
+			s.previous = old.previous
+			old.previous = nil
 		} else {
 			s = old
 		}
@@ -323,7 +334,8 @@ func (b *Book) removeDeleted(mark *FlushSpan, now stock.Time) {
 		_, found := slices.BinarySearch(b.removed, s.number)
 		return found
 	}
-	b.slots, b.dirty = slices.DeleteFunc(b.slots, removed), slices.DeleteFunc(b.dirty, removed)
+	b.slots = slices.DeleteFunc(b.slots, removed)
+	b.dirty = slices.DeleteFunc(b.dirty, removed)
 	b.vacated += len(b.removed)
 	if b.vacated > len(b.slots) {
 		b.shrink()
@@ -333,8 +345,10 @@ func (b *Book) removeDeleted(mark *FlushSpan, now stock.Time) {
 // shrink frees the room of removed ledgers. Go maps never shrink by themselves, and a follower
 // never pops the entries in Book.due.
 func (b *Book) shrink() {
-	b.slots, b.dirty = append([]*slot(nil), b.slots...), append([]*slot(nil), b.dirty...)
-	b.byName, b.vacated = maps.Collect(maps.All(b.byName)), 0
+	b.slots = append([]*slot(nil), b.slots...)
+	b.dirty = append([]*slot(nil), b.dirty...)
+	b.byName = maps.Collect(maps.All(b.byName))
+	b.vacated = 0
 	b.ResetDue()
 }
 

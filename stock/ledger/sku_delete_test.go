@@ -153,7 +153,9 @@ func TestCatalogueDeletionVoidsTickets(t *testing.T) {
 	s := newDeletionShard(t)
 	open := func() *stock.Ticket {
 		spec := stock.DefaultSpec("tea")
-		spec.Stock, spec.Queue, spec.LimitPerUser = 5, true, 1
+		spec.Stock = 5
+		spec.Queue = true
+		spec.LimitPerUser = 1
 		queue := s.want(stock.OK, &ledger.Create{Spec: spec}).SKU.Version
 		s.want(stock.OK, &ledger.AdvanceQueue{SKU: "tea", Queue: queue, Serving: stock.QueuePosition{Cohort: 1}})
 		return &stock.Ticket{Queue: queue}

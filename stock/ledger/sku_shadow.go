@@ -103,7 +103,8 @@ func (c *Delete) applyToShadow(l *Ledger) stock.Outcome {
 		return refuse(stock.Outdated)
 	}
 	last := l.View()
-	last.DeletedAt, last.Version = l.now, l.index
+	last.DeletedAt = l.now
+	last.Version = l.index
 	l.dropShadow()
 	return stock.Outcome{Code: stock.OK, SKU: last}
 }
@@ -120,8 +121,12 @@ func (l *Ledger) dropShadow() {
 	spec := stock.DefaultSpec(l.spec.SKU)
 	spec.Pools = l.spec.Pools // The shard's actor needs them to update its index.
 	empty := newLedger(spec, l.number, l.epoch, l.issuer, l.settings, l.journal)
-	empty.level, empty.createdAt, empty.outcomes = l.level, l.createdAt, kept
-	empty.now, empty.index, empty.version = l.now, l.index, l.index
+	empty.level = l.level
+	empty.createdAt = l.createdAt
+	empty.outcomes = kept
+	empty.now = l.now
+	empty.index = l.index
+	empty.version = l.index
 	empty.deletion = &deletion{At: l.now, Purge: true}
 	*l = *empty
 }
@@ -178,7 +183,8 @@ func (q *GetDraw) toShadow()      { q.SKU = stock.ShadowName(q.SKU) }
 func (q *FindRefunds) toShadow()  { q.Shadow = true }
 
 func (c *Create) toShadow() {
-	c.Spec.SKU, c.Spec.Pools = stock.ShadowName(c.Spec.SKU), c.Spec.Pools.Renamed(stock.ShadowName)
+	c.Spec.SKU = stock.ShadowName(c.Spec.SKU)
+	c.Spec.Pools = c.Spec.Pools.Renamed(stock.ShadowName)
 }
 
 func (c *Upsert) toShadow() {

@@ -1,9 +1,12 @@
-// This file has the command behind an item of a SKU batch and behind a stock count. sku_count.go has
-// the rule for the count itself.
+// This file has the command behind an item of a SKU batch and behind a stock count. sku_count.go
+// has the rule for the count itself.
 
 package ledger
 
-import "holdfast/stock"
+import (
+	"holdfast/stock"
+	"holdfast/stock/balance"
+)
 
 // Upsert creates a SKU, or applies settings and a count to the existing SKU. It changes everything
 // or nothing. A success has Outcome.Result and, except in the dry run of a creation, the current
@@ -19,7 +22,7 @@ type Upsert struct {
 	// Seed is like Create.Seed.
 	Seed stock.Hash
 	// Count is optional. A new SKU only stores it as its last count.
-	Count *Count
+	Count *balance.Count
 	// DryRun returns the outcome without a change. Admission answers it, so it needs no log entry.
 	DryRun bool
 }
@@ -52,7 +55,7 @@ func (c *Upsert) applyToShard(b *Book, at stock.Position) stock.Outcome {
 	}
 	l := b.create(spec, c.Seed, at)
 	if c.Count != nil {
-		l.noteCount(c.Count)
+		l.balance.SetLastCount(c.Count)
 	}
 	l.outcomes.remember(adminKey(&c.Meta), c.Deadline, at.Now, out)
 	return l.withSKU(out)
@@ -67,7 +70,7 @@ func (c *Upsert) planCreation(b *Book, now stock.Time) (stock.Spec, stock.Outcom
 	spec.Stock = *c.Stock
 	out := b.checkCreation(c, &spec, c.Seed, now)
 	if out.Code == 0 && c.Count != nil {
-		out = c.Count.check(now)
+		out = checkCountAlone(c.Count, now)
 	}
 	if out.Code != 0 {
 		return spec, out
@@ -80,7 +83,7 @@ type upsertPlan struct {
 	out stock.Outcome
 	// spec is nil if no setting changes. count is nil unless it becomes the last count.
 	spec  *stock.Spec
-	count *Count
+	count *balance.Count
 }
 
 // plan decides the command without changing the ledger. Apply, admission and the dry run all use
@@ -100,16 +103,17 @@ func (c *Upsert) plan(l *Ledger, now stock.Time) upsertPlan {
 	}
 	p := upsertPlan{out: stock.Outcome{Code: stock.OK, Result: stock.Unchanged}}
 	if stock.SpecDifferences(&l.spec, &next) != nil {
-		p.spec, p.out.Result = &next, stock.Updated
+		p.spec = &next
+		p.out.Result = stock.Updated
 	}
-	if c.Count == nil || l.repeatsLastCount(c.Count) {
+	if c.Count == nil || l.balance.IsLastCount(c.Count) {
 		return p
 	}
 	if refusal := l.checkCount(c.Count, now); refusal.Code != 0 {
 		return upsertPlan{out: refusal}
 	}
 	p.count = c.Count
-	if l.netAfter(c.Count) != l.net() {
+	if l.balance.NetAfter(c.Count) != l.balance.Net() {
 		p.out.Result = stock.Updated
 	}
 	return p
@@ -163,7 +167,7 @@ func (c *Upsert) claim(l *Ledger, clock stock.Time) claim {
 	if count == nil {
 		return claim{}
 	}
-	return claim{units: max(0, l.available-max(0, l.netAfter(count)))}
+	return claim{units: max(0, l.balance.Available()-max(0, l.balance.NetAfter(count)))}
 }
 
 func (c *Upsert) demotes() bool { return clearsHot(&c.Patch) }

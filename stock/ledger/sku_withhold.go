@@ -42,7 +42,7 @@ func (c *Withhold) Effect(l *Ledger) (freezes bool, units int64) {
 	if l.broken || l.Deleted() {
 		return false, 0
 	}
-	return c.Freeze && !l.frozen, min(c.Margin, l.available+l.held, stock.MaxStock-l.counts.Shortfall)
+	return c.Freeze && !l.frozen, min(c.Margin, l.balance.Available()+l.balance.Held(), stock.MaxStock-l.balance.Shortfall())
 }
 
 func (c *Withhold) apply(l *Ledger) stock.Outcome {
@@ -54,12 +54,7 @@ func (c *Withhold) apply(l *Ledger) stock.Outcome {
 		l.recordSKU(stock.EventFrozen, skuChange{reason: ReasonSitePromoted})
 	}
 	if units > 0 {
-		removed := min(units, l.available)
-		l.available -= removed
-		l.addStock(-removed)
-		l.counts.Shortfall += units - removed
-		// An earlier count lacks the lost sales too, and would undo the margin.
-		l.counts.CountedAt = max(l.counts.CountedAt, l.now)
+		removed := l.balance.Withhold(units, l.now)
 		l.touch()
 		l.recordSKU(stock.EventAdjusted, skuChange{delta: -removed, reason: ReasonSitePromoted})
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/vmihailenco/msgpack/v5/msgpcode"
 
 	"holdfast/stock"
+	"holdfast/stock/balance"
 	"holdfast/stock/internal/paged"
 )
 
@@ -88,7 +89,7 @@ type ledgerHead struct {
 
 	Queue       *queueRecord
 	UnpaidAfter uint64
-	Counts      counts
+	Counts      balance.Counts
 
 	CreatedAt stock.Time
 	Deletion  *deletion
@@ -130,14 +131,19 @@ func (b *Book) scalars() bookHead {
 func (l *Ledger) Cut() *LedgerCut {
 	c := &LedgerCut{head: l.head(), lists: l.listHashes()}
 	if !l.idle() {
-		c.rows, c.users, c.returns, c.refunds = l.rows.cut(), l.users.cut(), l.returns.Cut(), l.refunds.Cut()
+		c.rows = l.rows.cut()
+		c.users = l.users.cut()
+		c.returns = l.returns.Cut()
+		c.refunds = l.refunds.Cut()
 	}
 	return c
 }
 
 func (l *Ledger) head() ledgerHead {
 	h := l.scalars()
-	h.Callers, h.Adjusts, h.Memory = slices.Clone(l.callers), slices.Clone(l.adjusts), slices.Clone(l.outcomes.list)
+	h.Callers = slices.Clone(l.callers)
+	h.Adjusts = slices.Clone(l.adjusts)
+	h.Memory = slices.Clone(l.outcomes.list)
 	h.Records = l.records.sorted()
 	h.Activity = l.activity.clone()
 	if l.queue != nil {
@@ -154,12 +160,13 @@ func (l *Ledger) head() ledgerHead {
 
 // scalars returns the head without its lists.
 func (l *Ledger) scalars() ledgerHead {
+	c := l.balance.Counters()
 	return ledgerHead{
-		Spec: l.spec, Creation: *l.created(), Settings: l.settings, Available: l.available, Held: l.held, Sold: l.sold,
+		Spec: l.currentSpec(), Creation: *l.created(), Settings: l.settings, Available: c.Available, Held: c.Held, Sold: c.Sold,
 		Number: l.number, Epoch: l.epoch, Issuer: l.issuer, Frozen: l.frozen, Broken: l.broken,
 		Now: l.now, Index: l.index, Version: l.version,
 		Waiting: l.waiting, Rows: l.rows.len(), Users: l.users.len(), Returns: l.returns.Len(), Tables: l.hash,
-		Refunds: l.refunds.Len(), MaybeSold: l.maybeSold, Queue: l.queue, UnpaidAfter: l.unpaidAfter, Counts: l.counts,
+		Refunds: l.refunds.Len(), MaybeSold: l.maybeSold, Queue: l.queue, UnpaidAfter: l.unpaidAfter, Counts: c.Counts,
 		CreatedAt: l.createdAt, Deletion: l.deletion, Allocation: l.storedAllocation(), Activity: l.activity,
 	}
 }
@@ -222,8 +229,9 @@ func (c *Cut) writeLedgers(f *frameWriter) error {
 			l.yield()
 		}
 		hash := l.hash()
-		incremental := l.head.hash(stock.SpecsHash(&l.head.Spec, &l.head.Creation), l.head.Callers, l.lists)
-		if hash != incremental || !l.detached && hash != l.cachedHash {
+		incremental := l.head.hash(stock.SpecsHash(&l.head.Spec, l.head.Spec.Stock, &l.head.Creation), l.head.Callers, l.lists)
+		staleCache := !l.detached && hash != l.cachedHash
+		if hash != incremental || staleCache {
 			return fmt.Errorf("%w: hash mismatch in SKU number %d", stock.ErrCorrupt, l.head.Number)
 		}
 		if !l.detached {

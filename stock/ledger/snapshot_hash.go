@@ -16,7 +16,8 @@ import (
 // cost is proportional to the number of SKUs changed since the last call.
 func (b *Book) Hash() uint64 {
 	for i, s := range b.dirty {
-		b.dirty[i], s.dirty = nil, false
+		b.dirty[i] = nil
+		s.dirty = false
 		if s.ledger == nil {
 			continue
 		}
@@ -26,7 +27,7 @@ func (b *Book) Hash() uint64 {
 	}
 	b.dirty = b.dirty[:0]
 	head := b.scalars()
-	return head.hash(uint64(len(b.outcomes.list)), b.outcomes.hash) + b.sum
+	return head.hash(uint64(len(b.outcomes.list)), b.outcomes.hash()) + b.sum
 }
 
 func (b *Book) markDirty(s *slot) {
@@ -39,7 +40,7 @@ func (b *Book) markDirty(s *slot) {
 // Hash returns the incremental hash of the ledger.
 func (l *Ledger) Hash() uint64 {
 	head := l.scalars()
-	return head.hash(stock.SpecsHash(&l.spec, l.created()), l.callers, l.listHashes())
+	return head.hash(stock.SpecsHash(&l.spec, l.balance.Stock(), l.created()), l.callers, l.listHashes())
 }
 
 // listHashes holds the inputs of a ledger's hash that are not in its head.
@@ -51,7 +52,7 @@ type listHashes struct {
 }
 
 func (l *Ledger) listHashes() listHashes {
-	return listHashes{l.level, len(l.adjusts), len(l.outcomes.list), l.adjustsHash, l.outcomes.hash, l.records.hash}
+	return listHashes{l.level, len(l.adjusts), len(l.outcomes.list), l.adjustsHash, l.outcomes.hash(), l.records.hash}
 }
 
 // hash takes the result of SpecsHash instead of calling it, because a pointer that passes through
@@ -120,7 +121,7 @@ func (l *LedgerCut) hash() uint64 {
 	for i := range h.Records {
 		records += h.Records[i].hash()
 	}
-	return h.hash(stock.SpecsHash(&l.head.Spec, &l.head.Creation), h.Callers,
+	return h.hash(stock.SpecsHash(&l.head.Spec, h.Spec.Stock, &l.head.Creation), h.Callers,
 		listHashes{l.lists.level, len(h.Adjusts), len(h.Memory), statehash.ChainOf(h.Adjusts, (*adjustment).hash), statehash.ChainOf(h.Memory, (*remembered).hash), records})
 }
 

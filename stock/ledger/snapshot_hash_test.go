@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"holdfast/stock"
+	"holdfast/stock/balance"
 	"holdfast/stock/internal/formattest"
 )
 
@@ -63,7 +64,10 @@ func flips(v reflect.Value, name string, changed func(name string)) {
 // Changing any field changes the hash. Reflection finds the fields, so new fields are covered.
 func TestHashCoversEveryField(t *testing.T) {
 	ofLedger := func(c *LedgerCut) func() uint64 { return c.hash }
-	cut, head, reported, adjust := &LedgerCut{}, &Cut{}, &remembered{}, &adjustment{}
+	cut := &LedgerCut{}
+	head := &Cut{}
+	reported := &remembered{}
+	adjust := &adjustment{}
 	for name, c := range map[string]struct {
 		of   any
 		hash func() uint64
@@ -155,7 +159,7 @@ func distinct[T any](t *testing.T, what string, changes []func(*T), hash func(fu
 func TestSnapshotNoticesDamage(t *testing.T) {
 	for name, damage := range map[string]func(*Book){
 		"an order":               func(b *Book) { b.slots[1].ledger.damage(291, func(r *row) { r.qty ^= 8 }) },
-		"a counter":              func(b *Book) { b.slots[0].ledger.available ^= 1 },
+		"a counter":              func(b *Book) { b.slots[0].ledger.damageBalance(func(c *balance.Counters) { c.Available ^= 1 }) },
 		"a user's units":         func(b *Book) { b.slots[0].ledger.users.setUsed(0, 1<<40) },
 		"a return":               func(b *Book) { b.slots[1].ledger.returns.Mut(0).total ^= 1 },
 		"the hash itself":        func(b *Book) { b.slots[0].ledger.hash ^= 1 },
@@ -202,7 +206,7 @@ func (l *Ledger) damage(counter uint64, change func(*row)) {
 // After its next command, a corrupt ledger's hash differs from that of an intact copy.
 func TestDamageShowsInTheHash(t *testing.T) {
 	for name, damage := range map[string]func(*Ledger){
-		"a counter": func(l *Ledger) { l.available ^= 2; l.held ^= 2 },
+		"a counter": func(l *Ledger) { l.damageBalance(func(c *balance.Counters) { c.Available ^= 2; c.Held ^= 2 }) },
 		"an order":  func(l *Ledger) { l.damage(1, func(r *row) { r.qty ^= 4 }) },
 		"a user":    func(l *Ledger) { l.users.mutSlot(0).used ^= 16 },
 	} {

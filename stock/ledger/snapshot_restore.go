@@ -5,20 +5,20 @@ import (
 	"cmp"
 	"fmt"
 	"io"
-	"math"
 	"slices"
 	"strings"
 
 	"github.com/cespare/xxhash/v2"
 
 	"holdfast/stock"
+	"holdfast/stock/balance"
 	"holdfast/stock/internal/deadline"
 	"holdfast/stock/internal/hashindex"
 )
 
 // ReadSnapshot restores the state that Cut.WriteTo wrote. It accepts only canonical snapshots of
-// consistent states. It returns ErrUnknownCommand for an unsupported level or frame kind, and
-// ErrMalformed for any other invalid input.
+// consistent states (snapshot_check.go). It returns ErrUnknownCommand for an unsupported level or
+// frame kind, and ErrMalformed with the failed check for any other invalid input.
 func ReadSnapshot(r io.Reader) (*Book, error) {
 	f := &frameReader{r: bufio.NewReaderSize(r, 1<<16)}
 	var head bookHead
@@ -26,16 +26,19 @@ func ReadSnapshot(r io.Reader) (*Book, error) {
 		return nil, err
 	}
 	b := NewBook()
-	b.level, b.epoch, b.issuer, b.settings = head.Level, head.Epoch, head.Issuer, head.Settings
-	b.now, b.index, b.flushed, b.lastNumber = head.Now, head.Index, head.Flushed, head.LastNumber
+	b.level = head.Level
+	b.epoch = head.Epoch
+	b.issuer = head.Issuer
+	b.settings = head.Settings
+	b.now = head.Now
+	b.index = head.Index
+	b.flushed = head.Flushed
+	b.lastNumber = head.LastNumber
 	b.lastShadow = head.LastShadow
+	if problem := head.problem(); problem != "" {
+		return nil, malformed(problem)
+	}
 	b.setPartitions(head.Partitions)
-	if field, reason := b.settings.Check(); field != "" || !validPartitions(head.Partitions) {
-		return nil, fmt.Errorf("%w: invalid shard settings or partitions: %s %s", stock.ErrMalformed, field, reason)
-	}
-	if !head.validErasures() {
-		return nil, fmt.Errorf("%w: invalid pending erasures", stock.ErrMalformed)
-	}
 	b.erasures = head.Erasures
 	if err := b.outcomes.restore(head.Memory); err != nil {
 		return nil, err
@@ -91,10 +94,15 @@ func (b *Book) readLedgers(f *frameReader, n uint64) error {
 			return fmt.Errorf("%w: SKU number %d has a name of the other kind", stock.ErrMalformed, l.number)
 		case l.number&^stock.ShadowBit == 0 || l.number&^stock.ShadowBit > *b.lastNumberOf(l.Name()):
 			return fmt.Errorf("%w: SKU number %d of %d", stock.ErrMalformed, l.number&^stock.ShadowBit, *b.lastNumberOf(l.Name()))
-		case !b.Owns(l.partition) || l.settings != b.settings || l.now > b.now || l.index > b.index:
-			return fmt.Errorf("%w: SKU number %d is inconsistent with its shard", stock.ErrMalformed, l.number)
+		case !b.Owns(l.partition):
+			return fmt.Errorf("%w: SKU number %d belongs to another shard", stock.ErrMalformed, l.number)
+		case l.settings != b.settings:
+			return fmt.Errorf("%w: SKU number %d has other settings than its shard", stock.ErrMalformed, l.number)
+		case l.now > b.now || l.index > b.index:
+			return fmt.Errorf("%w: SKU number %d is newer than its shard", stock.ErrMalformed, l.number)
 		}
-		l.level, l.journal = b.level, b.journal
+		l.level = b.level
+		l.journal = b.journal
 		b.insert(len(b.slots), l)
 		last = l
 	}
@@ -133,28 +141,28 @@ func readLedger(f *frameReader) (*Ledger, error) {
 }
 
 func (l *Ledger) restore(h *ledgerHead) error {
-	l.available, l.held, l.sold, l.counts = h.Available, h.Held, h.Sold, h.Counts
-	if h.Creation != h.Spec {
+	if problem := h.problem(); problem != "" {
+		return malformed(problem)
+	}
+	l.balance = balance.Restore(balance.Counters{
+		Stock: h.Spec.Stock, Available: h.Available, Held: h.Held, Sold: h.Sold, Counts: h.Counts,
+	})
+	l.spec.Stock = h.Creation.Stock
+	if h.Creation != l.spec {
 		l.creation = new(h.Creation) // a copy, so that the head can be collected
 	}
 	l.allocTables()
-	l.maybeSold, l.queue, l.unpaidAfter = h.MaybeSold, h.Queue, h.UnpaidAfter
-	l.frozen, l.broken, l.now, l.index, l.version, l.waiting = h.Frozen, h.Broken, h.Now, h.Index, h.Version, h.Waiting
-	l.createdAt, l.deletion, l.activity = h.CreatedAt, h.Deletion, h.Activity
-	if l.Deleted() && (h.Spec.Hot || h.Spec.Queue || h.Waiting != 0) {
-		return fmt.Errorf("%w: a deleted SKU is in use", stock.ErrMalformed)
-	}
-	spec := h.Spec
-	if l.Deleted() { // Delete has cleared closes_at, which other settings require.
-		spec.ClosesAt = math.MaxInt64
-	}
-	if field, reason := spec.Check(); field != "" && !h.Broken {
-		return fmt.Errorf("%w: %s %s", stock.ErrMalformed, field, reason)
-	}
-	if h.Creation.SKU != h.Spec.SKU || h.Creation.Mode != h.Spec.Mode || h.Version > h.Index || h.MaybeSold > h.Rows ||
-		h.UnpaidAfter > h.Rows || !h.validQueue() || !h.validAllocation() || !h.validActivity() {
-		return fmt.Errorf("%w: inconsistent ledger head", stock.ErrMalformed)
-	}
+	l.maybeSold = h.MaybeSold
+	l.queue = h.Queue
+	l.unpaidAfter = h.UnpaidAfter
+	l.frozen = h.Frozen
+	l.broken = h.Broken
+	l.now = h.Now
+	l.index = h.Index
+	l.version = h.Version
+	l.createdAt = h.CreatedAt
+	l.deletion = h.Deletion
+	l.activity = h.Activity
 	if h.Allocation != nil {
 		l.setAllocation(h.Allocation)
 	}
@@ -164,8 +172,13 @@ func (l *Ledger) restore(h *ledgerHead) error {
 		}
 	}
 	for i, a := range h.Adjusts {
-		if a == nil || l.adjustAt[adjustKey(a.Caller, a.Key)] != nil || (i > 0 && a.At < h.Adjusts[i-1].At) {
-			return fmt.Errorf("%w: invalid adjustment %d", stock.ErrMalformed, i)
+		switch {
+		case a == nil:
+			return malformed("an adjustment is empty")
+		case l.adjustAt[adjustKey(a.Caller, a.Key)] != nil:
+			return malformed("two adjustments have the same key")
+		case i > 0 && a.At < h.Adjusts[i-1].At:
+			return malformed("adjustments not sorted")
 		}
 		l.addAdjustment(a)
 	}
@@ -177,7 +190,7 @@ func (l *Ledger) restore(h *ledgerHead) error {
 type restorer struct {
 	*Ledger
 	sums                rowSums
-	keyBatch, nameBatch hashindex.Batch
+	keySlots, nameSlots hashindex.Slots
 	// lastSale is the newest entry that was added to Ledger.sales.
 	lastSale deadline.Item
 }
@@ -185,7 +198,8 @@ type restorer struct {
 // readTables reads users, rows, returns and refunds. Only a table's last chunk may be partial.
 func (l *restorer) readTables(f *frameReader, h *ledgerHead) error {
 	order := [...]byte{frameUsers, frameRows, frameReturns, frameRefunds, frameLedgerEnd}
-	table, last := 0, chunkRows
+	table := 0
+	last := chunkRows
 	for {
 		kind, payload, err := f.next()
 		if err != nil {
@@ -242,11 +256,12 @@ func (l *restorer) restoreUser(c *stock.Codec, i uint64) {
 	if c.Err() != nil {
 		return
 	}
-	user, name := l.users.push(u.name), xxhash.Sum64(u.name)
+	user := l.users.push(u.name)
+	name := xxhash.Sum64(u.name)
 	l.users.setUsed(user, u.used)
 	l.hash += u.hashWith(i, name)
 	if len(u.name) > 0 { // not erased
-		l.nameBatch.Add(nameHash(name), user+1)
+		l.nameSlots.Add(nameHash(name), user+1)
 	}
 	if u.validFrom != 0 {
 		l.users.validFrom.Set(i, u.validFrom)
@@ -257,7 +272,7 @@ func (l *restorer) restoreRow(c *stock.Codec, i uint64) {
 	var r row
 	codeRow(c, &r)
 	c.Check(i >= l.rows.len(), "orders not sorted")
-	c.Check(l.validRow(&r), "invalid order")
+	failOn(c, "order", i+1, l.rowProblem(&r))
 	if c.Err() == nil {
 		l.rows.extend(i)
 		l.rows.push(&r)
@@ -269,7 +284,7 @@ func (l *Ledger) restoreReturn(c *stock.Codec, i uint64) {
 	var rt returnRecord
 	codeReturnRecord(c, &rt)
 	c.Check(i >= l.returns.Len(), "returns not sorted")
-	c.Check(l.validReturn(&rt), "invalid return")
+	failOn(c, "return", i+1, l.returnProblem(&rt))
 	if c.Err() == nil {
 		l.returns.Extend(i)
 		l.returns.Push(rt)
@@ -277,21 +292,11 @@ func (l *Ledger) restoreReturn(c *stock.Codec, i uint64) {
 	}
 }
 
-func (l *Ledger) validReturn(rt *returnRecord) bool {
-	row := l.find(rt.counter)
-	if row.state == 0 || row.returned < rt.total || int(rt.caller) >= len(l.callers) ||
-		rt.previous != l.lastReturn[rt.counter] {
-		return false
-	}
-	_, twice := l.returnKeys[scopedKey{rt.caller, rt.key}]
-	return !twice && (rt.state == stock.StateConfirmed || rt.state == stock.StateReturned)
-}
-
 func (l *Ledger) restoreRefund(c *stock.Codec, i uint64) {
 	var f refundRecord
 	codeRefundRecord(c, &f)
 	c.Check(i >= l.refunds.Len(), "refunds not sorted")
-	c.Check(l.validRefund(&f), "invalid refund")
+	failOn(c, "refund", i+1, l.refundProblem(&f))
 	if c.Err() == nil {
 		f.paymentID = strings.Clone(f.paymentID)
 		l.refunds.Extend(i)
@@ -299,24 +304,11 @@ func (l *Ledger) restoreRefund(c *stock.Codec, i uint64) {
 	}
 }
 
-func (l *Ledger) validRefund(f *refundRecord) bool {
-	if f.counter == 0 || f.reason == 0 || int(f.caller) >= len(l.callers) ||
-		f.version > l.index || min(f.due, f.refunded) < 0 || f.updated() > l.now {
-		return false
-	}
-	p := l.findPayment(l.callers[f.caller], l.orderOfRefund(f), f.paymentID)
-	if f.declined() && (p.row.state == 0 || f.updated() != 0) {
-		return false
-	}
-	return !p.recorded() && !p.full && p.owner == l.callers[f.caller]
-}
-
 // finishRestore rebuilds the indexes, and checks the tables against the head. A checksum
 // proves only that the bytes are unchanged.
 func (l *restorer) finishRestore(h *ledgerHead) error {
-	if h.Rows < l.rows.len() || h.Users != l.users.len() || h.Returns < l.returns.Len() ||
-		h.Refunds < l.refunds.Len() || max(h.Rows, h.Returns, h.Refunds) > stock.MaxOrders || h.Rows == 0 && h.Refunds > 0 {
-		return fmt.Errorf("%w: row count mismatch", stock.ErrMalformed)
+	if problem := l.lengthsProblem(h); problem != "" {
+		return malformed(problem)
 	}
 	l.rows.extend(h.Rows)
 	l.returns.Extend(h.Returns)
@@ -325,29 +317,37 @@ func (l *restorer) finishRestore(h *ledgerHead) error {
 	if l.hash != h.Tables {
 		return fmt.Errorf("%w: table hash mismatch", stock.ErrMalformed)
 	}
-	if !l.names.Build(&l.nameBatch, l.sameName) {
+	if !l.names.Build(&l.nameSlots, l.sameName) {
 		return fmt.Errorf("%w: duplicate user", stock.ErrMalformed)
 	}
-	if !l.keys.Build(&l.keyBatch, l.sameKey) {
+	if !l.keys.Build(&l.keySlots, l.sameKey) {
 		return fmt.Errorf("%w: duplicate idempotency key", stock.ErrMalformed)
 	}
-	if !l.restoreRecords(h.Records) {
-		return fmt.Errorf("%w: invalid record of a cart", stock.ErrMalformed)
+	for i, r := range h.Records {
+		if i > 0 && h.Records[i-1].compare(&r) >= 0 {
+			return malformed("records of carts not sorted")
+		}
+		if problem := l.recordProblem(&r); problem != "" {
+			return malformed("the record of a cart " + problem)
+		}
+		l.addRecord(r)
 	}
 	for _, r := range l.records.voted {
 		l.sums.held += r.Units
 		l.sums.used[r.User] += r.Units
 	}
-	if !l.broken && !l.sums.agree(l.Ledger) {
-		return fmt.Errorf("%w: orders do not match the counters", stock.ErrMalformed)
+	if l.broken {
+		l.waiting = h.Waiting // A wrong number is a part of the state that replicas compare.
+	} else if problem := l.countersProblem(h); problem != "" {
+		return malformed("orders do not match the counters: " + problem)
 	}
 	return nil
 }
 
 // rowSums holds the counters recomputed from the orders in memory.
 type rowSums struct {
-	held, sold, waiting int64
-	used                []int64 // by user
+	held, sold int64
+	used       []int64 // by user
 }
 
 // sameName and sameKey compare two positions of an index.
@@ -356,14 +356,15 @@ func (l *Ledger) sameName(a, b uint32) bool {
 }
 
 func (l *Ledger) sameKey(a, b uint32) bool {
-	x, y := l.find(uint64(a)), l.find(uint64(b))
+	x := l.find(uint64(a))
+	y := l.find(uint64(b))
 	return x.caller == y.caller && string(x.key) == string(y.key)
 }
 
 func (l *restorer) indexRow(counter uint64, r *row) {
 	l.hash += r.hash(counter)
 	if r.hasKey() {
-		l.keyBatch.Add(keyHash(r.caller, xxhash.Sum64(r.key)), uint32(counter))
+		l.keySlots.Add(keyHash(r.caller, xxhash.Sum64(r.key)), uint32(counter))
 	}
 	if len(r.cart) > 0 {
 		k := r.loadCart()
@@ -396,26 +397,11 @@ func (s *rowSums) add(r *row) {
 	switch r.state {
 	case stock.StateHeld:
 		s.held += r.qty
-		s.waiting++
 	case stock.StateOpen, stock.StateEntered:
-		s.waiting++
 	case stock.StateConfirmed:
 		s.sold += r.returnable()
 	default:
 		return
 	}
 	s.used[r.user] += r.returnable()
-}
-
-// agree compares the sums with l. Its sold and used units may be higher, because of eviction.
-func (s *rowSums) agree(l *Ledger) bool {
-	if s.held != l.held || s.waiting != l.waiting || s.sold > l.sold || s.sold < 0 || !l.balanced() {
-		return false
-	}
-	for i, used := range s.used {
-		if l.users.used(uint32(i)) < used || used < 0 {
-			return false
-		}
-	}
-	return true
 }

@@ -18,6 +18,7 @@ import (
 
 	"holdfast/internal/testkit/longtest"
 	"holdfast/stock"
+	"holdfast/stock/balance"
 	"holdfast/stock/internal/formattest"
 	"holdfast/stock/internal/paged"
 )
@@ -71,7 +72,7 @@ func everyState(t testing.TB, more int) *Book {
 		apply(1603, &FlushSpan{Index: index, Last: math.MaxUint32})
 	}
 	apply(1603, &Expire{SKU: "tea"})
-	b.slots[2].ledger.available++ // a broken SKU is a state like any other
+	b.slots[2].ledger.damageBalance(func(c *balance.Counters) { c.Available++ }) // a broken SKU is a state like any other
 	apply(1604, &Update{Meta: meta("q"), SKU: "jar"})
 	return b
 }
@@ -272,16 +273,49 @@ func TestRestoreRejectsImpossibleTimes(t *testing.T) {
 	apply(2, order("tea", "ann", "k", 1))
 	l := b.slots[0].ledger
 	r := l.find(1)
-	for name, change := range map[string]func(*row){
-		"as it is":                 func(*row) {},
-		"ends before it began":     func(r *row) { r.expires = r.created - 1 },
-		"ends before all time":     func(r *row) { r.expires = math.MinInt64 },
-		"began before the log did": func(r *row) { r.created = -1 },
+	for _, c := range []struct {
+		want   string
+		change func(*row)
+	}{
+		{"", func(*row) {}},
+		{"expires before its creation", func(r *row) { r.expires = r.created - 1 }},
+		{"expires before its creation", func(r *row) { r.expires = math.MinInt64 }},
+		{"was created before 1970", func(r *row) { r.created = -1 }},
 	} {
 		r := r
-		change(&r)
-		if l.validRow(&r) != (name == "as it is") {
-			t.Errorf("an order that %s: plausible is %v", name, l.validRow(&r))
+		c.change(&r)
+		if got := l.rowProblem(&r); got != c.want {
+			t.Errorf("got %q, want %q", got, c.want)
+		}
+	}
+}
+
+// The snapshots of these states have correct checksums and hashes.
+func TestRestoreNamesTheFailedCheck(t *testing.T) {
+	changeRow := func(change func(*row)) func(*Ledger) {
+		return func(l *Ledger) {
+			r := l.find(1)
+			l.edit(1, &r)
+			change(&r)
+			l.store(1, &r)
+		}
+	}
+	for want, change := range map[string]func(*Ledger){
+		"order 1 has a state of another mode":        changeRow(func(r *row) { r.state = stock.StateOpen }),
+		"order 1 is not in one of the SKU's waves":   changeRow(func(r *row) { r.entry.wave = 1 }),
+		"they hold 2 units, and held is 1":           changeRow(func(r *row) { r.qty++ }),
+		"1 are unpaid, and the head counts 2":        func(l *Ledger) { l.waiting++ },
+		"user number 0 has ordered 1 units":          func(l *Ledger) { l.addUsed(0, -1) },
+		"the version is newer than the last command": func(l *Ledger) { l.version++ },
+		"stock is not available + held + sold":       func(l *Ledger) { l.damageBalance(func(c *balance.Counters) { c.Stock++ }) },
+	} {
+		b, apply := shard(t)
+		apply(1, create("tea", 9))
+		apply(2, order("tea", "ann", "k", 1))
+		change(b.slots[0].ledger)
+		_, err := ReadSnapshot(bytes.NewReader(snapshot(t, b)))
+		if !errors.Is(err, stock.ErrMalformed) || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %s", err, want)
 		}
 	}
 }
@@ -375,7 +409,9 @@ func TestRestoredShardMatchesOriginal(t *testing.T) {
 func TestCutsAreWrittenDuringApply(t *testing.T) {
 	b, apply := shard(t)
 	settings := stock.DefaultSettings()
-	settings.RetentionMS, settings.SoldRetentionMS, settings.EvictBatch = 50, 50, 100
+	settings.RetentionMS = 50
+	settings.SoldRetentionMS = 50
+	settings.EvictBatch = 100
 	apply(1, &SetSettings{Meta: Meta{Key: "s"}, Settings: settings})
 	apply(1, create("shoe", 1_000_000))
 	now := stock.Time(1)

@@ -129,15 +129,3 @@ func (b *Book) ErasureMark(flushed uint64) *FlushSpan {
 func (b *Book) erasuresIn(since, upTo uint64) []stock.Erasure {
 	return append([]stock.Erasure(nil), b.erasures[b.erasuresUpTo(since):b.erasuresUpTo(upTo)]...)
 }
-
-// validErasures reports whether the pending erasures of a snapshot are consistent with its shard.
-func (h *bookHead) validErasures() bool {
-	last := uint64(0)
-	for _, e := range h.Erasures {
-		if e.Index < last || len(e.User) > stock.MaxUserBytes {
-			return false
-		}
-		last = e.Index
-	}
-	return last <= h.Index && len(h.Erasures) <= MaxPendingErasures
-}

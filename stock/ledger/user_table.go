@@ -100,7 +100,8 @@ func (p *userTable) newPage() *userPage {
 	pg := &userPage{cut: p.cuts}
 	if k := len(p.pages); k > 0 {
 		last := len(p.pages[k-1].names)
-		pg.slots, pg.names = make([]userSlot, 0, pageUsers), slices.Grow(pg.names, last+last/32)
+		pg.slots = make([]userSlot, 0, pageUsers)
+		pg.names = slices.Grow(pg.names, last+last/32)
 	}
 	return pg
 }
@@ -175,7 +176,8 @@ func (p *userTable) each(pause func(), visit func(i uint32, u *userRow)) {
 	if p.n == 0 {
 		return
 	}
-	buf, u := new(nameBuffer), new(userRow)
+	buf := new(nameBuffer)
+	u := new(userRow)
 	for i := range uint32(p.n) {
 		*u = p.get(i, buf)
 		visit(i, u)

@@ -2,6 +2,7 @@ package stocktest
 
 import (
 	"holdfast/stock"
+	"holdfast/stock/balance"
 	"holdfast/stock/ledger"
 )
 
@@ -83,7 +84,7 @@ func (o *Oracle) upsertExisting(s *sku, at stock.Position, c *ledger.Upsert) sto
 }
 
 // count applies a count, or returns its refusal.
-func (s *sku) count(at stock.Position, c ledger.Count) stock.Outcome {
+func (s *sku) count(at stock.Position, c balance.Count) stock.Outcome {
 	unseen := s.row.SoldTotal - c.SoldSeen
 	left := c.OnHand - unseen - s.row.Held
 	switch last := s.lastCount; {
@@ -164,14 +165,14 @@ func (g *generator) upsert() ledger.Command {
 }
 
 // count draws a count near the SKU's balances, or the last count again.
-func (g *generator) count(name string) *ledger.Count {
+func (g *generator) count(name string) *balance.Count {
 	row := g.oracle.Counters(name)
 	if s, _ := g.oracle.find(name); s != nil && s.lastCount.At != 0 && g.roll(8) == 7 {
 		booked := min(s.lastCount.OnHand, stock.MaxStock-s.lastCount.SoldSeen, int64(g.roll(2)))
-		return &ledger.Count{OnHand: s.lastCount.OnHand - booked, SoldSeen: s.lastCount.SoldSeen + booked, At: s.lastCount.At}
+		return &balance.Count{OnHand: s.lastCount.OnHand - booked, SoldSeen: s.lastCount.SoldSeen + booked, At: s.lastCount.At}
 	}
 	inRange := func(n int64) int64 { return min(max(n, 0), stock.MaxStock) }
-	c := &ledger.Count{
+	c := &balance.Count{
 		OnHand:   inRange(oneOf(g, 0, 0, row.Held-1, row.Held, row.Held+row.Available-row.Shortfall, 3, 6, 9, stock.MaxStock)),
 		SoldSeen: inRange(row.SoldTotal - oneOf(g, 0, 0, 0, 0, 1, 2, row.SoldTotal, -1)),
 		At:       max(g.at.Now, row.CountedAt+1),

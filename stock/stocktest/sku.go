@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"holdfast/stock"
+	"holdfast/stock/balance"
 	"holdfast/stock/ledger"
 )
 
@@ -28,7 +29,7 @@ type sku struct {
 	queue     *queue
 	// unpaidAfter is the last counter before MaxUnpaid was turned on.
 	unpaidAfter uint64
-	lastCount   ledger.Count
+	lastCount   balance.Count
 	hadOrders   bool
 	// deletion is the command that deleted the SKU, or zero.
 	deletion ledger.Delete

@@ -9,7 +9,7 @@ var amounts = []mutant{
 	{"replay-refunds-earlier-returns", "a repeated return reports the earlier refunds again",
 		"stock/ledger", "previous = l.returns.At(rt.previous - 1)", "", "stock/ledger", "TestRefundsAddUp"},
 	{"participant-keeps-old-amount", "a changed line is refunded at its old price",
-		"stock/ledger", "= c.Part.Qty, c.Part.Amount, c.ExpiresAt", "= c.Part.Qty, r.amount, c.ExpiresAt", "stock/ledger", "TestCarts$"},
+		"stock/ledger", "r.amount = c.Part.Amount", "", "stock/ledger", "TestCarts$"},
 	{"dropped-line-takes-new-amount", "a buyer pays for units that the order did not get",
 		"cluster/cart", "it.Amount = it.heldAmount", "", "cluster/cart", "TestChanges"},
 }

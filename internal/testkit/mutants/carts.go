@@ -59,7 +59,7 @@ var carts = []mutant{
 	{"prepared-cart-counts-unpaid", "a buyer's failing cart makes the next order exceed max_unpaid (R35)",
 		"stock/ledger", "gain.unpaid -= int32(bit(r.New))", "", "stock/ledger", "TestCarts$"},
 	{"wait-ignores-shortfall", "an order waits for prepared units that do not exist (R35)",
-		"stock/ledger", "units := -l.counts.Shortfall", "units := int64(0)", "stock/ledger", "TestCarts$"},
+		"stock/ledger", "units := -l.balance.Shortfall()", "units := int64(0)", "stock/ledger", "TestCarts$"},
 	{"refusal-precedes-key", "a retry is refused for the units that its first copy took (R35)",
 		"stock/ledger", "if out, known := c.replay(l); known { return out }", "if out, known := c.replay(l); known && c.Plan.Refusal == nil { return out }", "stock/ledger", "TestCarts$"},
 	{"change-needs-total", "a buyer with 3 of 10 units cannot go to 10 (R36)",

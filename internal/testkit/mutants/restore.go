@@ -3,7 +3,7 @@ package mutants
 // restore lists the bugs of a restore, most of them in the repair of carts (R37).
 var restore = []mutant{
 	{"margin-ignores-holds", "a hold that the lost site has sold is released and sold again",
-		"stock/ledger", "min(c.Margin, l.available+l.held,", "min(c.Margin, l.available,", "stock/ledger", "TestWithhold"},
+		"stock/ledger", "min(c.Margin, l.balance.Available()+l.balance.Held(),", "min(c.Margin, l.balance.Available(),", "stock/ledger", "TestWithhold"},
 	{"margin-ignores-repairs", "promotion.csv omits the units that the repair of a cart has freed",
 		"cluster/backup", "repairInMemory(books)\n\treturn cancelled,", "return cancelled,", "cmd/holdfast/node", "TestSitePromotionWithholdsAMargin"},
 	{"site-promotion-lists-frozen-sku", "reopening the promoted site resumes a sale that an operator has stopped",
@@ -39,7 +39,7 @@ var restore = []mutant{
 	{"repair-forgets-refund", "the payment of a cancelled order is never refunded",
 		"stock/ledger", "l.advanceRefund(p.records[0], stock.EventRefundDue) } }", "} }", "cluster/backup", "TestRestoreCarts"},
 	{"repair-keeps-sold-total", "a sale that is paid again counts twice in sold_total",
-		"stock/ledger", "l.counts.SoldTotal -= r.qty", "", "cluster/backup", "TestRestoreCarts"},
+		"stock/ledger", "l.balance.VoidSale(r.qty)", "", "cluster/backup", "TestRestoreCarts"},
 	{"restore-writes-no-repairs", "the lines of a restored order disagree",
 		"cluster/backup", "s.hasCarts || l.HasCarts()", "false", "cmd/holdfast/node", "TestCartsAreRestored"},
 	{"restore-changes-ranking", "a restored cluster ranks the entries by its new issuer",

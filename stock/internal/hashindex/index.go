@@ -67,15 +67,15 @@ func sizeFor(n int) int {
 	return size
 }
 
-// Batch collects the slots of an index for build.
-type Batch struct{ slots paged.Table[uint64] }
+// Slots collects the contents of an index for Build.
+type Slots struct{ slots paged.Table[uint64] }
 
 // Add collects a position, which must not be 0.
-func (e *Batch) Add(hash, pos uint32) { e.slots.Push(uint64(hash)<<32 | uint64(pos)) }
+func (e *Slots) Add(hash, pos uint32) { e.slots.Push(uint64(hash)<<32 | uint64(pos)) }
 
 // Build fills an empty index. It is several times faster than add, because it sizes every table
 // once, and prefetches. It stops and returns false if same is true for two positions with one hash.
-func (x *Index) Build(entries *Batch, same func(a, b uint32) bool) bool {
+func (x *Index) Build(entries *Slots, same func(a, b uint32) bool) bool {
 	x.allocate(entries)
 	var prefetcher Prefetcher
 	for page := range entries.slots.Pages() {
@@ -99,7 +99,7 @@ func (x *Index) Build(entries *Batch, same func(a, b uint32) bool) bool {
 }
 
 // allocate creates empty tables that already count the entries.
-func (x *Index) allocate(entries *Batch) {
+func (x *Index) allocate(entries *Slots) {
 	x.n = int(entries.slots.Len())
 	switch {
 	case x.n == 0:

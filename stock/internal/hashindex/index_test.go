@@ -39,7 +39,7 @@ type indexModel struct {
 func (m *indexModel) add(n int) { m.addWith(n, m.got.Add) }
 
 func (m *indexModel) build(n int) {
-	var entries Batch
+	var entries Slots
 	m.addWith(n, entries.Add)
 	if !m.got.Build(&entries, func(a, b uint32) bool { return a == b }) {
 		m.t.Fatal("distinct positions are reported as duplicates")

@@ -13,6 +13,7 @@ import (
 	"holdfast/cmd/holdfast/node"
 	"holdfast/cmd/holdfast/node/historytest"
 	"holdfast/stock"
+	"holdfast/stock/balance"
 	"holdfast/stock/ledger"
 )
 
@@ -133,7 +134,7 @@ func (c *client) count(ctx context.Context, sku string) {
 	if !sleep(ctx, millis(c.rng, 200, 900)) || seen == nil {
 		return
 	}
-	count := &ledger.Count{OnHand: c.rng.Int64N(2) * c.rng.Int64N(20), SoldSeen: seen.SoldTotal, At: stock.TimeOf(time.Now())}
+	count := &balance.Count{OnHand: c.rng.Int64N(2) * c.rng.Int64N(20), SoldSeen: seen.SoldTotal, At: stock.TimeOf(time.Now())}
 	c.do(ctx, sku, &ledger.Upsert{Meta: c.newMeta(), SKU: sku, Count: count})
 }
 

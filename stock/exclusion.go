@@ -1,0 +1,261 @@
+// This file has the table of features that exclude or require each other. It covers the settings of
+// a SKU, and what an order can request of a SKU. Ranges, and comparisons of two values such as
+// opens_at < closes_at, are in the table of settings in spec.go.
+
+package stock
+
+// Features is a set of features. Each constant is a set with one element.
+type Features uint32
+
+// The features that a SKU has through its settings; see Spec.Features.
+const (
+	FeatureHold Features = 1 << iota
+	FeatureOnOrder
+	FeatureOnPayment
+	FeatureLimitPerUser
+	FeatureClosesAt
+	FeatureLatePayment
+	FeatureQueue
+	FeaturePools
+	FeatureRaffle
+	FeatureByScore
+	FeatureDrawAt
+	FeatureWindow
+	FeaturePublicSource
+	FeatureWaves
+	FeatureDeleteAfter
+
+	// The features that come from orders and from other SKUs.
+
+	FeatureOwnHold     // an order with hold_ttl_ms
+	FeatureScore       // an order with score
+	FeatureWave        // an order with wave
+	FeatureWaitlist    // an order with waitlist
+	FeatureEntry       // an order that could become an entry
+	FeatureLines       // an order with lines
+	FeatureSeveralSKUs // an order with several SKUs
+	FeatureRise        // a change that raises an order's quantity
+	FeatureEntrants    // a change of a SKU that is ranked or has entries
+	FeatureAsPool      // a SKU that is the pool of another
+
+	ranks        = FeatureRaffle | FeatureByScore
+	ranksOrWaves = ranks | FeatureWaves
+)
+
+// Exclusion is a row of the table: a feature is refused beside any of Excludes, or without at least
+// one of Requires.
+type Exclusion struct {
+	Feature, Excludes, Requires Features
+	// Field and Reason become the Detail of an InvalidValue.
+	Field, Reason string
+	// Why gives a shop the cause, in the reference.
+	Why string
+}
+
+const (
+	needsRanks    = "requires the allocation raffle or score"
+	whyDrawOnly   = "Only a draw uses it."
+	whyWinnerPays = "A winner needs a hold in which to pay."
+	whyEntriesEnd = "Entries that have not won end when the sale closes."
+	whyOneOrder   = "Each of them decides who buys next."
+	whyCartsHold  = "The SKUs agree on an order while each of them holds its units."
+	whyOneSKU     = "A rank or a wave belongs to one SKU, but a cart is decided as a whole."
+)
+
+// exclusions is the table. The first row that applies is reported. Spec.Check enforces the rows of
+// settings, and the rules of orders call Features.Conflict. "make docs" copies the table to
+// docs/reference/api.md.
+var exclusions = []Exclusion{
+	{
+		Feature: FeatureQueue, Requires: FeatureLimitPerUser, Why: "Without a limit, the first user could buy everything.",
+		Field: "queue", Reason: "requires limit_per_user",
+	},
+	{
+		Feature: FeatureQueue, Excludes: FeatureOnPayment, Why: "The order of the payments would decide, and not the queue.",
+		Field: "queue", Reason: "is not allowed in mode on_payment",
+	},
+	{
+		Feature: FeatureQueue, Excludes: ranksOrWaves, Why: whyOneOrder,
+		Field: "queue", Reason: "is not allowed with ranks or waves",
+	},
+	{
+		Feature: FeaturePools, Requires: FeatureHold, Why: whyCartsHold,
+		Field: "pools", Reason: "requires mode hold",
+	},
+	{
+		Feature: FeaturePools, Excludes: ranksOrWaves, Why: whyOneSKU,
+		Field: "pools", Reason: "is not allowed with ranks or waves",
+	},
+	{
+		Feature: FeaturePools, Excludes: FeatureLatePayment, Why: "The pools release their units when the order expires.",
+		Field: "pools", Reason: "is not allowed with late_payment_ms; extend the hold when a payment starts",
+	},
+	{
+		Feature: ranks, Requires: FeatureHold, Why: whyWinnerPays,
+		Field: "allocation", Reason: "requires mode hold",
+	},
+	{
+		Feature: ranks, Requires: FeatureLimitPerUser, Why: "Without a limit, a user could enter any number of times.",
+		Field: "allocation", Reason: "requires limit_per_user",
+	},
+	{
+		Feature: ranks, Requires: FeatureClosesAt, Why: whyEntriesEnd,
+		Field: "allocation", Reason: "requires closes_at",
+	},
+	{
+		Feature: ranks, Requires: FeatureDrawAt | FeatureWindow, Why: "The entry period needs an end.",
+		Field: "allocation", Reason: "requires draw_at or window_ms",
+	},
+	{
+		Feature: FeatureDrawAt, Requires: ranks, Why: whyDrawOnly,
+		Field: "draw_at", Reason: needsRanks,
+	},
+	{
+		Feature: FeatureWindow, Requires: ranks, Why: whyDrawOnly,
+		Field: "window_ms", Reason: needsRanks,
+	},
+	{
+		Feature: FeatureWindow, Excludes: FeatureDrawAt, Why: "Each of them ends the entry period.",
+		Field: "window_ms", Reason: "is not allowed with draw_at; set only one of them",
+	},
+	{
+		Feature: FeaturePublicSource, Requires: ranks, Why: whyDrawOnly,
+		Field: "public_source", Reason: needsRanks,
+	},
+	{
+		Feature: FeatureWaves, Excludes: FeatureOnPayment, Why: "An early order would reserve nothing.",
+		Field: "waves", Reason: "is not allowed in mode on_payment",
+	},
+	{
+		Feature: FeatureDeleteAfter, Requires: FeatureClosesAt, Why: "The time counts from the end of the sale.",
+		Field: "delete_after_ms", Reason: "requires closes_at",
+	},
+
+	{
+		Feature: FeatureOwnHold, Excludes: FeatureEntry, Why: "All winners get the same time to pay.",
+		Field: "hold_ttl_ms", Reason: "is not allowed on an order that could become an entry; a winner gets the SKU's hold",
+	},
+	{
+		Feature: FeatureOwnHold, Excludes: FeatureOnOrder, Why: "The order is sold at once, without a hold.",
+		Field: "hold_ttl_ms", Reason: "is not allowed in mode on_order",
+	},
+	{
+		Feature: FeatureScore, Requires: FeatureByScore, Why: "The score would have no effect.",
+		Field: "score", Reason: "needs a SKU with the allocation score",
+	},
+	{
+		Feature: FeatureWave, Requires: FeatureWaves, Why: "The wave would have no effect.",
+		Field: "wave", Reason: "is not allowed, because the SKU has no waves",
+	},
+	{
+		Feature: FeatureWaitlist, Requires: FeatureHold, Why: whyWinnerPays,
+		Field: "waitlist", Reason: "needs a SKU in mode hold",
+	},
+	{
+		Feature: FeatureWaitlist, Excludes: FeatureQueue, Why: whyOneOrder,
+		Field: "waitlist", Reason: "is not allowed on a SKU with a queue",
+	},
+	{
+		Feature: FeatureWaitlist, Excludes: FeaturePools, Why: whyOneSKU,
+		Field: "waitlist", Reason: "is not allowed on a SKU with pools",
+	},
+	{
+		Feature: FeatureWaitlist, Requires: FeatureClosesAt, Why: whyEntriesEnd,
+		Field: "waitlist", Reason: "needs a SKU with closes_at, so that every entry ends",
+	},
+	{
+		Feature: FeatureSeveralSKUs, Requires: FeatureHold, Why: whyCartsHold,
+		Field: "lines", Reason: "can have several SKUs only if all are in mode hold",
+	},
+	{
+		Feature: FeatureLines, Excludes: ranksOrWaves, Why: whyOneSKU,
+		Field: "lines", Reason: "cannot have a SKU with ranks or waves; order that SKU by itself, with sku and qty",
+	},
+	{
+		Feature: FeatureLines, Excludes: FeatureScore, Why: whyOneSKU,
+		Field: "lines", Reason: "cannot be combined with score; place a single order with sku",
+	},
+	{
+		Feature: FeatureLines, Excludes: FeatureWave, Why: whyOneSKU,
+		Field: "lines", Reason: "cannot be combined with wave; place a single order with sku",
+	},
+	{
+		Feature: FeatureLines, Excludes: FeatureWaitlist, Why: whyOneSKU,
+		Field: "lines", Reason: "cannot be combined with waitlist; place a single order with sku",
+	},
+	{
+		Feature: FeatureRise, Excludes: ranksOrWaves, Why: "The further units would bypass the ranking or the wave's cap.",
+		Field: "qty", Reason: "cannot rise on a SKU with ranks or waves; place another order",
+	},
+
+	{
+		Feature: FeatureEntrants, Requires: FeatureClosesAt, Why: whyEntriesEnd,
+		Field: "closes_at", Reason: "cannot be cleared on a SKU that is ranked or has entries",
+	},
+	{
+		Feature: FeatureEntrants, Excludes: FeatureQueue, Why: whyOneOrder,
+		Field: "queue", Reason: "cannot be turned on for a SKU that is ranked or has entries",
+	},
+	{
+		Feature: FeatureAsPool, Excludes: FeaturePools, Why: "An order takes units only from the pools that its SKUs name.",
+		Field: "pools", Reason: "has pools itself; name all pools directly",
+	},
+	{
+		Feature: FeatureAsPool, Requires: FeatureHold, Why: whyCartsHold,
+		Field: "pools", Reason: "is not in mode hold",
+	},
+	{
+		Feature: FeatureAsPool, Excludes: ranksOrWaves, Why: whyOneSKU,
+		Field: "pools", Reason: "is ranked or has waves; use a first-come SKU as the pool",
+	},
+}
+
+// Features returns the features that the settings turn on.
+func (s *Spec) Features() Features {
+	return FeatureHold.If(s.Mode == ModeHold) |
+		FeatureOnOrder.If(s.Mode == ModeOnOrder) |
+		FeatureOnPayment.If(s.Mode == ModeOnPayment) |
+		FeatureLimitPerUser.If(s.LimitPerUser != 0) |
+		FeatureClosesAt.If(s.ClosesAt != 0) |
+		FeatureLatePayment.If(s.LatePaymentMS != 0) |
+		FeatureQueue.If(s.Queue) |
+		FeaturePools.If(s.Pools != "") |
+		FeatureRaffle.If(s.Allocation == AllocationRaffle) |
+		FeatureByScore.If(s.Allocation == AllocationScore) |
+		FeatureDrawAt.If(s.DrawAt != 0) |
+		FeatureWindow.If(s.WindowMS != 0) |
+		FeaturePublicSource.If(s.PublicSource != "") |
+		FeatureWaves.If(s.Waves != "") |
+		FeatureDeleteAfter.If(s.DeleteAfterMS >= MinDeleteAfterMS)
+}
+
+// If returns f if the condition holds, and otherwise the empty set.
+func (f Features) If(condition bool) Features {
+	if condition {
+		return f
+	}
+	return 0
+}
+
+// Conflict returns the first row that refuses one of the wanted features beside f, or nil. For
+// example, spec.Features().Conflict(FeatureWaitlist) is nil if the SKU can have a waitlist.
+func (f Features) Conflict(wanted Features) *Exclusion {
+	if wanted == 0 {
+		return nil
+	}
+	all := f | wanted
+	for i := range exclusions {
+		e := &exclusions[i]
+		switch {
+		case wanted&e.Feature == 0:
+		case all&e.Excludes != 0, e.Requires != 0 && all&e.Requires == 0:
+			return e
+		}
+	}
+	return nil
+}
+
+// Refusal returns the outcome of a request that breaks the row.
+func (e *Exclusion) Refusal() Outcome {
+	return Outcome{Code: InvalidValue, Detail: &Detail{Field: e.Field, Reason: e.Reason}}
+}
