@@ -4,6 +4,8 @@
 
 package stock
 
+import "math/bits"
+
 // Features is a set of features. Each constant is a set with one element.
 type Features uint32
 
@@ -62,7 +64,7 @@ const (
 	whyOneSKU     = "A rank or a wave belongs to one SKU, but a cart is decided as a whole."
 )
 
-// exclusions is the table. The first row that applies is reported. Spec.Check enforces the rows of
+// exclusions is the table. A feature's rows are tried in turn. Spec.Check enforces the rows of
 // settings, and the rules of orders call Features.Conflict. "make docs" copies the table to
 // docs/reference/api.md.
 var exclusions = []Exclusion{
@@ -237,23 +239,34 @@ func (f Features) If(condition bool) Features {
 	return 0
 }
 
-// Conflict returns the first row that refuses one of the wanted features beside f, or nil. For
+// Conflict returns a row that refuses one of the wanted features beside f, or nil. For
 // example, spec.Features().Conflict(FeatureWaitlist) is nil if the SKU can have a waitlist.
 func (f Features) Conflict(wanted Features) *Exclusion {
-	if wanted == 0 {
-		return nil
-	}
 	all := f | wanted
-	for i := range exclusions {
-		e := &exclusions[i]
-		switch {
-		case wanted&e.Feature == 0:
-		case all&e.Excludes != 0, e.Requires != 0 && all&e.Requires == 0:
-			return e
+	for wanted != 0 {
+		bit := bits.TrailingZeros32(uint32(wanted))
+		wanted &^= 1 << bit
+		for _, e := range exclusionsByBit[bit] {
+			lacks := e.Requires != 0 && all&e.Requires == 0
+			if lacks || all&e.Excludes != 0 {
+				return e
+			}
 		}
 	}
 	return nil
 }
+
+// exclusionsByBit has the rows of each feature, so that an order does not scan the whole table.
+var exclusionsByBit = func() (rows [32][]*Exclusion) {
+	for bit := range rows {
+		for i, e := range exclusions {
+			if e.Feature&(1<<bit) != 0 {
+				rows[bit] = append(rows[bit], &exclusions[i])
+			}
+		}
+	}
+	return rows
+}()
 
 // Refusal returns the outcome of a request that breaks the row.
 func (e *Exclusion) Refusal() Outcome {

@@ -8,8 +8,8 @@
 // Operators change the stock itself, with [Balance.Adjust], [Balance.Count] and [Balance.Withhold].
 //
 // A move checks nothing, because a refusal has more causes than the stock. Before a rule takes
-// units, it asks [Balance.Takeable], and it never compares the counters itself. So that method
-// defines how far a SKU sells, and [Balance.Check] detects a rule that has not asked.
+// units, it calls [Balance.Takeable], and it never compares the counters itself. So that method
+// defines how far a SKU sells, and [Balance.Check] detects a rule that has skipped it.
 //
 // A Balance has no orders, users or settings. Package ledger has those, and gives each SKU one
 // Balance; see stock/ledger/units.go.
@@ -73,7 +73,7 @@ func (b *Balance) Counters() Counters { return b.c }
 // Stock returns the available, held and sold units.
 func (b *Balance) Stock() int64 { return b.c.Stock }
 
-// Available returns the units that no order has, for reports. A rule asks Takeable instead.
+// Available returns the units that no order has, for reports. A rule calls Takeable instead.
 func (b *Balance) Available() int64 { return b.c.Available }
 
 // Held returns the units that wait for a payment, or for the commit of a cart.

@@ -1,12 +1,12 @@
 // This file has the state of a cart: an order with several SKUs, or an order that was changed. The
 // SKUs may be on different shards, so they agree by two-phase commit (ADR 84, R31 to R36):
 //
-//	1 Check                    every SKU that rises   cart_prepare.go   refuses without a log entry
-//	2 BeginPlace, BeginChange  coordinator            cart_begin.go     opens a transaction
-//	3 Prepare                  participants           cart_prepare.go   reserves units and votes
-//	4 Decide                   coordinator            cart_decide.go    the commit point
-//	5 Resolve                  participants           cart_resolve.go   follows the decision
-//	6 Done                     coordinator            cart_decide.go    ends the delivery
+//	1 Check                    every SKU that rises  cart_prepare.go  refuses without a log entry
+//	2 BeginPlace, BeginChange  coordinator           cart_begin.go    opens a transaction
+//	3 Prepare                  participants          cart_prepare.go  reserves units and votes
+//	4 Decide                   coordinator           cart_decide.go   the commit point
+//	5 Resolve                  participants          cart_resolve.go  follows the decision
+//	6 Done                     coordinator           cart_decide.go   ends the delivery
 //
 // Each SKU has an ordinary row for its units. The coordinator's row is the order; it also stores
 // the parts. Package cluster/cart sends the steps.

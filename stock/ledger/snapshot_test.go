@@ -72,7 +72,8 @@ func everyState(t testing.TB, more int) *Book {
 		apply(1603, &FlushSpan{Index: index, Last: math.MaxUint32})
 	}
 	apply(1603, &Expire{SKU: "tea"})
-	b.slots[2].ledger.damageBalance(func(c *balance.Counters) { c.Available++ }) // a broken SKU is a state like any other
+	// A broken SKU is a state like any other.
+	b.slots[2].ledger.damageBalance(func(c *balance.Counters) { c.Available++ })
 	apply(1604, &Update{Meta: meta("q"), SKU: "jar"})
 	return b
 }

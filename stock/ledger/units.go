@@ -3,7 +3,7 @@
 //
 // A ledger has one balance, Ledger.balance. Besides move, it has these users:
 //
-//   - Rules ask checkStock or Balance.Takeable before they take units.
+//   - Rules call checkStock or Balance.Takeable before they take units.
 //   - Adjust, Upsert and Withhold change the stock itself. They move no order's units.
 //   - View, Availability and the events report it. The queue paces its users by it.
 //   - checkInvariants checks it, and ledgerHead stores it for snapshots and the state hash.
