@@ -26,13 +26,16 @@ func commands() (paths [][]string) {
 }
 
 func TestEnumeratedFlagsAreCompleted(t *testing.T) {
+	var all []*cobra.Command
+	walk(tree(), func(cmd *cobra.Command) { all = append(all, cmd) })
 	for flag, choices := range flagChoices {
 		found := false
-		for _, path := range commands() {
-			if find(t, path...).Flag(flag) == nil {
+		for _, cmd := range all {
+			if cmd.Flag(flag) == nil {
 				continue
 			}
 			found = true
+			path := strings.Fields(cmd.CommandPath())[1:]
 			args := append(append([]string{"__complete"}, path...), "--"+flag, "")
 			// An unknown variable must not break completion; fish sets HOLDFAST_ACTIVE_HELP.
 			if _, out, errs := run([]string{"HOLDFAST_ACTIVE_HELP=0"}, args...); out != strings.Join(choices, "\n")+"\n:4\n" {

@@ -32,6 +32,7 @@ func onDir(dir string) *node.Config {
 	c.Peer = "127.0.0.1:0"
 	c.DiskStallExit = time.Minute // tolerates a busy disk
 	c.WALSegmentBytes = 2 << 20
+	c.DrainGrace = 0
 	return &c
 }
 

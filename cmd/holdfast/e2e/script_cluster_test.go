@@ -89,6 +89,7 @@ var realArchive = sync.OnceValues(func() (archive []byte, err error) {
 	cfg.Shards = 2
 	cfg.WALSegmentBytes = 4 << 20
 	cfg.DiskStallExit = time.Minute
+	cfg.DrainGrace = 0
 	ctx, cancel := context.WithTimeout(context.Background(), waittest.Patience)
 	defer cancel()
 	n, err := node.Open(ctx, cfg)

@@ -1,0 +1,12 @@
+package cli
+
+import (
+	"testing"
+
+	"holdfast/internal/testkit/longtest"
+)
+
+func TestMain(m *testing.M) {
+	longtest.RelaxGC()
+	m.Run()
+}

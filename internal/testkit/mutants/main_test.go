@@ -1,0 +1,12 @@
+package mutants
+
+import (
+	"testing"
+
+	"holdfast/internal/testkit/longtest"
+)
+
+func TestMain(m *testing.M) {
+	longtest.RelaxGC()
+	m.Run()
+}
