@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"holdfast/internal/testkit/longtest"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 )
@@ -107,6 +108,7 @@ func TestLoadedHoldsAreReleasedAtTheirDeadlines(t *testing.T) {
 
 // 50,000 holds with one deadline expire in batches, without blocking other requests.
 func TestManyHoldsFallDueAtOnce(t *testing.T) {
+	longtest.SkipOutsideGate(t, "tens of thousands of orders")
 	t.Parallel()
 	forColdAndHot(t, func(t *testing.T, hot bool) {
 		synctest.Test(t, func(t *testing.T) {

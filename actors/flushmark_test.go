@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"holdfast/internal/testkit/longtest"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 )
@@ -161,6 +162,7 @@ func TestColdSKUsShareOneFlushMark(t *testing.T) {
 
 // Evicting from 10,000 SKUs uses spans that are bounded in SKUs and orders.
 func TestLargeFlushMarkIsSplit(t *testing.T) {
+	longtest.SkipOutsideGate(t, "tens of thousands of orders")
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const skus, orders = 10_000, 4

@@ -20,6 +20,7 @@ import (
 	"pgregory.net/rapid"
 
 	"holdfast/cluster/meta"
+	"holdfast/internal/testkit/longtest"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 )
@@ -186,6 +187,7 @@ func (a *attempt) setParameter(p *openapi3.Parameter, value string) {
 }
 
 func TestWrongSchemaIsDetected(t *testing.T) {
+	longtest.SkipOutsideGate(t, "parses the contract once for each case")
 	t.Parallel()
 	s := newFixture(t)
 	for _, c := range []struct{ route, from, to string }{

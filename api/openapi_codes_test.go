@@ -17,6 +17,7 @@ import (
 
 	"holdfast/cluster/feedreader"
 	"holdfast/cluster/meta"
+	"holdfast/internal/testkit/longtest"
 	"holdfast/internal/testkit/racetest"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
@@ -462,6 +463,7 @@ func freezeFor(t *testing.T, a *attempt) {
 
 // Every documented code can be provoked. checkContract ensures that no other code is returned.
 func TestEveryDocumentedCode(t *testing.T) {
+	longtest.SkipOutsideGate(t, "TestResponsesMatchGoldenFile provokes the same codes")
 	racetest.Skip(t, "sequential requests")
 	t.Parallel()
 	documented := map[stock.Code]bool{methodNotAllowed: true}

@@ -14,6 +14,7 @@ import (
 	"holdfast/api/contracttest"
 	"holdfast/api/monitor/watch"
 	"holdfast/cluster/meta"
+	"holdfast/internal/testkit/longtest"
 	"holdfast/stock"
 )
 
@@ -143,6 +144,7 @@ func declaringSchema(name, field string) string {
 
 // Each documented field is present in some response, and each optional field is absent in some.
 func TestEveryDocumentedFieldOccurs(t *testing.T) {
+	longtest.SkipOutsideGate(t, "validates every recorded event")
 	seen := occurrences{}
 	for _, e := range runScenario(t) {
 		if media := e.media(); media != nil && media.Schema != nil {

@@ -20,6 +20,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"holdfast/internal/testkit/longtest"
 	"holdfast/internal/testkit/waittest"
 	"holdfast/storage/pgtest"
 )
@@ -95,6 +96,7 @@ func TestErrorsFitOneLine(t *testing.T) {
 }
 
 func TestSSLModeIsHonoured(t *testing.T) {
+	longtest.SkipOutsideGate(t, "starts its own PostgreSQL")
 	t.Parallel()
 	server := pgtest.Start(t)
 	cert, key := certificate(t)

@@ -172,6 +172,7 @@ func statementsCancelled(t *testing.T, sink string, cancel func() int) {
 }
 
 func TestPostgresNetworkCut(t *testing.T) {
+	longtest.SkipOutsideGate(t, "waits for timeouts")
 	t.Run("server-waits=false", func(t *testing.T) { networkCut(t, pgtest.Shared(t), "") })
 	t.Run("server-waits=true", func(t *testing.T) {
 		networkCut(t, pgtest.Shared(t), "&statement_timeout=0&idle_in_transaction_session_timeout=0")

@@ -89,6 +89,7 @@ func TestRandomStreamsConverge(t *testing.T) {
 }
 
 func TestFailureBetweenAnyTwoSteps(t *testing.T) {
+	longtest.SkipOutsideGate(t, "one run for each step and failure")
 	t.Parallel()
 	overSinks(t, func(t *testing.T, sink string) {
 		for cut := range 2 {

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast/internal/testkit/longtest"
 	"holdfast/internal/testkit/waittest"
 	"holdfast/wal"
 	"holdfast/wal/fusetest"
@@ -99,6 +100,9 @@ var kernelFaults = []kernelFault{
 func TestFaultsThroughTheKernel(t *testing.T) {
 	for _, f := range kernelFaults {
 		t.Run(f.name, func(t *testing.T) {
+			if f.stall && f.cause != nil {
+				longtest.SkipOutsideGate(t, "waits until the log gives up")
+			}
 			mounted := fusetest.Mount(t)
 			dir := filepath.Join(mounted.Dir(), "wal")
 			m := &kernelRound{kernelFault: f, t: t}

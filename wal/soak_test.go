@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast/internal/testkit/longtest"
 	"holdfast/internal/vfs"
 	"holdfast/wal"
 )
@@ -30,6 +31,7 @@ const (
 
 // TestSoak checks that disk, heap, file descriptors and goroutines stay bounded.
 func TestSoak(t *testing.T) {
+	longtest.SkipOutsideGate(t, "seconds of load")
 	s := &soak{
 		t: t, dir: t.TempDir(), all: make([]played, mixedGroups), seed: rand.Uint64(),
 		files: openFiles(), goroutines: runtime.NumGoroutine(), heap: liveHeap(),

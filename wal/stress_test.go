@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"holdfast/internal/testkit/longtest"
 	"holdfast/wal"
 )
 
@@ -161,6 +162,7 @@ func (s *stressed) check(t *testing.T) {
 // TestStress appends, truncates and reads during recycling, compaction and Close. No read may
 // return a deleted entry or another entry's bytes.
 func TestStress(t *testing.T) {
+	longtest.SkipOutsideGate(t, "seconds of load")
 	cfg := wal.Config{Dir: t.TempDir(), SegmentBytes: 64 << 10, CacheBytes: 32 << 10, DeadBytes: 1, SoftBytes: 2 << 20, HardBytes: 3 << 20, StallExit: time.Minute}
 	cfg.OnFatal = func(err error) { t.Error(err) }
 	var groups []*stressed

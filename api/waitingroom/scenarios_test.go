@@ -37,6 +37,9 @@ func TestQueueScenarios(t *testing.T) {
 			if s.users >= 1e6 && s.newLeaderMS == 0 {
 				longtest.Skip(t, "simulates millions of retries")
 			}
+			if s.users >= 1e6 || s.pays < 0.5 {
+				longtest.SkipOutsideGate(t, "a large crowd or a long sale")
+			}
 			x := newSimulatedSale(t, s)
 			x.run()
 			activated, unsold := x.joined-x.waiting(), int64(s.units)-x.ledger.Availability().Sold

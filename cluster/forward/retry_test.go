@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"holdfast/internal/testkit/longtest"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 )
@@ -24,6 +25,7 @@ func altered(r ledger.Request, change func(m *ledger.Meta)) ledger.Request {
 
 // Each case breaks rule R4, R5 or R18 and names the violation that must be reported.
 func TestRandomWorldsDetectInjectedBugs(t *testing.T) {
+	longtest.SkipOutsideGate(t, "repeats TestRandomWorlds for each bug")
 	t.Parallel()
 	for name, row := range map[string]struct {
 		broken func(w *world, n *int) func(ledger.Request) ledger.Request

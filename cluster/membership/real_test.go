@@ -290,6 +290,7 @@ func (f *fleet) settled() bool {
 
 // The meta group's leader restarts, a node joins, leadership moves and a node is removed.
 func TestRealCluster(t *testing.T) {
+	longtest.SkipOutsideGate(t, "elections in real time")
 	t.Parallel()
 	f := newFleet(t, 3, 2)
 	defer func() { f.close() }()

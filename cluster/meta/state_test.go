@@ -323,6 +323,7 @@ func TestDuplicatesChangeNothing(t *testing.T) {
 }
 
 func TestSequencesReachEveryCode(t *testing.T) {
+	longtest.SkipOutsideGate(t, "checks the generator with 400 sequences")
 	stocktest.SupportNextLevel(t)
 	reached := map[string]int{}
 	drawn := rapid.Custom(func(t *rapid.T) [][]byte {

@@ -18,7 +18,7 @@ import (
 // that needs no oracle checks that they stay whole, and settle by themselves.
 func TestCarts(t *testing.T) {
 	t.Parallel()
-	n := uint64(cmp.Or(*sequences, longtest.Or(750, 250)))
+	n := uint64(cmp.Or(*sequences, longtest.Or(750, 60)))
 	reached := map[string]int{}
 	for seed := *from; seed < *from+n; seed++ {
 		a := &cartAudit{

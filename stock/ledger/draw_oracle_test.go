@@ -19,7 +19,7 @@ import (
 // all other commands, and also after a snapshot.
 func TestAllocation(t *testing.T) {
 	t.Parallel()
-	n := uint64(cmp.Or(*sequences, longtest.Or(500, 300)))
+	n := uint64(cmp.Or(*sequences, longtest.Or(500, 60)))
 	reached := map[string]int{}
 	for seed := *from; seed < *from+n; seed++ {
 		steps := stocktest.RandomAllocations(seed, 150)

@@ -27,7 +27,7 @@ var (
 
 // TestOracle compares every outcome and the final state with the oracle, on random sequences.
 func TestOracle(t *testing.T) {
-	n := cmp.Or(*sequences, longtest.Or(20_000, 3000))
+	n := cmp.Or(*sequences, longtest.Or(20_000, 1500))
 	every := 25
 	if n == 1 {
 		every = 1 // check a single sequence after every step
@@ -60,6 +60,7 @@ func TestOracle(t *testing.T) {
 
 // A fixed, fast subset of TestOracle for the mutants, whose test runs have a timeout.
 func TestFirstSeedsMatchOracle(t *testing.T) {
+	longtest.SkipOutsideGate(t, "TestOracle runs the same sequences")
 	t.Parallel()
 	for seed := range uint64(2000) {
 		if diff, _, _ := compareWithOracle(stocktest.Random(seed, 50), false, 25); diff != "" {

@@ -17,7 +17,7 @@ import (
 // the oracle. It checks the promises separately, because the oracle could share a mistake.
 func TestPayments(t *testing.T) {
 	t.Parallel()
-	n := uint64(cmp.Or(*sequences, longtest.Or(10_000, 800)))
+	n := uint64(cmp.Or(*sequences, longtest.Or(10_000, 200)))
 	reached := comparePayments(t, *from, n)
 	for what := range strings.SplitSeq("confirmed,late,sold_out,limit_exceeded,duplicate,returned,cancelled,too_late,"+
 		"unreported,without order,refunded,evicted early,Pay frozen,Pay order_not_found,Pay too_many_refunds,"+

@@ -13,7 +13,7 @@ import (
 // Tickets, steps and the limit of unpaid orders match the oracle, also after a snapshot.
 func TestQueueMatchesOracle(t *testing.T) {
 	t.Parallel()
-	n := uint64(cmp.Or(*sequences, longtest.Or(5000, 600)))
+	n := uint64(cmp.Or(*sequences, longtest.Or(5000, 150)))
 	reached := map[stock.Code]int{}
 	for seed := *from; seed < *from+n; seed++ {
 		steps := stocktest.RandomQueues(seed, 90)

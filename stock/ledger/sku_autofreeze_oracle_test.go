@@ -15,7 +15,7 @@ import (
 // The ledger freezes at the same command as the oracle, also after a snapshot.
 func TestAutoFreezeMatchesOracle(t *testing.T) {
 	t.Parallel()
-	n := uint64(cmp.Or(*sequences, longtest.Or(1000, 200)))
+	n := uint64(cmp.Or(*sequences, longtest.Or(1000, 40)))
 	frozenBy := map[string]bool{}
 	for seed := *from; seed < *from+n; seed++ {
 		steps := stocktest.RandomAutoFreezes(seed, 150)

@@ -14,7 +14,7 @@ import (
 // miss a result, or a command that can lower a shortfall.
 func TestCatalogue(t *testing.T) {
 	t.Parallel()
-	n := uint64(cmp.Or(*sequences, longtest.Or(3000, 600)))
+	n := uint64(cmp.Or(*sequences, longtest.Or(3000, 150)))
 	reached := map[string]int{}
 	for seed := *from; seed < *from+n; seed++ {
 		steps := stocktest.RandomCounts(seed, 90)

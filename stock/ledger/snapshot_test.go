@@ -358,7 +358,7 @@ func (f *workload) command(index uint64) Command {
 // Restores and concurrent cuts change no outcome, hash, snapshot or next deadline.
 func TestRestoredShardMatchesOriginal(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(3) {
+	for seed := range longtest.Or[uint64](3, 1) {
 		lived, apply := shard(t)
 		apply(1, &SetSettings{Meta: Meta{Key: "s"}, Settings: stock.Settings{RetentionMS: 300, SoldRetentionMS: 300, MaxOpenOrders: 1e6, ExpiryBatch: 7, EvictBatch: 40}})
 		apply(1, create("shoe", 1e6))

@@ -114,6 +114,7 @@ func remembered(o *stocktest.Oracle, c ledger.Command, out stock.Outcome) bool {
 }
 
 func TestSequencesReachEveryRule(t *testing.T) {
+	longtest.SkipOutsideGate(t, "checks the generator with many sequences")
 	t.Parallel()
 	n := reached(4000)
 	for name, whats := range map[string]string{

@@ -59,6 +59,7 @@ func TestBenchNodeRestartsAndCatchesUp(t *testing.T) {
 }
 
 func TestSignalledBenchLeavesNoNodesOrFiles(t *testing.T) {
+	longtest.SkipOutsideGate(t, "starts a benchmark for each signal")
 	t.Parallel()
 	for _, signal := range []syscall.Signal{syscall.SIGINT, syscall.SIGKILL} {
 		t.Run(signal.String(), func(t *testing.T) {

@@ -154,6 +154,7 @@ func TestDoctorOnAnExpiredCertificate(t *testing.T) {
 
 // The doctor creates no tables and never prints the password.
 func TestDoctorOnPostgres(t *testing.T) {
+	longtest.SkipOutsideGate(t, "starts PostgreSQL")
 	t.Parallel()
 	server := pgtest.Start(t)
 	dir := filepath.Join(t.TempDir(), "data")

@@ -21,6 +21,7 @@ import (
 	"holdfast/client"
 	"holdfast/cmd/holdfast/cli"
 	"holdfast/internal/testkit/docstest"
+	"holdfast/internal/testkit/longtest"
 	"holdfast/internal/testkit/programtest"
 	"holdfast/internal/testkit/waittest"
 )
@@ -43,6 +44,7 @@ type raffle struct {
 // A buyer who distrusts the shop reproduces the winners with the program in the guide, and notices
 // changed files.
 func TestDrawVerify(t *testing.T) {
+	longtest.SkipOutsideGate(t, "a whole sale on real processes")
 	t.Parallel()
 	python := guideProgram(t)
 	r := &raffle{dir: t.TempDir()}

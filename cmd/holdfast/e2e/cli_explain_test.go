@@ -18,6 +18,7 @@ import (
 	"holdfast/bench/load"
 	"holdfast/client"
 	"holdfast/cmd/holdfast/fleettest"
+	"holdfast/internal/testkit/longtest"
 	"holdfast/internal/testkit/waittest"
 )
 
@@ -125,6 +126,7 @@ func (w *witness) check(ctx context.Context, n *fleettest.Node) error {
 
 // Every buyer's explanation, from any node, has exactly the responses that the buyer got.
 func TestExplainMatchesClients(t *testing.T) {
+	longtest.SkipOutsideGate(t, "a whole sale on real processes")
 	t.Parallel()
 	f := fleettest.Start(t, fleettest.Options{})
 	ctx, c := t.Context(), f.Nodes[0].Retrying

@@ -252,6 +252,7 @@ func (s *rehearsalSite) checkOnlyReal(ids []string) {
 }
 
 func TestRehearseRate(t *testing.T) {
+	longtest.SkipOutsideGate(t, "TestRehearseRecordedSale runs a rehearsal")
 	s := newRehearsalSite(t)
 	s.start("sku create direct --stock 10 --mode on_order").exits(0)
 	s.start("sku create late --stock 10 --mode on_payment").exits(0)
@@ -264,6 +265,7 @@ func TestRehearseRate(t *testing.T) {
 }
 
 func TestRehearseRampUntilShed(t *testing.T) {
+	longtest.SkipOutsideGate(t, "TestRehearseRecordedSale runs a rehearsal")
 	s := newRehearsalSite(t)
 	s.start("cluster limits --enabled --reject-rps 40 --burst 60").exits(0)
 	r := s.rehearse("--sku sneaker --stock 1000 --ramp --rate 80 --step 200ms --p99 2m").exits(0, "held up to").stopped("errors")
@@ -275,6 +277,7 @@ func TestRehearseRampUntilShed(t *testing.T) {
 }
 
 func TestRehearseGuard(t *testing.T) {
+	longtest.SkipOutsideGate(t, "TestRehearseRecordedSale runs a rehearsal")
 	s := newRehearsalSite(t)
 	var buyers sync.WaitGroup
 	defer buyers.Wait()
@@ -335,6 +338,7 @@ func TestRehearsalsDoNotShareAClone(t *testing.T) {
 }
 
 func TestRehearseCloneDeletedEarly(t *testing.T) {
+	longtest.SkipOutsideGate(t, "TestRehearseRecordedSale runs a rehearsal")
 	s := newRehearsalSite(t)
 	run := s.startRehearsal("--sku sneaker --rate 50 --duration 1h")
 	s.awaitClone(1)
@@ -344,6 +348,7 @@ func TestRehearseCloneDeletedEarly(t *testing.T) {
 }
 
 func TestRehearseSparesTheRealSKUIfItsKeyLosesTheMark(t *testing.T) {
+	longtest.SkipOutsideGate(t, "TestRehearseRecordedSale runs a rehearsal")
 	s := newRehearsalSite(t)
 	run := s.startRehearsal("--sku sneaker --stock 77 --duration 1h")
 	s.awaitClone(0)
@@ -357,6 +362,7 @@ func TestRehearseSparesTheRealSKUIfItsKeyLosesTheMark(t *testing.T) {
 }
 
 func TestRehearseMistakes(t *testing.T) {
+	longtest.SkipOutsideGate(t, "TestRehearseRecordedSale runs a rehearsal")
 	s := newRehearsalSite(t)
 	s.write("sale.json", `{"skus":[{"sku":"sneaker","arrivals":[1]}]}`)
 	s.write("typo.json", `{"skus":[{"sku":"sneaker","arivals":[1]}]}`)

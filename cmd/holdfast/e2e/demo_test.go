@@ -123,6 +123,7 @@ func TestRaffleDemo(t *testing.T) {
 }
 
 func TestInterruptedDemoCleansUp(t *testing.T) {
+	longtest.SkipOutsideGate(t, "TestDemo runs the demo")
 	t.Parallel()
 	ctx := waittest.Context(t)
 	dir := t.TempDir()
@@ -152,6 +153,7 @@ func TestInterruptedDemoCleansUp(t *testing.T) {
 
 // The demo reports a node that cannot start or restart, and cleans up.
 func TestDemoWithANodeThatFails(t *testing.T) {
+	longtest.SkipOutsideGate(t, "TestDemo runs the demo")
 	for name, test := range map[string]struct {
 		nodes, fails int // starts fail from number fails on
 		want         string

@@ -18,6 +18,7 @@ import (
 	"holdfast/client"
 	"holdfast/cluster/meta"
 	"holdfast/cluster/peer"
+	"holdfast/internal/testkit/longtest"
 	"holdfast/internal/testkit/waittest"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
@@ -185,6 +186,7 @@ func TestAvailabilityWithoutAReplica(t *testing.T) {
 
 // A removed founder never bootstraps a second cluster, even after it loses files (rule R22).
 func TestRemovedFounderCreatesNoCluster(t *testing.T) {
+	longtest.SkipOutsideGate(t, realCluster)
 	t.Parallel()
 	f := fleetOf(t, 4, func(c *Config) { c.Shards = 1 })
 	if _, err := f.client("n1").CreateSKU(t.Context(), client.SKUSpec{SKU: "shoe", Stock: 2}); err != nil {
@@ -228,6 +230,7 @@ func TestRemovedFounderCreatesNoCluster(t *testing.T) {
 
 // A founder that crashed before it saved its removal learns of it from the other nodes.
 func TestFounderWithAnOldTable(t *testing.T) {
+	longtest.SkipOutsideGate(t, realCluster)
 	t.Parallel()
 	f := fleetOf(t, 4, func(c *Config) { c.Shards = 1 })
 	f.settle()
@@ -281,6 +284,7 @@ func TestNodeWithoutReplicas(t *testing.T) {
 // A copied data directory does not run beside the original, and an older copy does not take its
 // place.
 func TestACopiedDirectoryIsRefused(t *testing.T) {
+	longtest.SkipOutsideGate(t, realCluster)
 	t.Parallel()
 	f := fleetOf(t, 3, func(c *Config) { c.Shards, c.World.PresenceTimeout = 1, waittest.Patience })
 	original := f.config("n3")
@@ -340,6 +344,7 @@ func TestACopiedDirectoryIsRefused(t *testing.T) {
 // After a failed dial the peer port backs off, as it does while the original restarts. The check
 // for a second process must dial anyway.
 func TestACopyIsRefusedDuringTheRedialBackoff(t *testing.T) {
+	longtest.SkipOutsideGate(t, realCluster)
 	t.Parallel()
 	var down atomic.Bool
 	f := fleetOf(t, 2, func(c *Config) {

@@ -14,6 +14,7 @@ import (
 
 	"holdfast/api"
 	"holdfast/client"
+	"holdfast/internal/testkit/longtest"
 	"holdfast/internal/testkit/waittest"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
@@ -52,6 +53,7 @@ func purge(t testing.TB, c *client.Client, sku string) {
 // The cluster is quiet after the deletion. The shortest retention is too long for real time, so the
 // test purges; TestCatalogueDeletionForgetsInSteps waits for the retention in log time.
 func TestForgetDeletedSKU(t *testing.T) {
+	longtest.SkipOutsideGate(t, realCluster)
 	t.Parallel()
 	const forgotten, other = "ada@example.com", "bob@example.com"
 	f := fleetOf(t, 3, nil)

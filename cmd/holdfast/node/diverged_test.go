@@ -12,6 +12,7 @@ import (
 	"holdfast/client"
 	"holdfast/cluster/meta"
 	"holdfast/cluster/raftgroup"
+	"holdfast/internal/testkit/longtest"
 	"holdfast/stock/ledger"
 )
 
@@ -60,6 +61,7 @@ func (o *corrupter) changed(p ledger.Proposal, number uint64, entry []byte) []by
 
 // A diverged leader or follower stops. Its node reports that and stays ready. A rebuild repairs it.
 func TestADivergedReplicaIsRebuilt(t *testing.T) {
+	longtest.SkipOutsideGate(t, realCluster)
 	t.Parallel()
 	for _, leader := range []bool{false, true} {
 		t.Run(fmt.Sprintf("leader=%v", leader), func(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"holdfast/client"
+	"holdfast/internal/testkit/longtest"
 	"holdfast/internal/testkit/waittest"
 	"holdfast/internal/vfs"
 	"holdfast/storage"
@@ -126,6 +127,7 @@ func TestExitCodes(t *testing.T) {
 
 // An unreachable database does not block the drain. The next start flushes the remaining rows.
 func TestDeadSinkDoesNotHoldTheDrain(t *testing.T) {
+	longtest.SkipOutsideGate(t, "waits for a timeout")
 	t.Parallel()
 	dir := t.TempDir()
 	cfg := config(dir)

@@ -205,6 +205,7 @@ func (m *market) move(sku string, times int) {
 // Four SKUs are promoted and demoted under full load. No order is lost, duplicated or reordered,
 // and the state matches both a plain replay and the oracle.
 func TestHotAndColdUnderLoad(t *testing.T) {
+	longtest.SkipOutsideGate(t, "sustained load")
 	dir := t.TempDir()
 	n := open(t, config(dir))
 	c := n.client(t)
@@ -394,6 +395,7 @@ func (m *market) stored(dir string, r *replayed) {
 
 // A hundred callers promote and demote one SKU concurrently during a sale.
 func TestHundredCallersMoveOneSKU(t *testing.T) {
+	longtest.SkipOutsideGate(t, "sustained load")
 	dir := t.TempDir()
 	n := open(t, config(dir))
 	c := n.client(t)

@@ -19,6 +19,7 @@ import (
 	"holdfast/cluster/meta"
 	"holdfast/cluster/peer"
 	"holdfast/cluster/raftgroup"
+	"holdfast/internal/testkit/longtest"
 	"holdfast/internal/testkit/waittest"
 	"holdfast/internal/vfs"
 	"holdfast/stock/ledger"
@@ -244,6 +245,7 @@ func TestJoinWithAPIKeysRequiresPeerAuth(t *testing.T) {
 
 // Each attempt of a removed node to join again counts as a refused call, whose lines are limited.
 func TestRemovedNodeCannotFillTheAuditLog(t *testing.T) {
+	longtest.SkipOutsideGate(t, realCluster)
 	t.Parallel()
 	f := fleetOf(t, 2, func(c *Config) { c.Shards = 1 })
 	f.remove("n1", "n2")

@@ -20,6 +20,7 @@ import (
 	"holdfast/api/operator"
 	"holdfast/client"
 	"holdfast/cluster/meta"
+	"holdfast/internal/testkit/longtest"
 	"holdfast/internal/testkit/waittest"
 )
 
@@ -262,6 +263,7 @@ func (g *pushgateway) received(reports int) func(string) error {
 }
 
 func TestLimitsAndTicketKeySurviveConcurrentChangesAndRestart(t *testing.T) {
+	longtest.SkipOutsideGate(t, realCluster)
 	t.Parallel()
 	f, want := newLimitedFleet(t), meta.DefaultLimits()
 	want.RejectRPS = 7

@@ -115,6 +115,7 @@ func TestPlannedTransfersFailNoOrder(t *testing.T) {
 
 // During a rolling restart, every order succeeds if the client retries it with the same key.
 func TestRollingRestartFailsNoOrder(t *testing.T) {
+	longtest.SkipOutsideGate(t, realCluster)
 	t.Parallel()
 	f := fleetOf(t, 3, nil)
 	c := f.buyers(4, 8, true, "n1", "n2", "n3")
@@ -145,6 +146,7 @@ func refused(t *testing.T, what string, err error, status int, code, state, deta
 
 // Invalid cluster operations are rejected by any node and change nothing.
 func TestInvalidClusterOperationsAreRejected(t *testing.T) {
+	longtest.SkipOutsideGate(t, realCluster)
 	t.Parallel()
 	f := fleetOf(t, 3, nil)
 	c, ctx := f.client("n2"), t.Context()
@@ -174,6 +176,7 @@ func TestInvalidClusterOperationsAreRejected(t *testing.T) {
 
 // A dry run shows the plan that the change then has, and changes nothing.
 func TestDryRunsChangeNothing(t *testing.T) {
+	longtest.SkipOutsideGate(t, realCluster)
 	t.Parallel()
 	// Plans depend on the leaders, so an election invalidates an attempt.
 	for attempt := 1; ; attempt++ {
@@ -247,6 +250,7 @@ func checkDryRuns(t *testing.T, f *fleet) error {
 
 // A settings change returns after the leader of every shard has applied it.
 func TestSettingsReachEveryShard(t *testing.T) {
+	longtest.SkipOutsideGate(t, realCluster)
 	t.Parallel()
 	f := fleetOf(t, 3, nil)
 	for shard, to := range map[uint32]string{1: "n1", 2: "n2", 3: "n3"} {

@@ -12,6 +12,7 @@ import (
 	"holdfast/api/operator"
 	"holdfast/client"
 	"holdfast/cluster/meta"
+	"holdfast/internal/testkit/longtest"
 	"holdfast/internal/testkit/waittest"
 )
 
@@ -38,6 +39,7 @@ func (f *fleet) fails(id string, change func(*Config)) error {
 
 // A node that lost its disk cannot rejoin under its id. A new node replaces it, and no order fails.
 func TestADeadNodeIsReplaced(t *testing.T) {
+	longtest.SkipOutsideGate(t, realCluster)
 	t.Parallel()
 	f := fleetOf(t, 3, nil)
 	c := f.buyers(3, 8, false, "n1", "n2")
@@ -112,6 +114,7 @@ func (f *fleet) comesBackRemoved(id string) {
 
 // A node that was removed while it was down does not disturb the cluster when it returns.
 func TestANodeRemovedWhileItWasDownComesBack(t *testing.T) {
+	longtest.SkipOutsideGate(t, realCluster)
 	t.Parallel()
 	f := fleetOf(t, 4, nil)
 	f.kill("n4")
@@ -123,6 +126,7 @@ func TestANodeRemovedWhileItWasDownComesBack(t *testing.T) {
 
 // The cluster rejects changes that would lose a quorum or the last voter.
 func TestAClusterKeepsItsQuorum(t *testing.T) {
+	longtest.SkipOutsideGate(t, realCluster)
 	t.Parallel()
 	f := fleetOf(t, 1, nil)
 	_, err := f.begin("n1", meta.Goal{Kind: meta.RemovingNode, Node: "n1"})
@@ -163,6 +167,7 @@ func TestANodeOfAnotherClusterStaysThere(t *testing.T) {
 
 // The meta leader can be removed under load.
 func TestTheLeaderOfTheMetaGroupIsRemoved(t *testing.T) {
+	longtest.SkipOutsideGate(t, realCluster)
 	t.Parallel()
 	f := fleetOf(t, 4, nil)
 	metaLeader := func(via string) (id string) {
@@ -192,6 +197,7 @@ func TestTheLeaderOfTheMetaGroupIsRemoved(t *testing.T) {
 
 // An aborted change keeps its completed steps, the leaving node stays, and the next change works.
 func TestAChangeIsAborted(t *testing.T) {
+	longtest.SkipOutsideGate(t, realCluster)
 	t.Parallel()
 	f := fleetOf(t, 4, nil)
 	var plan meta.PlanResult

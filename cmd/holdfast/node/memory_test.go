@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"holdfast/cluster/membership"
+	"holdfast/internal/testkit/longtest"
 	"holdfast/internal/testkit/waittest"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
@@ -16,6 +17,7 @@ import (
 
 // Leaders refuse new orders while a reachable voter is near its memory limit.
 func TestNoNewOrdersWhileAVoterIsShortOfMemory(t *testing.T) {
+	longtest.SkipOutsideGate(t, realCluster)
 	t.Parallel()
 	var used atomic.Int64
 	f := fleetOf(t, 3, func(c *Config) {

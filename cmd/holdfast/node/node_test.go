@@ -35,6 +35,9 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
+// realCluster is the reason for leaving a test of a rare situation to the gate.
+const realCluster = "starts several nodes in real time"
+
 // requestTimeout outlasts stalls and elections on a busy machine.
 const requestTimeout = 50 * time.Second
 

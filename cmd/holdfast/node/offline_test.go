@@ -13,6 +13,7 @@ import (
 	"holdfast/client"
 	"holdfast/cluster/backup"
 	"holdfast/cluster/raftgroup"
+	"holdfast/internal/testkit/longtest"
 	"holdfast/internal/testkit/waittest"
 	"holdfast/internal/vfs"
 	"holdfast/wal"
@@ -40,6 +41,7 @@ func copied(t *testing.T, dir string) string {
 // Two of three disks are lost. The third one has a snapshot, a log behind it, and a SKU with its
 // own actor: the restored cluster has every order.
 func TestOneDiskOfThreeIsRestored(t *testing.T) {
+	longtest.SkipOutsideGate(t, realCluster)
 	t.Parallel()
 	nodes := three(t)
 	settled(t, nodes[2])

@@ -12,6 +12,7 @@ import (
 	"holdfast/api/monitor/explain"
 	"holdfast/api/operator"
 	"holdfast/client"
+	"holdfast/internal/testkit/longtest"
 	"holdfast/internal/testkit/waittest"
 	"holdfast/storage"
 )
@@ -24,6 +25,7 @@ type hall struct {
 }
 
 func TestCatalogueWithCartsAndPools(t *testing.T) {
+	longtest.SkipOutsideGate(t, realCluster)
 	t.Parallel()
 	f := fleetOf(t, 3, nil)
 	h := hall{f.client("n1").Retrying(client.RetryPolicy{}), t, f}

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"holdfast/client"
+	"holdfast/internal/testkit/longtest"
 	"holdfast/internal/testkit/waittest"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
@@ -213,6 +214,7 @@ func TestSitePromotionStopsARunningOldSite(t *testing.T) {
 
 // The first cluster returns when n2 is an ordinary member of the third.
 func TestSitePromotionRemembersEarlierOnes(t *testing.T) {
+	longtest.SkipOutsideGate(t, realCluster)
 	t.Parallel()
 	f := withStandby(t)
 	f.stopCaughtUp("n2", "n1")

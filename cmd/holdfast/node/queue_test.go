@@ -18,6 +18,7 @@ import (
 	"holdfast/api/waitingroom"
 	"holdfast/cluster/peer"
 	"holdfast/internal/testkit/logtest"
+	"holdfast/internal/testkit/longtest"
 	"holdfast/internal/testkit/waittest"
 	"holdfast/stock"
 )
@@ -76,6 +77,7 @@ func withWaitingRoom(t *testing.T, identityKey string) func(*Config) {
 
 // The node that issued the ticket also led the SKU's shard, so the sketch dies with it.
 func TestTicketSurvivesNodeLoss(t *testing.T) {
+	longtest.SkipOutsideGate(t, realCluster)
 	t.Parallel()
 	const identityKey = "hf_the-shop-signs-identity-tokens-with-this-key"
 	f := fleetOf(t, 3, withWaitingRoom(t, identityKey))
@@ -111,6 +113,7 @@ func TestTicketSurvivesNodeLoss(t *testing.T) {
 
 // The other nodes may have rotated the key, and the page discards a ticket that is refused.
 func TestCutOffNodeDoesNotRefuseUnknownTickets(t *testing.T) {
+	longtest.SkipOutsideGate(t, realCluster)
 	t.Parallel()
 	f := fleetOf(t, 3, withWaitingRoom(t, "hf_the-shop-signs-identity-tokens-with-this-key"))
 	_, ticket := waitingroom.NewSigner([]byte("a newer key")).Issue("shoe", "ann", &stock.Queue{ID: 7})

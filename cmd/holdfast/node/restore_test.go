@@ -16,6 +16,7 @@ import (
 	"holdfast/cluster/backup"
 	"holdfast/cluster/peer"
 	"holdfast/cluster/raftgroup"
+	"holdfast/internal/testkit/longtest"
 	"holdfast/internal/testkit/waittest"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
@@ -320,6 +321,7 @@ func adopts(t *testing.T, cfg Config, orders string, lost int) {
 // A backup of three nodes, of which each leads some shards, taken through one of them while the
 // crowd buys through all.
 func TestThreeNodesAreBackedUp(t *testing.T) {
+	longtest.SkipOutsideGate(t, realCluster)
 	t.Parallel()
 	nodes := three(t)
 	settled(t, nodes[2])
@@ -382,6 +384,7 @@ func TestARestoreIsRefused(t *testing.T) {
 
 // Nodes can join a restored cluster, and its backup restores into the next epoch.
 func TestARestoredClusterGrows(t *testing.T) {
+	longtest.SkipOutsideGate(t, realCluster)
 	t.Parallel()
 	n := open(t, config(t.TempDir()))
 	s := openSale(t, n)

@@ -15,6 +15,7 @@ import (
 	"holdfast/client"
 	"holdfast/cluster/membership"
 	"holdfast/cluster/meta"
+	"holdfast/internal/testkit/longtest"
 	"holdfast/internal/testkit/waittest"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
@@ -150,6 +151,7 @@ func (f *shedFleet) awaitWatch(rehearsing bool) {
 }
 
 func TestShadowIsShedFirst(t *testing.T) {
+	longtest.SkipOutsideGate(t, "sustained load")
 	t.Parallel()
 	const allowed = shedMemoryLimit / 10
 	f := newShedFleet(t)

@@ -9,6 +9,7 @@ import (
 	"holdfast/api/operator"
 	"holdfast/client"
 	"holdfast/cluster/meta"
+	"holdfast/internal/testkit/longtest"
 	"holdfast/internal/testkit/waittest"
 )
 
@@ -32,6 +33,7 @@ func TestBackupsHaveNoTicketKey(t *testing.T) {
 }
 
 func TestTicketSurvivesRotationButNotRevocation(t *testing.T) {
+	longtest.SkipOutsideGate(t, realCluster)
 	t.Parallel()
 	f := newLimitedFleet(t)
 	if _, err := acrossElections(t, func() (client.SKU, error) {

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"holdfast/client"
+	"holdfast/internal/testkit/longtest"
 	"holdfast/internal/testkit/waittest"
 )
 
@@ -86,6 +87,7 @@ func TestTracingIsOffByDefault(t *testing.T) {
 
 // A hanging or missing collector affects no request and delays the drain only briefly.
 func TestDeadCollector(t *testing.T) {
+	longtest.SkipOutsideGate(t, "waits for a timeout")
 	hang := make(chan struct{})
 	deaf := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		select {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"holdfast/client"
+	"holdfast/internal/testkit/longtest"
 	"holdfast/internal/vfs"
 	"holdfast/internal/vfs/vfstest"
 )
@@ -90,6 +91,7 @@ func TestRetriesBackOffAndRepeatTheMessage(t *testing.T) {
 // The receiver makes the relay divide a page, skip an event and resend it. After a restart, the
 // cluster cuts its pages differently. The receiver must still apply each event exactly once.
 func TestPowerCutAtEveryStep(t *testing.T) {
+	longtest.SkipOutsideGate(t, "one run for each file operation")
 	t.Parallel()
 	errPower := errors.New("power cut")
 	for step, finished := 0, false; !finished; step++ {
@@ -340,7 +342,7 @@ func TestCursorAfterNamesTheLastEventOfEachShard(t *testing.T) {
 	}
 }
 
-// The clock is virtual, so this counts round trips. BenchmarkRelay in cmd/holdfast adds the work.
+// The clock is virtual, so this counts round trips. BenchmarkRelay in package e2e adds the work.
 func TestPagesGrowUntilRoundTripsDoNotLimitTheRate(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

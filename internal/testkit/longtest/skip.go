@@ -20,6 +20,15 @@ func Skip(t testing.TB, why string) {
 	}
 }
 
+// SkipOutsideGate is Skip for a test of a few seconds. Such a test also runs with CI=true, and so
+// in the steps of .ci/run that are too slow for long tests: under the race detector and under Wine.
+func SkipOutsideGate(t testing.TB, why string) {
+	t.Helper()
+	if os.Getenv("CI") != "true" {
+		Skip(t, why)
+	}
+}
+
 // Extended skips a test that is too long for the gate, unless -run has selected it. step is the
 // step of .ci/run that does so.
 func Extended(t testing.TB, step, why string) {

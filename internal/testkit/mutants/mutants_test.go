@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast/internal/testkit/longtest"
 	"holdfast/internal/testkit/waittest"
 )
 
@@ -30,6 +31,7 @@ func TestMutants(t *testing.T) {
 		t.Errorf("only %d mutants", len(all()))
 	}
 	names, baselines := map[string]bool{}, map[string]*baseline{}
+	tests := testNames{}
 	for _, m := range all() {
 		if names[m.name] {
 			t.Errorf("duplicate mutant %s", m.name)
@@ -42,7 +44,7 @@ func TestMutants(t *testing.T) {
 			if _, _, err := m.apply(root); err != nil {
 				t.Error(err)
 			}
-			if !tested(t, m) {
+			if !tested(m, tests.of(t, m.testDir)) {
 				t.Errorf("no test of %s matches %s", m.testDir, m.tests)
 			}
 			if !*kill || t.Failed() {
@@ -88,10 +90,15 @@ func (b *baseline) timeout(t *testing.T) time.Duration {
 	return time.Minute + b.took
 }
 
-// tested reports whether each part of a mutant's pattern names a test of its package.
-func tested(t *testing.T, m mutant) bool {
+// testNames caches the tests of each directory, because many mutants share one.
+type testNames map[string][]string
+
+func (n testNames) of(t *testing.T, dir string) []string {
 	t.Helper()
-	files, err := filepath.Glob(filepath.Join(root, m.testDir, "*_test.go"))
+	if tests, cached := n[dir]; cached {
+		return tests
+	}
+	files, err := filepath.Glob(filepath.Join(root, dir, "*_test.go"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -106,6 +113,12 @@ func tested(t *testing.T, m mutant) bool {
 			tests = append(tests, "Test"+name)
 		}
 	}
+	n[dir] = tests
+	return tests
+}
+
+// tested reports whether each part of a mutant's pattern names a test of its package.
+func tested(m mutant, tests []string) bool {
 	for part := range strings.SplitSeq(m.tests, "|") {
 		if !slices.ContainsFunc(tests, regexp.MustCompile(part).MatchString) {
 			return false
@@ -137,6 +150,7 @@ func TestFirstFailure(t *testing.T) {
 }
 
 func TestKillDistinguishesSurvivedInvalidAndKilled(t *testing.T) {
+	longtest.SkipOutsideGate(t, "compiles three mutants")
 	for to, want := range map[string]error{"return $f[0+1]": errSurvived, "return func": errInvalid, "return $f[0]": nil} {
 		m := mutant{dir: "internal/testkit/mutants", from: "return $f[1]", to: to, testDir: "internal/testkit/mutants", tests: "TestFirstFailure"}
 		test, err := m.kill(t.Context(), absolute(t), t.TempDir(), waittest.Patience)

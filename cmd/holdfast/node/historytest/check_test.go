@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast/internal/testkit/longtest"
 	"holdfast/internal/testkit/waittest"
 )
 
@@ -206,6 +207,7 @@ func TestSearchTimesOut(t *testing.T) {
 
 // A generated concurrent history with lost replies passes, and fails once one result is corrupted.
 func TestConcurrentHistories(t *testing.T) {
+	longtest.SkipOutsideGate(t, "searches long histories")
 	for seed := range uint64(8) {
 		spec := Spec{SKU: "shoe", Stock: 40, Mode: []string{"hold", "on_order"}[seed%2], LimitPerUser: int64(seed % 3)}
 		w := newGenerator(spec, seed)

@@ -194,6 +194,9 @@ func TestCartsUnderFaults(t *testing.T) {
 	t.Run("seeds", func(t *testing.T) {
 		for seed := *from; seed < *from+count; seed++ {
 			t.Run(fmt.Sprint(seed), func(t *testing.T) {
+				if seed > *from+1 {
+					longtest.SkipOutsideGate(t, "a further seed")
+				}
 				t.Parallel()
 				hits := newStats()
 				r := simulateTwoShards(t, seed, func(s *twoShards) (healed time.Time) {

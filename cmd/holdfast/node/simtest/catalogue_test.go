@@ -26,6 +26,7 @@ const seedingOutage = 10*time.Minute + 30*time.Second
 // The catalogue's workload runs on nodes with SQLite, while leaders die and one node lags. Then a
 // backup is restored. With LONG_TESTS, the first seed's lagging node needs seeding.
 func TestCatalogue(t *testing.T) {
+	longtest.SkipOutsideGate(t, "TestSim has the same workload without SQLite")
 	t.Parallel()
 	for seed := *from; seed < *from+uint64(cmp.Or(*seeds, 1)); seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

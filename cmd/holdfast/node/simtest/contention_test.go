@@ -9,12 +9,14 @@ import (
 	"time"
 
 	"holdfast/cluster/cart"
+	"holdfast/internal/testkit/longtest"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 )
 
 // Carts compete with each other and with single orders, on two shards without faults (R35).
 func TestCartContention(t *testing.T) {
+	longtest.SkipOutsideGate(t, "simulates several sales")
 	t.Parallel()
 	for name, scenario := range map[string]func(*twoShards){
 		"crossing carts sell the last units":     (*twoShards).crossCarts,

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast/internal/testkit/longtest"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 )
@@ -112,6 +113,7 @@ func TestPartitionedFollowerRefusesNothing(t *testing.T) {
 // Crowds at all nodes compete for one unit that is released again and again, while faults hit the
 // nodes. Every refusal and every read must be linearizable with the releases.
 func TestCrowdUnderFaults(t *testing.T) {
+	longtest.SkipOutsideGate(t, "simulates several sales")
 	t.Parallel()
 	for seed := *from; seed < *from+uint64(max(*seeds, 2)); seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

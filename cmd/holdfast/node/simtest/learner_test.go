@@ -151,6 +151,7 @@ func (s *standbySale) restartLeader() {
 
 // Each fault strikes three standbys, which are half of the shard's replicas.
 func TestStandbyDelaysNothing(t *testing.T) {
+	longtest.SkipOutsideGate(t, "simulates several sales")
 	t.Parallel()
 	type step func(*standbySale, *member)
 	for name, fault := range map[string]struct{ begin, end step }{

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"holdfast/api/waitingroom"
+	"holdfast/internal/testkit/longtest"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 )
@@ -19,6 +20,7 @@ import (
 // serving position never decreases, no ticket becomes invalid or inactive, a user who has cancelled
 // cannot order again with a ticket of a closed cohort, and no unit stays unsold.
 func TestQueue(t *testing.T) {
+	longtest.SkipOutsideGate(t, "simulates several sales")
 	count := uint64(cmp.Or(*seeds, 4))
 	var mu sync.Mutex
 	all := newStats()

@@ -13,6 +13,7 @@ import (
 
 	"holdfast/cluster/cart"
 	"holdfast/cmd/holdfast/node"
+	"holdfast/internal/testkit/longtest"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 )
@@ -20,6 +21,7 @@ import (
 // The same real sale runs with and without a rehearsal under the same names, users and keys, across
 // snapshots, leader kills and a restore. Its results differ only in IDs, indexes and times (R40).
 func TestShadow(t *testing.T) {
+	longtest.SkipOutsideGate(t, "simulates several sales")
 	t.Parallel()
 	for seed := *from; seed < *from+uint64(cmp.Or(*seeds, 1)); seed++ {
 		want, got := runTwinSale(t, seed, false), runTwinSale(t, seed, true)

@@ -53,6 +53,9 @@ func TestSim(t *testing.T) {
 	t.Run("seeds", func(t *testing.T) {
 		for seed := *from; seed < *from+uint64(count); seed++ {
 			t.Run(fmt.Sprint(seed), func(t *testing.T) {
+				if seed > *from {
+					longtest.SkipOutsideGate(t, "a further seed")
+				}
 				t.Parallel()
 				defer func() {
 					if t.Failed() {
