@@ -85,127 +85,158 @@ type Patch struct {
 // DefaultHoldTTLMS is the default payment period: ten minutes.
 const DefaultHoldTTLMS = 600_000
 
+// The values of SKUSetting.Group.
+const (
+	groupHolds      = "Holds and payments"
+	groupLimits     = "Limits"
+	groupSchedule   = "Schedule"
+	groupDemand     = "High demand and waiting room"
+	groupAllocation = "Raffles, rankings and waves"
+)
+
 // skuSettings is the table of settings. A row's position is part of the stored formats and of the
 // state hash, so new rows go at the end.
 var skuSettings = []*SKUSetting{
 	{
 		Name: "mode", Default: ModeHold, Column: true,
+		Group: groupHolds,
 		Help:  "when an order takes stock: hold, on_order or on_payment",
 		field: immutable(func(s *Spec) *Mode { return &s.Mode }, func(p *Patch) **Mode { return &p.Mode }),
 		check: checkMode,
 	},
 	{
 		Name: "hold_ttl_ms", Min: 1, Max: MaxHoldTTLMS, Default: int64(DefaultHoldTTLMS), Column: true,
+		Group: groupHolds,
 		Help:  "time until an unpaid order expires",
 		field: mutable(func(s *Spec) *int64 { return &s.HoldTTLMS }, func(p *Patch) **int64 { return &p.HoldTTLMS }),
 	},
 	{
 		Name: "limit_per_user", Max: MaxStock, Column: true,
+		Group: groupLimits,
 		Help:  "maximum units in a user's open, held and confirmed orders (0: no limit)",
 		field: mutable(func(s *Spec) *int64 { return &s.LimitPerUser }, func(p *Patch) **int64 { return &p.LimitPerUser }),
 	},
 	{
 		Name: "max_qty", Min: 1, Max: MaxStock, Default: int64(1), Column: true,
+		Group: groupLimits,
 		Help:  "maximum units per order",
 		field: mutable(func(s *Spec) *int64 { return &s.MaxQty }, func(p *Patch) **int64 { return &p.MaxQty }),
 	},
 	{
 		Name: "opens_at", Column: true,
+		Group: groupSchedule,
 		Help:  "start of the sale, RFC 3339",
 		field: mutable(func(s *Spec) *Time { return &s.OpensAt }, func(p *Patch) **Time { return &p.OpensAt }),
 	},
 	{
 		Name: "closes_at", Column: true,
+		Group: groupSchedule,
 		Help:  "time from which orders are refused, RFC 3339",
 		field: mutable(func(s *Spec) *Time { return &s.ClosesAt }, func(p *Patch) **Time { return &p.ClosesAt }),
 		check: checkClosesAt, checksPatch: true,
 	},
 	{
 		Name: "hot", Column: true,
+		Group: groupDemand,
 		Help:  "run the SKU in a dedicated actor, for high demand",
 		field: mutable(func(s *Spec) *bool { return &s.Hot }, func(p *Patch) **bool { return &p.Hot }),
 	},
 	{
 		Name: "max_hold_ms", Max: MaxHoldTTLMS,
+		Group: groupHolds,
 		Help:  "longest hold that an order may request, at least the hold TTL (0: the hold TTL)",
 		field: mutable(func(s *Spec) *int64 { return &s.MaxHoldMS }, func(p *Patch) **int64 { return &p.MaxHoldMS }),
 		check: checkMaxHold,
 	},
 	{
 		Name: "late_payment_ms", Max: MaxRetentionMS,
+		Group: groupHolds,
 		Help:  "time in which a payment can still buy an expired order, at most the retention",
 		field: mutable(func(s *Spec) *int64 { return &s.LatePaymentMS }, func(p *Patch) **int64 { return &p.LatePaymentMS }),
 	},
 	{
 		Name:  "queue",
+		Group: groupDemand,
 		Help:  "require an active queue ticket for orders; needs a limit per user",
 		field: mutable(func(s *Spec) *bool { return &s.Queue }, func(p *Patch) **bool { return &p.Queue }),
 	},
 	{
 		Name: "think_ms", Max: MaxThinkMS,
+		Group: groupDemand,
 		Help:  "minimum time to join the queue from a browser, at least 1s (0: none)",
 		field: mutable(func(s *Spec) *int32 { return &s.ThinkMS }, func(p *Patch) **int32 { return &p.ThinkMS }),
 		check: checkThink, checksPatch: true,
 	},
 	{
 		Name: "max_unpaid", Max: MaxUnpaidLimit,
+		Group: groupLimits,
 		Help:  "maximum open and held orders per user (0: no limit)",
 		field: mutable(func(s *Spec) *int32 { return &s.MaxUnpaid }, func(p *Patch) **int32 { return &p.MaxUnpaid }),
 	},
 	{
 		Name:  "public",
+		Group: groupDemand,
 		Help:  "show the availability to browsers, without an API key, on the waiting-room listener",
 		field: mutable(func(s *Spec) *bool { return &s.Public }, func(p *Patch) **bool { return &p.Public }),
 	},
 	{
 		Name:  "pools",
+		Group: groupLimits,
 		Help:  "up to 4 other SKUs of which each ordered unit takes a unit too; they must exist first",
 		field: poolsField{immutable(func(s *Spec) *Pools { return &s.Pools }, func(p *Patch) **Pools { return &p.Pools })},
 		check: checkPools,
 	},
 	{
 		Name: "allocation", Column: true,
+		Group: groupAllocation,
 		Help:  "who gets the stock: first_come, raffle, or score (the highest first)",
 		field: immutable(func(s *Spec) *Allocation { return &s.Allocation }, func(p *Patch) **Allocation { return &p.Allocation }),
 		check: checkAllocation,
 	},
 	{
 		Name: "draw_at", Column: true,
+		Group: groupAllocation,
 		Help:  "end of the entry period of a raffle or a ranking by score, RFC 3339",
 		field: immutable(func(s *Spec) *Time { return &s.DrawAt }, func(p *Patch) **Time { return &p.DrawAt }),
 		check: checkDrawAt,
 	},
 	{
 		Name: "window_ms", Max: MaxWindowMS,
+		Group: groupAllocation,
 		Help:  "length of an entry period that starts with the first entry (0: none)",
 		field: immutable(func(s *Spec) *int32 { return &s.WindowMS }, func(p *Patch) **int32 { return &p.WindowMS }),
 	},
 	{
 		Name:  "public_source",
+		Group: groupAllocation,
 		Help:  "description of a future public value that the draw waits for",
 		field: immutable(func(s *Spec) *string { return &s.PublicSource }, func(p *Patch) **string { return &p.PublicSource }),
 		check: checkPublicSource,
 	},
 	{
 		Name:  "waves",
+		Group: groupAllocation,
 		Help:  "up to 8 groups of buyers, each with a name, a start, and optionally a cap and an incentive",
 		field: immutable(func(s *Spec) *Waves { return &s.Waves }, func(p *Patch) **Waves { return &p.Waves }),
 		check: checkWaves,
 	},
 	{
 		Name: "delete_after_ms", Max: MaxRetentionMS,
+		Group: groupSchedule,
 		Help:  "time from the end of the sale until the SKU is deleted and purged, at least 1s (0: never)",
 		field: mutable(func(s *Spec) *int64 { return &s.DeleteAfterMS }, func(p *Patch) **int64 { return &p.DeleteAfterMS }),
 		check: checkDeleteAfter,
 	},
 	{
 		Name:  "auto_freeze",
+		Group: groupLimits,
 		Help:  "limits on abandoned orders and on units per minute, beyond which the SKU freezes itself",
 		field: mutable(func(s *Spec) *AutoFreeze { return &s.AutoFreeze }, func(p *Patch) **AutoFreeze { return &p.AutoFreeze }),
 		check: checkAutoFreeze,
 	},
 	{
 		Name: "shadow_ttl_ms", Min: MinShadowTTLMS, Max: MaxShadowTTLMS, ShadowOnly: true,
+		Group: groupSchedule,
 		Help:  "time from the creation of a shadow SKU until it is deleted (1h if omitted); needs a shadow key",
 		field: immutable(func(s *Spec) *int64 { return &s.ShadowTTLMS }, func(p *Patch) **int64 { return &p.ShadowTTLMS }),
 	},

@@ -77,7 +77,7 @@ func (o *nodeOptions) attach(cmd *cobra.Command) *cobra.Command {
 	f.AddFlagSet(o.flags)
 	f.String(configFlag, "", "YAML configuration file; its keys are the names of the flags below")
 	f.BoolFunc(helpAllFlag, "help including the tuning flags", func(value string) error { return f.Set("help", value) })
-	cmd.SetUsageFunc(groupedUsage)
+	cmd.SetUsageFunc(nodeUsage)
 	return cmd
 }
 

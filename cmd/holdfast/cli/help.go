@@ -12,6 +12,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/cobra/doc"
 	"github.com/spf13/pflag"
+
+	"holdfast/stock"
 )
 
 const helpTemplate = `Example:
@@ -40,29 +42,68 @@ Inherited flags:
 
 const helpAllFlag = "help-all"
 
-// groupedUsage replaces usageTemplate for the commands that take a node's settings.
-func groupedUsage(cmd *cobra.Command) error {
-	settings := newNodeOptions().flags
-	own := pflag.NewFlagSet(cmd.Name(), pflag.ContinueOnError)
+// helpSection is a list of flags with a heading.
+type helpSection struct {
+	title  string
+	flags  *pflag.FlagSet
+	hidden bool
+}
+
+// groupedUsage is like usageTemplate, but moves the flags of each section below its heading.
+func groupedUsage(cmd *cobra.Command, sections []helpSection) string {
+	ungrouped := pflag.NewFlagSet(cmd.Name(), pflag.ContinueOnError)
 	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
-		if settings.Lookup(f.Name) == nil {
-			own.AddFlag(f)
+		hasFlag := func(s helpSection) bool { return s.flags.Lookup(f.Name) != nil }
+		if !slices.ContainsFunc(sections, hasFlag) {
+			ungrouped.AddFlag(f)
 		}
 	})
-	all := cmd.Flags().Changed(helpAllFlag)
 
 	var text strings.Builder
-	fmt.Fprintf(&text, "Usage:\n  %s\n\nFlags:\n%s", cmd.UseLine(), own.FlagUsages())
-	for _, group := range flagGroups {
-		if all || !group.tuning {
-			fmt.Fprintf(&text, "\n%s:\n%s", group.title, group.flags().FlagUsages())
+	fmt.Fprintf(&text, "Usage:\n  %s\n\nFlags:\n%s", cmd.UseLine(), ungrouped.FlagUsages())
+	for _, section := range sections {
+		if !section.hidden {
+			fmt.Fprintf(&text, "\n%s:\n%s", section.title, section.flags.FlagUsages())
 		}
 	}
 	fmt.Fprintf(&text, "\nInherited flags:\n%s", cmd.InheritedFlags().FlagUsages())
-	if !all {
-		fmt.Fprintf(&text, "\nSee '%s --%s' for limits, timeouts and other tuning flags.\n", cmd.CommandPath(), helpAllFlag)
+	return text.String()
+}
+
+// nodeUsage prints the usage of a command that takes a node's settings.
+func nodeUsage(cmd *cobra.Command) error {
+	all := cmd.Flags().Changed(helpAllFlag)
+	var sections []helpSection
+	for _, group := range flagGroups {
+		sections = append(sections, helpSection{title: group.title, flags: group.flags(), hidden: group.tuning && !all})
 	}
-	_, err := io.WriteString(cmd.OutOrStderr(), text.String())
+	text := groupedUsage(cmd, sections)
+	if !all {
+		text += fmt.Sprintf("\nSee '%s --%s' for limits, timeouts and other tuning flags.\n", cmd.CommandPath(), helpAllFlag)
+	}
+	_, err := io.WriteString(cmd.OutOrStderr(), text)
+	return err
+}
+
+// skuUsage prints the usage of a command that takes a SKU's settings, in the order of their table.
+func skuUsage(cmd *cobra.Command) error {
+	var sections []helpSection
+	groups := make(map[string]*pflag.FlagSet)
+	for _, setting := range stock.SKUSettings() {
+		flag := cmd.Flags().Lookup(setting.Flag())
+		if flag == nil { // sku update lacks the immutable settings
+			continue
+		}
+		group := groups[setting.Group]
+		if group == nil {
+			group = pflag.NewFlagSet(setting.Group, pflag.ContinueOnError)
+			group.SortFlags = false
+			groups[setting.Group] = group
+			sections = append(sections, helpSection{title: setting.Group, flags: group})
+		}
+		group.AddFlag(flag)
+	}
+	_, err := io.WriteString(cmd.OutOrStderr(), groupedUsage(cmd, sections))
 	return err
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"holdfast/internal/testkit/programtest"
+	"holdfast/stock"
 )
 
 // commands returns the argument path of every command.
@@ -103,8 +104,29 @@ func listedUnder(text, pattern string) map[string][]string {
 	return listed
 }
 
+// The patterns of listedUnder.
+const (
+	inHelp    = `(?m)^(\w.+):$|^ {6}--([a-z-]+) `
+	inManPage = `(?m)^\.S[SH] (.+)$|^\\fB--([a-z-]+)\\fP`
+)
+
+func TestEverySKUSettingIsListedInItsGroup(t *testing.T) {
+	for _, command := range []string{"create", "update", "import"} {
+		_, out, _ := run(nil, "sku", command, "--help")
+		listed := listedUnder(out, inHelp)
+		for _, setting := range stock.SKUSettings() {
+			want := []string{setting.Group}
+			if command == "update" && !setting.Mutable() {
+				want = nil
+			}
+			if got := listed[setting.Flag()]; !slices.Equal(got, want) {
+				t.Errorf("sku %s --%s: under %q, want %q", command, setting.Flag(), got, want)
+			}
+		}
+	}
+}
+
 func TestEverySettingIsListedInItsGroup(t *testing.T) {
-	const inHelp, inManPage = `(?m)^(\w[\w ]+):$|^ {6}--([a-z-]+) `, `(?m)^\.S[SH] (.+)$|^\\fB--([a-z-]+)\\fP`
 	groups := make(map[string]flagGroup)
 	for _, group := range flagGroups {
 		group.flags().VisitAll(func(f *pflag.Flag) { groups[f.Name] = group })

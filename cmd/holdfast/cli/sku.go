@@ -71,6 +71,7 @@ func (a *app) createCommand(r *remote) *cobra.Command {
 	f := cmd.Flags()
 	units := f.Int64("stock", 0, "number of units (required)")
 	flags := createFlags(f)
+	cmd.SetUsageFunc(skuUsage)
 	cmd.RunE = r.run(func(ctx context.Context, c *client.Client, args []string) error {
 		body, err := givenSettings(f, flags)
 		if err != nil {
@@ -94,6 +95,7 @@ func (a *app) updateCommand(r *remote) *cobra.Command {
 	}
 	f := cmd.Flags()
 	flags := updateFlags(f)
+	cmd.SetUsageFunc(skuUsage)
 	cmd.RunE = r.run(func(ctx context.Context, c *client.Client, args []string) error {
 		body, err := givenSettings(f, flags)
 		if err != nil {

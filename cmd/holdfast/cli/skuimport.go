@@ -47,6 +47,7 @@ func (a *app) importCommand(r *remote) *cobra.Command {
 	}
 	f := cmd.Flags()
 	o := &importOptions{flags: f, settings: createFlags(f)}
+	cmd.SetUsageFunc(skuUsage)
 	f.StringVar(&o.countedAt, "counted-at", "", "time of the stock count, RFC 3339; applies the quantities to existing SKUs too")
 	f.StringVar(&o.soldSeen, "sold-seen", "", "output of 'sku export' from before the count, if FILE has no column sold_seen")
 	f.BoolVar(&o.dryRun, "dry-run", false, "print the report, but change nothing")
