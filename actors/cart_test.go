@@ -81,7 +81,7 @@ func TestCheckObeysTheLimitsOfAnOrder(t *testing.T) {
 func TestOnlyARefusingCheckConfirmsTheLeader(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		n := start(t, func(c *ReplicaConfig) { c.FastRefusals = true })
+		n := start(t, nil)
 		defer n.close()
 		n.must(spec("shoe", 1, false))
 		n.log.enter(2, false) // The replica has not learnt of the new leader.

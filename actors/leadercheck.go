@@ -20,24 +20,16 @@ type unconfirmedReply struct {
 
 // reply finishes a request without a log entry, after a leadership check if out needs one.
 func (b *outputBuffer) reply(p *pending, out stock.Outcome, term uint64) {
-	r := p.group.replica
-	_, order := p.flight.Req.(*ledger.Place)
-	switch {
-	case !out.Code.DependsOnState():
+	if !out.Code.DependsOnState() {
 		p.metrics().refused(out)
 		p.finish(out)
-	case r.cfg.FastRefusals && order && !out.Code.Executed():
-		out.Unconfirmed = true
-		p.metrics().refused(out)
-		p.metrics().fast.Inc()
-		p.finish(out)
-	default:
-		if p.isRetry() {
-			// Another copy may be in the log, so a timeout must not report "not executed".
-			p.markProposed()
-		}
-		b.unconfirmed = append(b.unconfirmed, unconfirmedReply{p, out, term})
+		return
 	}
+	if p.isRetry() {
+		// Another copy may be in the log, so a timeout must not report "not executed".
+		p.markProposed()
+	}
+	b.unconfirmed = append(b.unconfirmed, unconfirmedReply{p, out, term})
 }
 
 // isRetry reports whether another copy of the request may be in flight. Only the log may then

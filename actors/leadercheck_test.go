@@ -418,39 +418,6 @@ func TestCloseRejectsUnconfirmedReplies(t *testing.T) {
 	})
 }
 
-// Refused orders skip the check and are marked. All other replies still wait.
-func TestFastRefusals(t *testing.T) {
-	forColdAndHot(t, func(t *testing.T, hot bool) {
-		synctest.Test(t, func(t *testing.T) {
-			n, p, first := soldOut(t, hot, func(c *ReplicaConfig) { c.FastRefusals = true })
-			defer n.close()
-			p.mute(true)
-			fast := 0
-			for name, row := range stateReplies(first) {
-				answer := n.begin(context.Background(), row.req)
-				_, order := row.req.(*ledger.Place)
-				order = order && row.want != stock.OK
-				if decidedYet(t, answer) != order {
-					t.Errorf("%s: at once: %v", name, !order)
-				}
-				if !order {
-					p.answer(p.last(), 1)
-				} else {
-					fast++
-				}
-				out := <-answer
-				want(t, name, out, row.want)
-				if out.Unconfirmed != order {
-					t.Errorf("%s is marked: %v", name, out.Unconfirmed)
-				}
-			}
-			if got, _ := reading(t, n.gateway.metrics.fast); got != float64(fast) || fast < 3 {
-				t.Errorf("%v fast refusals of %d", got, fast)
-			}
-		})
-	})
-}
-
 // "Overloaded" does not depend on the state, so even a partitioned leader may report it.
 func TestOverloadedNeedsNoLeadershipCheck(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -24,7 +24,7 @@ type metrics struct {
 
 	parked, hot, broken, unconfirmed                     prometheus.Gauge
 	detected, toHot, toCold, full, voided, applyWaits    prometheus.Counter
-	fast, clocks, faults, lost, hashMarks, disagreements prometheus.Counter
+	clocks, faults, lost, hashMarks, disagreements       prometheus.Counter
 	activated, untracked, readIndexes                    prometheus.Counter
 	commit, entryCommands, entryBytes, checkSeconds, lag prometheus.Histogram
 }
@@ -91,7 +91,6 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		full:          counter("full_proposals_total", "Proposals that reached the size limit."),
 		voided:        counter("stale_term_entries_total", "Entries dropped because they were admitted in another term."),
 		applyWaits:    counter("apply_waits_total", "Times Raft waited for a full apply backlog (apply-backlog)."),
-		fast:          counter("fast_refusals_total", "Orders refused without a leadership check (refusals)."),
 		clocks:        counter("clock_disagreements_total", "Failed clock checks that kept a term from opening."),
 		faults:        counter("replica_faults_total", "Replicas stopped by a panic, a bad state or a wrong clock."),
 		lost:          counter("dead_letters_total", "Requests rejected because their actor had stopped."),

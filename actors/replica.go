@@ -95,8 +95,6 @@ type ReplicaConfig struct {
 	MaxParked, MaxRemembered, MaxRecords int
 	// ApplyBacklog limits the committed entries that wait in mailboxes. At the limit, Apply blocks.
 	ApplyBacklog int
-	// FastRefusals skips the leadership check for refused orders and marks them as unconfirmed.
-	FastRefusals bool
 	// HashEvery is the minimum interval between hash marks. A negative value disables them.
 	HashEvery time.Duration
 

@@ -160,9 +160,6 @@ func (req *request) appendItem(b []byte, out *stock.Outcome) []byte {
 
 func (req *request) appendItemProblem(b []byte, p *problem) []byte {
 	req.countProblem(p)
-	if p.unconfirmed {
-		req.w.Header()["Holdfast-Refusal"] = valueUnconfirmed
-	}
 	status := problemTypeOf(p.code).status
 	switch status {
 	case http.StatusInternalServerError, http.StatusGatewayTimeout:

@@ -155,7 +155,6 @@ paths:
             Holdfast-Shard: {$ref: '#/components/headers/Holdfast-Shard'}
             Holdfast-Leader: {$ref: '#/components/headers/Holdfast-Leader'}
             Holdfast-Voters: {$ref: '#/components/headers/Holdfast-Voters'}
-            Holdfast-Refusal: {$ref: '#/components/headers/Holdfast-Refusal'}
             Server-Timing: {$ref: '#/components/headers/Server-Timing'}
           content:
             application/json:
@@ -1902,9 +1901,6 @@ components:
     Holdfast-Shadow:
       description: Present if the request has a shadow key. No real stock was read or changed.
       schema: {type: boolean, enum: [true]}
-    Holdfast-Refusal:
-      description: Present if a refusal skipped the leadership check (--refusals fast).
-      schema: {type: string, enum: [unconfirmed]}
     Retry-After:
       description: Seconds to wait. Sent with 429, 503, not_started and ticket_not_active.
       schema: {type: integer, minimum: 1}
@@ -1937,7 +1933,6 @@ components:
         Holdfast-Shard: {$ref: '#/components/headers/Holdfast-Shard'}
         Holdfast-Leader: {$ref: '#/components/headers/Holdfast-Leader'}
         Holdfast-Voters: {$ref: '#/components/headers/Holdfast-Voters'}
-        Holdfast-Refusal: {$ref: '#/components/headers/Holdfast-Refusal'}
         Location:
           description: URL at which to place the order. Sent with diverted.
           schema: {type: string, pattern: '^https?://.+/v1/orders$'}

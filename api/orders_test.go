@@ -221,36 +221,6 @@ func TestOutcomesAndFence(t *testing.T) {
 	s.want(s.public("GET /v1/skus/unknown/outcomes/k", ""), 404, "sku_not_found")
 }
 
-// Only refusals that skipped the leadership check carry Holdfast-Refusal.
-func TestUnconfirmedRefusals(t *testing.T) {
-	s := newFixture(t)
-	s.sku("shoe", `{"stock":5}`)
-	fast := false
-	s.core.Before = func(_ context.Context, r ledger.Request) stock.Outcome {
-		if place, ok := r.(*ledger.Place); ok && place.User == "bob" {
-			return stock.Outcome{Code: stock.SoldOut, Unconfirmed: fast}
-		}
-		return stock.Outcome{}
-	}
-	marked := func(a response) bool { return a.header.Get("Holdfast-Refusal") == "unconfirmed" }
-	for _, fast = range []bool{true, false} {
-		a := s.public(postOrder, `{"sku":"shoe","user":"bob"}`, "Idempotency-Key: b")
-		s.want(a, 409, "sold_out")
-		if marked(a) != fast {
-			t.Errorf("a refusal, fast %v: %v", fast, a.header)
-		}
-		if a := s.public(postBatch, `{"orders":[{"key":"a","sku":"shoe","user":"ann"},{"key":"b","sku":"shoe","user":"bob"}]}`); a.status != 200 || marked(a) != fast {
-			t.Errorf("a batch with one, fast %v: %d %v", fast, a.status, a.header)
-		}
-		if a := s.public(postBatch, `{"orders":[{"key":"a","sku":"shoe","user":"ann"}]}`); a.status != 200 || marked(a) {
-			t.Errorf("a batch without: %d %v", a.status, a.header)
-		}
-		if a := s.public(postOrder, `{"sku":"shoe","user":"ann"}`, "Idempotency-Key: a"); a.status != 201 || marked(a) {
-			t.Errorf("an acceptance: %d %v", a.status, a.header)
-		}
-	}
-}
-
 // To an order key, other owners' orders look nonexistent. Admin keys can access all orders.
 func TestOrdersBelongToAKeyName(t *testing.T) {
 	log := filepath.Join(t.TempDir(), "audit.log")

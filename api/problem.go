@@ -259,8 +259,6 @@ type problem struct {
 	allow     string // Allow header of a 405
 	// explanation replaces the general detail of the code; see explained.
 	explanation string
-	// unconfirmed marks a refusal that skipped the leadership check (--refusals fast).
-	unconfirmed bool
 	// final marks a refusal that lasts although its cause may pass.
 	final bool
 	// closeConn closes the connection after the response, usually because the body is unread.
@@ -295,7 +293,7 @@ func outcomeProblem(out *stock.Outcome, hasResult bool) *problem {
 		p.explanation = "The field " + out.Detail.Reason + "."
 		return p
 	case !out.Code.Executed():
-		return &problem{code: out.Code, detail: out.Detail, unconfirmed: out.Unconfirmed}
+		return &problem{code: out.Code, detail: out.Detail}
 	case !hasResult:
 		return &problem{code: stock.Internal}
 	}

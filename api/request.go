@@ -156,7 +156,6 @@ var (
 	contentJSON      = []string{"application/json"}
 	contentProblem   = []string{"application/problem+json"}
 	valueTrue        = []string{"true"}
-	valueUnconfirmed = []string{"unconfirmed"}
 	valueClose       = []string{"close"}
 	varyByKey        = []string{"Authorization"}
 	cacheNever       = []string{"no-store"}
@@ -225,9 +224,6 @@ func (req *request) writeProblem(p *problem) {
 		h.Set("WWW-Authenticate", `Bearer realm="holdfast"`)
 	case p.code == methodNotAllowed:
 		h.Set("Allow", p.allow)
-	}
-	if p.unconfirmed {
-		h["Holdfast-Refusal"] = valueUnconfirmed
 	}
 	// HTTP/2 can drop the rest of one body, and its connection may carry other clients' requests.
 	if p.closeConn && req.r.ProtoMajor == 1 {

@@ -122,9 +122,6 @@
 
 # --- Tuning admission ---
 
-# strict confirms leadership before refusing an order; fast skips that and may be stale
-#refusals: strict
-
 # requests per second above which a SKU becomes hot; 0 disables detection
 #hot-rps: 2000
 

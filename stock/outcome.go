@@ -13,9 +13,6 @@ type Outcome struct {
 	// Replayed marks the reply to a duplicate. It shows the original Order or SKU, except that a
 	// repeated Create shows the current SKU.
 	Replayed bool
-	// Unconfirmed marks a refusal sent without a leadership check; a newer leader might have
-	// decided differently. Apply never sets it.
-	Unconfirmed bool `msgpack:"-"`
 	// Resent is set by the forwarder on a Transaction, HasPools or Outdated, if another copy of the
 	// command has no outcome. That copy may have been applied, or may still be (R4).
 	Resent bool `msgpack:"-"`
@@ -329,13 +326,12 @@ func (c *Codec) Outcome(o *Outcome) {
 	c.Array(12)
 	Uint(c, &o.Code, MaxCode)
 	c.Check(o.Code != 0, "missing outcome code")
-	flags := bit(o.Replayed) | bit(o.Unconfirmed)<<1 | uint64(o.Result)<<2 | uint64(o.Current)<<4
-	Uint(c, &flags, 15|uint64(StateLost)<<4)
+	flags := bit(o.Replayed) | uint64(o.Result)<<1 | uint64(o.Current)<<3
+	Uint(c, &flags, 7|uint64(StateLost)<<3)
 	if c.decoding {
 		o.Replayed = flags&1 != 0
-		o.Unconfirmed = flags&2 != 0
-		o.Result = Result(flags >> 2 & 3)
-		o.Current = State(flags >> 4)
+		o.Result = Result(flags >> 1 & 3)
+		o.Current = State(flags >> 3)
 	}
 	if Present(c, &o.Order) {
 		c.Order(o.Order)

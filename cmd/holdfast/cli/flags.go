@@ -151,8 +151,6 @@ func (o *nodeOptions) logFlags(f *pflag.FlagSet) {
 
 func (o *nodeOptions) admissionFlags(f *pflag.FlagSet) {
 	c := &o.Config
-	f.StringVar(&o.Refusals, "refusals", o.Refusals,
-		"strict confirms leadership before refusing an order; fast skips that and may be stale")
 	f.IntVar(&c.HotRPS, "hot-rps", c.HotRPS, "requests per second above which a SKU becomes hot; 0 disables detection")
 	f.IntVar(&c.MaxPending, "max-pending", c.MaxPending, "maximum pending requests per shard; one SKU may use half")
 	f.DurationVar(&c.MaxBatchWait, "max-batch-wait", c.MaxBatchWait,

@@ -131,7 +131,6 @@ var flagChoices = map[string][]string{
 	"log-level":    {"debug", "info", "warn", "error"},
 	"log-format":   {"text", "json"},
 	"log-requests": {"off", "errors", "all"},
-	"refusals":     {"strict", "fast"},
 	"scenario":     {"hot", "soldout", "zipf", "lifecycle", "flash", "failover"},
 	"mode":         {"hold", "on_order", "on_payment"},
 	"allocation":   {"first_come", "raffle", "score"},

@@ -72,7 +72,7 @@ func TestPathsAndSinksAreCompleted(t *testing.T) {
 }
 
 func TestEnumeratedSettingsAreValidated(t *testing.T) {
-	for _, flag := range []string{"log-level", "log-format", "log-requests", "refusals"} {
+	for _, flag := range []string{"log-level", "log-format", "log-requests"} {
 		for _, value := range append([]string{"other"}, flagChoices[flag]...) {
 			if code, _, errs := run(nil, "config", "check", "--"+flag, value); (code == ExitOK) == (value == "other") {
 				t.Errorf("--%s %s: exit code %d: %s", flag, value, code, errs)

@@ -33,7 +33,6 @@ func TestBadInputOfTheCommandLine(t *testing.T) {
 		{id: "flag-without-a-value", args: []string{"--http"}},
 		{id: "argument-too-many", args: []string{"now"}},
 		{id: "flag-sink", args: []string{"--sink", "mysql"}},
-		{id: "flag-refusals", args: []string{"--refusals", "maybe"}},
 		{id: "flag-shards", args: []string{"--shards", "0"}},
 		{id: "flag-bound", args: []string{"--max-conns", "0"}},
 		{id: "flag-no-number", args: []string{"--max-conns", "many"}},

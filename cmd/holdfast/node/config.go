@@ -71,7 +71,6 @@ type Config struct {
 	Sink         string // "sqlite", "none" or a URL, which may contain a password
 	AdoptSink    bool   // take over a sink that another cluster wrote
 	FlushBacklog int64  // unflushed orders above which the node reports a backlog
-	Refusals     string // "strict", or "fast" to refuse without a leadership check (R9)
 
 	// MaxFlushDelay is how long a saturated node may postpone the flush; 0 means not at all.
 	MaxFlushDelay time.Duration
@@ -190,7 +189,7 @@ func DefaultConfig() Config {
 		// Above the soft bound, the log has room for the entries of other leaders.
 		WALSoftBytes: 8 << 30, WALHardBytes: 10 << 30,
 
-		Sink: "sqlite", FlushBacklog: 1_000_000, Refusals: "strict",
+		Sink: "sqlite", FlushBacklog: 1_000_000,
 		MaxPending: 65536, MaxParked: ledger.DefaultMaxParked, MaxRemembered: ledger.DefaultMaxRemembered,
 		MaxRecords: ledger.DefaultMaxRecords, ApplyBacklog: 64,
 		MaxClockSkew: 500 * time.Millisecond, MaxDowntime: 7 * 24 * time.Hour, HashEvery: 10 * time.Second,
@@ -254,8 +253,6 @@ const minRetention = time.Minute + time.Second
 
 func (c *Config) check() error {
 	switch {
-	case c.Refusals != "strict" && c.Refusals != "fast":
-		return configError("--refusals %q: must be strict or fast", c.Refusals)
 	case c.JoinTimeout < 0 || c.BootstrapWait < 0:
 		return configError("--join-timeout %v and --bootstrap-wait %v: must not be negative",
 			c.JoinTimeout, c.BootstrapWait)

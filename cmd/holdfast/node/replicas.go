@@ -65,7 +65,7 @@ func (n *Node) newMachine(group *raftgroup.Group) (raftgroup.Machine, error) {
 		Shard: id, ID: meta.RaftID(c.NodeID, group.Number()), Log: group, Feed: events,
 		Init: first, FirstLevel: n.firstLevel(),
 		MaxTokens: c.MaxPending, MaxParked: c.MaxParked, MaxRemembered: c.MaxRemembered, MaxRecords: c.MaxRecords,
-		ApplyBacklog: c.ApplyBacklog, FastRefusals: c.Refusals == "fast", HashEvery: c.HashEvery, Unbatched: c.Unbatched,
+		ApplyBacklog: c.ApplyBacklog, HashEvery: c.HashEvery, Unbatched: c.Unbatched,
 		MaxClockSkew: c.MaxClockSkew, MaxDowntime: c.MaxDowntime, AcceptClock: c.AcceptClock, HotRPS: c.HotRPS,
 		ClocksAgree: func(ctx context.Context) error { return n.clocksAgree(ctx, group) },
 		ReadIndex: func(ctx context.Context, leader string, term uint64) (actors.ReadIndex, error) {

@@ -3285,7 +3285,6 @@ export interface components {
                 "Holdfast-Shard": components["headers"]["Holdfast-Shard"];
                 "Holdfast-Leader": components["headers"]["Holdfast-Leader"];
                 "Holdfast-Voters": components["headers"]["Holdfast-Voters"];
-                "Holdfast-Refusal": components["headers"]["Holdfast-Refusal"];
                 /** @description URL at which to place the order. Sent with diverted. */
                 Location?: string;
                 Allow: components["headers"]["Allow"];
@@ -3474,8 +3473,6 @@ export interface components {
         "Holdfast-Voters": string;
         /** @description Present if the request has a shadow key. No real stock was read or changed. */
         "Holdfast-Shadow": true;
-        /** @description Present if a refusal skipped the leadership check (--refusals fast). */
-        "Holdfast-Refusal": "unconfirmed";
         /** @description Seconds to wait. Sent with 429, 503, not_started and ticket_not_active. */
         "Retry-After": number;
         /** @description Supported methods. Sent with 405. */
@@ -3649,7 +3646,6 @@ export interface operations {
                     "Holdfast-Shard": components["headers"]["Holdfast-Shard"];
                     "Holdfast-Leader": components["headers"]["Holdfast-Leader"];
                     "Holdfast-Voters": components["headers"]["Holdfast-Voters"];
-                    "Holdfast-Refusal": components["headers"]["Holdfast-Refusal"];
                     "Server-Timing": components["headers"]["Server-Timing"];
                     [name: string]: unknown;
                 };
