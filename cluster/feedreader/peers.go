@@ -1,9 +1,7 @@
 package feedreader
 
 import (
-	"bytes"
 	"context"
-	"encoding/gob"
 	"errors"
 	"fmt"
 	"time"
@@ -18,24 +16,13 @@ const peerTimeout = 2 * time.Second
 
 var errUnreachable = errors.New("the node is unreachable")
 
-// The requests that readers send to each other.
+// The requests that readers send to each other. Pages are not JSON, because its field names and
+// escapes would take MaxLimit events above the frame limit. So after a release, a new field of
+// stock.Event requires a stock.Layout.
 var (
-	readMethod     = peer.Method[feed.Query, readResult]{Kind: peer.KindFeed, Encoding: gobEncoding}
+	readMethod     = peer.Method[feed.Query, readResult]{Kind: peer.KindFeed, Encoding: peer.Strict}
 	describeMethod = peer.Method[struct{}, description]{Kind: peer.KindFeedBounds, Encoding: peer.JSON}
 )
-
-// gobEncoding carries pages. Like JSON, it ignores the fields that a newer node added. Unlike JSON,
-// it neither repeats field names nor escapes text, so MaxLimit events stay below the frame limit.
-var gobEncoding = peer.Encoding{
-	Marshal: func(message any) ([]byte, error) {
-		var b bytes.Buffer
-		err := gob.NewEncoder(&b).Encode(message)
-		return b.Bytes(), err
-	},
-	Unmarshal: func(data []byte, message any) error {
-		return gob.NewDecoder(bytes.NewReader(data)).Decode(message)
-	},
-}
 
 // readResult is a page, or one of the three errors that the caller must tell from a failure.
 type readResult struct {

@@ -7,6 +7,7 @@ import (
 	"math"
 	"reflect"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -15,6 +16,7 @@ import (
 
 	"holdfast/cluster/peer"
 	"holdfast/stock"
+	"holdfast/stock/stocktest"
 	"holdfast/storage/feed"
 )
 
@@ -314,6 +316,7 @@ func TestReadResultSurvivesEncoding(t *testing.T) {
 	events := []stock.Event{
 		{Index: 1, SKU: "s", Stock: 5, Spec: &stock.Spec{SKU: "s", Stock: 5, Hot: true}, Changed: []string{"hot"}},
 		{Index: 2, Number: 2, SKU: "s", Order: stock.OrderID{SKU: 2, Counter: 1}, User: "\"ü", Qty: 1, Late: true},
+		{Index: 3, Spec: new(stocktest.EverySetting("s")), Seed: stock.Hash{0xff}, Delta: -1},
 	}
 	for name, want := range map[string]readResult{
 		"page":             {Page: feed.Page{Events: events, Next: feed.Position{Index: 3, Number: 2, Seq: 1}, More: true}},
@@ -330,5 +333,24 @@ func TestReadResultSurvivesEncoding(t *testing.T) {
 		if readMethod.Encoding.Unmarshal(b[:len(b)-1], new(readResult)) == nil {
 			t.Errorf("%s: a truncated result was accepted", name)
 		}
+	}
+}
+
+func TestPageOfTheLargestOrdersFitsAFrame(t *testing.T) {
+	const frameBytes = 9 << 20 // the limit of package peer
+	const large = stock.MaxStock
+	text := func(n int) string { return strings.Repeat(`"`, n) }
+	id := stock.OrderID{Issuer: stock.MaxIssuer, SKU: math.MaxUint32, Counter: large}
+	event := stock.Event{
+		Index: large, Time: large, Stock: large, Available: large, Held: large, Sold: large,
+		Order: id, Link: stock.Link{Cart: id}, Qty: large, ExpiresAt: large, Amount: large,
+		SKU: text(stock.MaxNameBytes), Owner: text(stock.MaxNameBytes), Wave: text(stock.MaxWaveNameBytes),
+		User: text(stock.MaxUserBytes), ClientRef: text(stock.MaxClientRefBytes),
+		Key: text(stock.MaxKeyBytes), PaymentID: text(stock.MaxPaymentIDBytes),
+	}
+	page := feed.Page{Events: slices.Repeat([]stock.Event{event}, MaxLimit)}
+	b, err := readMethod.Encoding.Marshal(&readResult{Page: page})
+	if err != nil || len(b) > frameBytes {
+		t.Errorf("%d bytes: %v", len(b), err)
 	}
 }
