@@ -2,6 +2,7 @@ package actors
 
 import (
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -84,7 +85,7 @@ func TestOneCallerLeavesTokensForOthers(t *testing.T) {
 			}
 			shop := send("shop", "shoe", 2)
 			release()
-			firstRejected := map[string]int{boundPendingPerSKU: 28, boundPending: 0}[bound]
+			firstRejected := map[string]int{boundPendingPerSKU: 26, boundPending: 0}[bound]
 			if out := (<-flood)[firstRejected]; out.Code != stock.Overloaded || out.Detail.Bound != bound {
 				t.Errorf("the flood ends with %v %+v, want %s", out.Code, out.Detail, bound)
 			}
@@ -99,13 +100,22 @@ func TestOneCallerLeavesTokensForOthers(t *testing.T) {
 	}
 }
 
+func TestTokensOfOtherSKUsDoNotShrinkAShare(t *testing.T) {
+	shop := &tokenShare{party: "shop"}
+	shop.add(60)
+	var tokensOfSKU atomic.Int64
+	if got := shop.take(&tokensOfSKU, 100, 100, 0); got != 80 {
+		t.Errorf("got %d of 100 tokens, want 80", got)
+	}
+}
+
 // A key with the role view causes up to 1,000 reads with each listing.
 func TestReadsLeaveTokensForOrders(t *testing.T) {
 	r := &Replica{cfg: ReplicaConfig{MaxTokens: 64}}
 	acquire := func(req ledger.Request) int { return r.acquire(1000, req, r.shareOf(ledger.PartyOf(req))) }
 	order, lookup := &ledger.Place{Meta: ledger.Meta{Caller: "shop"}}, &ledger.GetOrder{Caller: "partner"}
 	got := [...]int{acquire(&ledger.GetSKU{}), acquire(lookup), acquire(lookup), acquire(order)}
-	if got != [...]int{56, 4, 0, 2} {
+	if got != [...]int{52, 10, 0, 2} {
 		t.Errorf("listings, two floods of lookups, and orders got %v tokens", got)
 	}
 }

@@ -42,11 +42,14 @@ func (s *tokenShare) add(n int64) {
 // amount added. claimed counts the earlier requests of the same batch, which held lacks.
 func (s *tokenShare) take(tokens *atomic.Int64, n, limit, claimed int) int {
 	for {
-		used, ceiling := tokens.Load(), int64(limit)
+		used := tokens.Load()
+		free := int64(limit) - used
 		if s != nil {
-			ceiling = s.party.Ceiling(s.held.Load()+int64(claimed), used, ceiling)
+			// held covers the whole shard, so it can exceed the tokens of one SKU.
+			held := min(s.held.Load()+int64(claimed), used)
+			free = s.party.Room(held, free)
 		}
-		free := min(int64(n), ceiling-used)
+		free = min(free, int64(n))
 		if free <= 0 {
 			return 0
 		}

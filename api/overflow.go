@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"holdfast/internal/share"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 )
@@ -91,7 +92,7 @@ func keyOf(o *ledger.Place) orderKey { return orderKey{o.SKU, o.Caller, o.Key} }
 func (d *diversion) beginLookup(o *ledger.Place) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.undecided[keyOf(o)] > 0 || ledger.ShareUsed(o.Caller, d.lookupsBy[o.Caller], d.lookups, maxKeyLookups) {
+	if d.undecided[keyOf(o)] > 0 || !share.Allows(o.Caller, d.lookupsBy[o.Caller], maxKeyLookups-d.lookups, 1) {
 		return false
 	}
 	d.lookups++

@@ -94,7 +94,7 @@ func TestKeyLookupsOfOneCallerLeaveRoom(t *testing.T) {
 			})
 		}
 		synctest.Wait()
-		if got := s.server.diversion.lookups; got != maxKeyLookups/2 {
+		if got := s.server.diversion.lookups; got != maxKeyLookups-maxKeyLookups/5 {
 			t.Errorf("%d lookups wait", got)
 		}
 		s.want(s.order(), 307, "diverted")

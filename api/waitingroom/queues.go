@@ -1,6 +1,7 @@
 package waitingroom
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"slices"
@@ -9,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"holdfast/internal/share"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 )
@@ -46,7 +48,7 @@ type Queues struct {
 	mu    sync.RWMutex // guards the fields below, and orders cancel and wg.Go
 	bySKU map[string]*queue
 	// lookups counts, by key name, the entries of bySKU whose first exchange has not ended. They
-	// may name no queue at all, so a key name gets only as many as are still free.
+	// may name no queue at all, so a key name gets only its share.
 	lookups map[string]int
 }
 
@@ -149,6 +151,7 @@ func (qs *Queues) Await(ctx context.Context, caller, sku string, since time.Time
 }
 
 func (qs *Queues) follow(caller, sku string) (_ *queue, failure stock.Outcome) {
+	party := cmp.Or(caller, "(browsers)") // Browsers have no key name, but only a share too.
 	qs.mu.Lock()
 	defer qs.mu.Unlock()
 	switch q := qs.bySKU[sku]; {
@@ -156,7 +159,7 @@ func (qs *Queues) follow(caller, sku string) (_ *queue, failure stock.Outcome) {
 		return q, failure
 	case qs.ctx.Err() != nil:
 		return nil, stock.Outcome{Code: stock.NoLeader}
-	case qs.lookups[caller] >= MaxQueues-len(qs.bySKU):
+	case !share.Allows(party, int64(qs.lookups[caller]), int64(MaxQueues-len(qs.bySKU)), 1):
 		return nil, stock.Outcome{Code: stock.Overloaded, Detail: &stock.Detail{Bound: BoundQueues}}
 	}
 	q, name := &queue{}, strings.Clone(sku) // sku may be part of a large request line

@@ -136,7 +136,7 @@ func TestLookupsOfOneCallerLeaveRoomInTheTable(t *testing.T) {
 			wg.Go(func() { qs.Await(t.Context(), "partner", fmt.Sprint("guess-", i), time.Now()) })
 		}
 		synctest.Wait()
-		if qs.Len() != MaxQueues/2 {
+		if qs.Len() != MaxQueues-MaxQueues/5 {
 			t.Errorf("one caller has %d entries", qs.Len())
 		}
 		if out := qs.Await(t.Context(), "", "shoe", time.Now()); out.Code != stock.OK {

@@ -233,7 +233,7 @@ func (e *EntryNode) acquire(party ledger.Party) stock.Code {
 		return stock.Draining
 	case party == share.Shadow && e.slots >= int64(ledger.ShadowLimit(e.cfg.MaxCarts)):
 		return stock.Overloaded
-	case e.slots >= party.Ceiling(e.slotsBy[party], e.slots, int64(e.cfg.MaxCarts)):
+	case party.Room(e.slotsBy[party], int64(e.cfg.MaxCarts)-e.slots) == 0:
 		return stock.Overloaded
 	}
 	e.slots++

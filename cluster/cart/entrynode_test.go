@@ -105,8 +105,8 @@ func TestOneCallerLeavesRoomForCarts(t *testing.T) {
 			go w.place(strconv.Itoa(i), "a b")
 			synctest.Wait()
 		}
-		if got := count(w.metrics.overloaded); got != 2 || w.Pending() != 14 {
-			t.Errorf("%v carts were rejected and %d run, want 2 and 14", got, w.Pending())
+		if got := count(w.metrics.overloaded); got != 3 || w.Pending() != 13 {
+			t.Errorf("%v carts were rejected and %d run, want 3 and 13", got, w.Pending())
 		}
 		w.want(w.place("more", "a b"), "overloaded max-carts")
 		w.want(w.change(held, "a b=3"), "overloaded max-carts")

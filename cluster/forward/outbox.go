@@ -145,9 +145,9 @@ func (o *outbox) post(key laneKey, b *batch) (bound string) {
 	case key.party == share.Shadow && used.requests+int64(b.count) > int64(ledger.ShadowLimit(o.f.cfg.MaxForwarded)),
 		key.party == share.Shadow && used.bytes+int64(len(b.body)) > ledger.ShadowLimit(o.f.cfg.MaxForwardedBytes):
 		return ledger.BoundShadowPending
-	case used.requests+int64(b.count) > key.party.Ceiling(own.requests, used.requests, maxRequests):
+	case int64(b.count) > key.party.Room(own.requests, maxRequests-used.requests):
 		return boundForwarded
-	case used.bytes+int64(len(b.body)) > key.party.Ceiling(own.bytes, used.bytes, maxBytes):
+	case int64(len(b.body)) > key.party.Room(own.bytes, maxBytes-used.bytes):
 		return boundForwardedBytes
 	}
 	b.owner = owner

@@ -77,11 +77,11 @@ func (f *Forwarder) addWaiting(w wait, r ledger.Request, n int) bool {
 	count.gauge.Add(float64(n))
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	ceiling := party.Ceiling(count.byParty[party].requests, count.total, int64(limit))
+	room := party.Room(count.byParty[party].requests, int64(limit)-count.total)
 	if party == share.Shadow {
-		ceiling = int64(ledger.ShadowLimit(count.limit))
+		room = int64(ledger.ShadowLimit(count.limit)) - count.total
 	}
 	count.total += int64(n)
 	addLoad(count.byParty, party, n, 0)
-	return n < 0 || count.total <= ceiling
+	return n < 0 || int64(n) <= room
 }

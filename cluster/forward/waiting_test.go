@@ -150,7 +150,7 @@ func TestLargestBeginCanBeForwarded(t *testing.T) {
 		begin.Plan.Dropped = append(begin.Plan.Dropped, stock.DroppedLine{SKU: long, Code: stock.SoldOut})
 	}
 	size := int64(len(must(t)(ledger.AppendRequest(nil, begin))))
-	if room := ledger.Party(long).Ceiling(0, 0, MinForwardedBytes); size > min(room, ledger.MaxProposalBytes) {
+	if room := ledger.Party(long).Room(0, MinForwardedBytes); size > min(room, ledger.MaxProposalBytes) {
 		t.Errorf("a Begin has %d bytes, and a caller has room for %d", size, room)
 	}
 }

@@ -1,8 +1,11 @@
 // Package share divides a bounded resource among parties, so that none of them can use it up.
 //
-// A party is the name of an API key. It may hold four times as much as it leaves free. The first
-// party can therefore take four fifths of the resource, the second four fifths of the rest, and so
-// on. A node without API keys has only one party, with the empty name, which can take everything.
+// A party is the name of an API key. It may hold four fifths of what the other parties leave. The
+// first party can therefore take four fifths of the resource, the second four fifths of the rest,
+// and so on. A node without API keys has only one party, with the empty name, which can take
+// everything. Room is the only formula for a share.
+//
+// The ledger's admission imports this package, so it must use no clock, randomness or I/O (R1).
 package share
 
 import "sync"
@@ -11,14 +14,20 @@ import "sync"
 // use the share of a real key with the same name.
 const Shadow = "(shadow)"
 
-// heldPerFree is high because most nodes have one busy caller, which should get most of a limit.
-const heldPerFree = 4
-
-// Allows reports whether a party that holds some units may take n of the free units. It rounds in
-// the party's favour, so that a limit of a few units can be used completely.
-func Allows(party string, held, free, n int64) bool {
-	return n <= free && (party == "" || held+n <= heldPerFree*(free-n+1))
+// Room returns how many of the free units a party may take in addition to those that it holds.
+//
+// Only a fifth stays free, because most nodes have one busy caller, which should get most of a
+// limit. The fifth is rounded down, so that a limit of a few units can be used completely.
+func Room(party string, held, free int64) int64 {
+	if party == "" {
+		return max(0, free)
+	}
+	leftByOthers := held + free
+	return max(0, free-leftByOthers/5)
 }
+
+// Allows reports whether a party that holds some units may take n of the free units.
+func Allows(party string, held, free, n int64) bool { return n <= Room(party, held, free) }
 
 // Pool counts the units that each party holds. The zero value is ready to use, and safe for
 // concurrent use.

@@ -1,6 +1,29 @@
 package share
 
-import "testing"
+import (
+	"math"
+	"testing"
+)
+
+func TestRoom(t *testing.T) {
+	for name, c := range map[string]struct {
+		party            string
+		held, free, want int64
+	}{
+		"alone":                {"a", 0, 32768, 26215},
+		"beside a flood":       {"a", 0, 6553, 5243},
+		"a part is held":       {"a", 300, 700, 500},
+		"others came later":    {"a", 800, 40, 0},
+		"a reserve is in use":  {"a", 0, -10, 0},
+		"the largest limit":    {"a", 0, math.MaxInt64, math.MaxInt64 - math.MaxInt64/5},
+		"no API keys":          {"", 800, 200, 200},
+		"no API keys and full": {"", 800, -1, 0},
+	} {
+		if got := Room(c.party, c.held, c.free); got != c.want {
+			t.Errorf("%s: got %d, want %d", name, got, c.want)
+		}
+	}
+}
 
 func TestEachPartyLeavesAFifth(t *testing.T) {
 	const limit = 1000

@@ -3,6 +3,7 @@ package ledger
 import (
 	"math"
 
+	"holdfast/internal/share"
 	"holdfast/stock"
 	"holdfast/stock/internal/hashindex"
 )
@@ -24,7 +25,7 @@ type Admission struct {
 	parkedBy  map[string]int64
 	MaxParked int
 	// MaxRemembered limits the outcomes remembered until a deadline. Callers share it (see
-	// ShareUsed); administrative commands have a separate budget of the same size.
+	// share.Room); administrative commands have a separate budget of the same size.
 	MaxRemembered int
 	// MaxRecords limits a caller's records without stock and, separately, its refund records; see
 	// DefaultMaxRecords.
@@ -386,7 +387,7 @@ func (a *Admission) Reconsider(l *Ledger, clock stock.Time, gone func(*Flight) b
 
 func (a *Admission) park(f *Flight, caller string) (Action, stock.Outcome) {
 	limit := orDefault(a.MaxParked, DefaultMaxParked)
-	if ShareUsed(caller, a.parkedBy[caller], int64(len(a.parked)), int64(limit)) {
+	if !share.Allows(caller, a.parkedBy[caller], int64(limit-len(a.parked)), 1) {
 		return Reply, refuseWith(stock.Overloaded, stock.Detail{Bound: "max-parked"})
 	}
 	if a.parkedBy == nil {

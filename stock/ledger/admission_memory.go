@@ -3,7 +3,10 @@
 
 package ledger
 
-import "holdfast/stock"
+import (
+	"holdfast/internal/share"
+	"holdfast/stock"
+)
 
 // MemoryPressure is how near the voters of a shard are to their memory limits. Each value includes
 // the measures of the lower values.
@@ -74,7 +77,8 @@ func tooManyRecords() stock.Outcome {
 // openFull reports whether a demand would exceed its caller's share of the unpaid orders that take
 // no stock.
 func (l *Ledger) openFull(d *demand, use callerUse) bool {
-	return (l.spec.Mode == stock.ModeOnPayment || d.entry) && ShareUsed(d.caller, use.open, l.waiting, l.settings.MaxOpenOrders)
+	return (l.spec.Mode == stock.ModeOnPayment || d.entry) &&
+		!share.Allows(d.caller, use.open, l.settings.MaxOpenOrders-l.waiting, 1)
 }
 
 func (l *Ledger) useOf(caller string) callerUse {
@@ -82,14 +86,6 @@ func (l *Ledger) useOf(caller string) callerUse {
 		return l.uses[i]
 	}
 	return callerUse{}
-}
-
-// ShareUsed reports whether a caller has exhausted its share of a common limit. A caller may use as
-// much as is still free, so one caller gets at most half and others always find room. The anonymous
-// caller "" may use the whole limit.
-func ShareUsed(caller string, used, total, limit int64) bool {
-	free := limit - total
-	return free <= 0 || (caller != "" && used >= free)
 }
 
 // The costs in Ledger.MemoryBytes, each with its entries in indexes.

@@ -3,6 +3,8 @@
 
 package ledger
 
+import "holdfast/internal/share"
+
 // Party is the owner of a request in flight: a key name, Readers or Unlimited.
 type Party string
 
@@ -30,16 +32,8 @@ func PartyOf(r Request) Party {
 	return Party(name)
 }
 
-// Ceiling returns the total up to which the party may fill a bound, of which it holds a part.
-//
-// The first seven eighths are open to all, so that a single shop loses little. Of the last eighth,
-// a party may hold only as much as is still free, as in ShareUsed.
-func (p Party) Ceiling(held, total, limit int64) int64 {
-	if p == Unlimited {
-		return limit
-	}
-	return min(limit, max(limit-limit/8, total+(limit-total-held+1)/2))
-}
+// Room returns how many of a bound's free units the party may take; see share.Room.
+func (p Party) Room(held, free int64) int64 { return share.Room(string(p), held, free) }
 
 // BoundShadowPending and BoundShadowMemory are Detail.Bound of a shadow request that was shed.
 const (

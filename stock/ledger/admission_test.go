@@ -554,7 +554,7 @@ func TestAdmissionFindsOrdersOfTheirOwner(t *testing.T) {
 func TestCallersShareTheBoundsOfASKU(t *testing.T) {
 	t.Run("remembered refusals", func(t *testing.T) {
 		d := newLeader(t, tea(stock.ModeHold, 0), stock.DefaultSettings())
-		d.w.MaxRemembered = 16
+		d.w.MaxRemembered = 50
 		retried := func(caller string) int {
 			return d.fill("max-remembered", func(i int) Request {
 				p := orderOf(caller, fmt.Sprint(i))
@@ -565,17 +565,17 @@ func TestCallersShareTheBoundsOfASKU(t *testing.T) {
 		a := retried("partner")
 		b := retried("shop")
 		c := retried("web")
-		if a != 8 || b != 4 || c != 2 {
+		if a != 40 || b != 8 || c != 2 {
 			t.Errorf("%d, %d and %d retries are remembered", a, b, c)
 		}
 		operator := func(i int) Request { return &Freeze{Meta: Meta{Key: fmt.Sprint(i), Deadline: 2000}, SKU: "tea"} }
-		if n := d.fill("max-remembered", operator); n < 14 || n > 16 {
+		if n := d.fill("max-remembered", operator); n < 48 || n > 50 {
 			t.Errorf("%d changes of the SKU are remembered", n)
 		}
 	})
 	t.Run("parked orders", func(t *testing.T) {
 		d := newLeader(t, tea(stock.ModeHold, 1), stock.DefaultSettings())
-		d.w.MaxParked = 16
+		d.w.MaxParked = 50
 		d.want(orderOf("shop", "in flight"), Propose, 0)
 		parked := func(caller string) int {
 			for i := 0; ; i++ {
@@ -584,18 +584,18 @@ func TestCallersShareTheBoundsOfASKU(t *testing.T) {
 				}
 			}
 		}
-		if a, b := parked("partner"), parked("shop"); a != 8 || b != 4 {
+		if a, b := parked("partner"), parked("shop"); a != 40 || b != 8 {
 			t.Errorf("%d and %d orders are parked", a, b)
 		}
 	})
 	t.Run("open orders", func(t *testing.T) {
 		settings := stock.DefaultSettings()
-		settings.MaxOpenOrders = 16
+		settings.MaxOpenOrders = 50
 		d := newLeader(t, tea(stock.ModeOnPayment, 1), settings)
 		open := func(caller string) int {
 			return d.fill("max_open_orders_per_sku", func(i int) Request { return orderOf(caller, fmt.Sprint(i)) })
 		}
-		if a, b := open("partner"), open("shop"); a != 8 || b != 4 {
+		if a, b := open("partner"), open("shop"); a != 40 || b != 8 {
 			t.Errorf("%d and %d orders are open", a, b)
 		}
 	})

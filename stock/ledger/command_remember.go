@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"holdfast/internal/share"
 	"holdfast/stock"
 	"holdfast/stock/internal/statehash"
 )
@@ -180,8 +181,11 @@ func (s *shares) count(owner string, k *outcomeKey, n int64) {
 
 // full reports whether the caller's share is used up and the next command would free nothing.
 func (m *outcomeCache) full(limit int, caller string, now stock.Time) bool {
-	return m.frontLive(now) &&
-		ShareUsed(caller, m.shares.callers[caller], int64(len(m.list))-m.shares.admin, int64(limit))
+	if !m.frontLive(now) {
+		return false
+	}
+	used := int64(len(m.list)) - m.shares.admin
+	return !share.Allows(caller, m.shares.callers[caller], int64(limit)-used, 1)
 }
 
 // adminFull is like full for the separate budget of administrative commands.

@@ -289,7 +289,7 @@ func TestAllocationAtAdmission(t *testing.T) {
 		settings := stock.DefaultSettings()
 		settings.MaxOpenOrders = 18
 		d.apply(&SetSettings{Settings: settings})
-		if n := d.fill("max_open_orders_per_sku", entries("shop")); n != 4 {
+		if n := d.fill("max_open_orders_per_sku", entries("shop")); n != 7 {
 			t.Errorf("%d entries of the second caller", n)
 		}
 	})

@@ -52,8 +52,11 @@ func covers(listed, dir string) bool {
 var standalone = map[string]bool{"client": true, "stock/pricing": true}
 
 // inStateMachine reports whether dir is a part of the state machine of a shard. These packages
-// import only each other, because the libraries have clocks and files (R1).
+// import only each other, because the other libraries have clocks and files (R1).
 func inStateMachine(dir string) bool {
+	if dir == "internal/share" { // Admission uses its formula.
+		return true
+	}
 	return covers("stock", dir) && !servesTests(dir)
 }
 

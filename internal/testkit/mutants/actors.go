@@ -62,7 +62,7 @@ var actors = []mutant{
 		"actors", "max(1, $c.MaxTokens/2)", "$c.MaxTokens",
 		"actors", "HalfOfTheTokens"},
 	{"caller-takes-all-tokens", "one key name may use all admission tokens of a SKU or shard",
-		"stock/ledger", "limit-limit/8", "limit",
+		"actors", "s.party.Room(", "ledger.Unlimited.Room(",
 		"actors", "OneCallerLeavesTokens"},
 	{"diverged-replica-reports", "the hash of a stopped replica counts against healthy replicas",
 		"actors", "&& !$s.hashes.diverged", "",

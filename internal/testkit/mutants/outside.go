@@ -53,7 +53,7 @@ var storageAndAPI = []mutant{
 	{"evicted-connection-executes", "an order executes on a connection that is closed before its response",
 		"api/transport", "s.evicted || s.released || !e.claimShareLocked(name)", "!s.evicted && !e.claimShareLocked(name)", "api/transport", "TestEvictedWhileAnswering"},
 	{"share-unlimited", "one key takes all connections, body memory and feed waits",
-		"internal/share", `party == "" ||`, "true ||", "api", "TestOneKeyCannotHold"},
+		"internal/share", `if party == "" {`, "if true {", "api", "TestOneKeyCannotHold"},
 	{"retry-diverted", "a retry goes to the overflow cluster, so one idempotency key buys twice",
 		"api", "!req.diverts(l) || o.Retry", "!req.diverts(l)", "api", "TestOnlyNewSingleOrdersAreDiverted"},
 	{"count-without-sold-seen", "an imported count with an empty sold_seen subtracts every past sale",
