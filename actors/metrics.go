@@ -52,7 +52,7 @@ var eventNames = [endOfEvents]string{
 	"accepted", "confirmed", "cancelled", "expired", "returned", "refund_due", "evicted_early", "entered", "won", "lost",
 }
 
-// Bounds are named after their flags or settings.
+// The names of the bounds in errors and metrics.
 const (
 	boundPending       = "max-pending"
 	boundPendingPerSKU = "max-pending-per-sku"

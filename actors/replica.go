@@ -75,6 +75,9 @@ type Replica struct {
 	wg        sync.WaitGroup // the leadership checker, the read indexer and the term gate
 }
 
+// DefaultApplyBacklog is the default of ReplicaConfig.ApplyBacklog.
+const DefaultApplyBacklog = 64
+
 // ReplicaConfig configures a Replica. Zero limits take the defaults.
 type ReplicaConfig struct {
 	Shard uint32
@@ -146,7 +149,7 @@ func (c *ReplicaConfig) defaults() {
 	c.MaxRemembered = cmp.Or(c.MaxRemembered, ledger.DefaultMaxRemembered)
 	c.MaxRecords = cmp.Or(c.MaxRecords, ledger.DefaultMaxRecords)
 	// The backlog lets Raft run ahead of the actors, and bounds the memory of decoded entries.
-	c.ApplyBacklog = cmp.Or(c.ApplyBacklog, 64)
+	c.ApplyBacklog = cmp.Or(c.ApplyBacklog, DefaultApplyBacklog)
 	// Each mark is a log entry. The interval bounds how long a divergence goes unnoticed.
 	c.HashEvery = cmp.Or(c.HashEvery, 10*time.Second)
 	// Synchronized clocks differ by far less, and holds last far longer.

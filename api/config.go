@@ -189,7 +189,7 @@ const (
 // could reset the connection before the client has read the response.
 const discardTimeout = time.Second
 
-// Values of "bound" in an overloaded problem. Most are flag names.
+// Values of "bound" in an overloaded problem.
 const (
 	boundMemory     = "max-body-memory"
 	boundBatchWait  = "max-batch-wait"

@@ -125,14 +125,8 @@
 # requests per second above which a SKU becomes hot; 0 disables detection
 #hot-rps: 2000
 
-# maximum pending requests per shard; one SKU may use half
+# maximum pending requests per shard; one SKU may use half; also scales the bounds on forwarded requests and carts
 #max-pending: 65536
-
-# time a batch may wait while batches use a quarter of --max-pending
-#max-batch-wait: 1s
-
-# maximum orders per SKU waiting for units in flight
-#max-parked: 65536
 
 # maximum outcomes per SKU remembered until their deadline, such as refusals of retries
 #max-remembered: 65536
@@ -140,31 +134,16 @@
 # maximum records holding no stock, and refunds, per key name and SKU; plus 10 per unit of stock
 #max-records-per-caller: 1000000
 
-# maximum committed but unapplied entries per shard
-#apply-backlog: 64
-
 # --- Tuning HTTP ---
 
 # maximum public connections
 #max-conns: 10000
-
-# maximum admin connections
-#max-admin-conns: 256
 
 # maximum waiting-room connections
 #max-waiting-room-conns: 10000
 
 # maximum queue polls per second; 0 is 1500 per processor
 #max-queue-polls: 0
-
-# maximum requests that wait for the change feed
-#max-feed-waits: 64
-
-# maximum size of a request body
-#max-body-bytes: 65536
-
-# maximum size of a batch request body
-#max-batch-bytes: 12582912
 
 # maximum bytes of large bodies, batch responses and pages in flight; lowered by a small --memory-limit
 #max-body-memory: 268435456
@@ -194,18 +173,6 @@
 
 # time an empty node waits for an existing cluster before creating a new one
 #bootstrap-wait: 5s
-
-# maximum forwarded requests in flight per peer
-#max-forwarded: 65536
-
-# maximum forwarded bytes in flight per peer
-#max-forwarded-bytes: 67108864
-
-# maximum requests waiting for a leader
-#max-leaderless: 65536
-
-# maximum transactions of carts that this node runs at once
-#max-carts: 8192
 
 # maximum clock lag behind log time at startup, and skew between a leader and a majority
 #max-clock-skew: 500ms
@@ -252,9 +219,6 @@
 
 # refusals kept in memory for explain, 32 bytes each
 #refusal-entries: 1048576
-
-# unflushed orders per shard above which the node reports a backlog
-#flush-backlog: 1000000
 
 # how far the database may lag while a sale saturates the processors, up to 1m; 0 never postpones the flush
 #max-flush-delay: 30s

@@ -35,6 +35,9 @@ import (
 	"holdfast/stock"
 )
 
+// DefaultBacklogOrders is the default of Config.BacklogOrders.
+const DefaultBacklogOrders = 1_000_000
+
 // Config configures a Flusher. Zero values select the defaults.
 type Config struct {
 	Sink string // "sqlite" (default), "none", or a postgres:// or mysql:// URL
@@ -53,7 +56,7 @@ type Config struct {
 	// Term returns a shard's current Raft term. For a shared sink it must return 0 unless this node
 	// is the leader. It is called concurrently.
 	Term func(shard uint32) uint64
-	// BacklogOrders is the lag at which Status reports ErrBacklog. Default 1,000,000.
+	// BacklogOrders is the lag at which Status reports ErrBacklog.
 	BacklogOrders int64
 
 	// MaxDelay is the lag up to which the flush is postponed at the peak of a sale. It is at most
@@ -94,7 +97,7 @@ type ShardConfig struct {
 
 func (c Config) withDefaults() (Config, error) {
 	c.Sink = cmp.Or(c.Sink, "sqlite")
-	c.BacklogOrders = cmp.Or(c.BacklogOrders, 1_000_000)
+	c.BacklogOrders = cmp.Or(c.BacklogOrders, DefaultBacklogOrders)
 	// Fewer rows cost the flush only a few percent of a processor.
 	c.PeakChanges = cmp.Or(c.PeakChanges, 2000)
 	c.Registerer = cmp.Or[prometheus.Registerer](c.Registerer, prometheus.NewRegistry())

@@ -252,12 +252,12 @@ func (m *metrics) Collect(to chan<- prometheus.Metric) {
 			missing = s.Gap.Mark
 		}
 		gauge("flushed_index", float64(s.Index), "Log index up to which changes are flushed.")
-		gauge("lag_orders", float64(s.LagOrders), "Unflushed orders; unless postponed, counted up to --flush-backlog.")
+		gauge("lag_orders", float64(s.LagOrders), "Unflushed orders; unless postponed, counted up to flush-backlog.")
 		gauge("lag_seconds", float64(s.LagMS)/1000, "Age of the oldest unflushed change.")
 		gauge("consecutive_failures", float64(s.failures), "Consecutive failed flush attempts.")
 		gauge("missing_up_to_index", float64(missing), "Log index up to which evicted orders were found missing, or 0.")
 		state("failing", s.Err != nil, "1 if the last flush attempt failed or the backlog is full.")
-		state("backlog_full", errors.Is(s.Err, ErrBacklog), "1 if the lag exceeds --flush-backlog or one minute.")
+		state("backlog_full", errors.Is(s.Err, ErrBacklog), "1 if the lag exceeds flush-backlog or one minute.")
 		state("postponed", s.Postponed, "1 while the flush yields to a sale that saturates the processors.")
 		state("connected", s.connected, "1 if the shard is connected to the sink.")
 		state("complete", s.Complete, "1 if this node flushes the shard and its sink needs no seeding.")

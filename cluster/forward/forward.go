@@ -91,8 +91,8 @@ const (
 	// ledger.SyncQueue of up to 10 KiB, which uses the room of operatorRequests, and a cart's
 	// Begin.
 	MaxRequestBytes = 2048
-	// MinForwardedBytes lets one caller forward the largest Begin of a cart.
-	MinForwardedBytes = 64 << 10
+	// MinForwardedBytes lets one caller forward the largest batch of orders or Begin of a cart.
+	MinForwardedBytes = 16 << 20
 	// defaultTimeout applies to a context without a deadline. Every command needs one, because its
 	// outcome is remembered only that long.
 	defaultTimeout = time.Minute
@@ -328,7 +328,7 @@ func (f *Forwarder) correctClock(clock stock.Time) {
 	}
 }
 
-// Bounds are named after their flags.
+// The names of the bounds in errors and metrics.
 const (
 	boundForwarded      = "max-forwarded"
 	boundForwardedBytes = "max-forwarded-bytes"

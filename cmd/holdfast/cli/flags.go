@@ -152,26 +152,19 @@ func (o *nodeOptions) logFlags(f *pflag.FlagSet) {
 func (o *nodeOptions) admissionFlags(f *pflag.FlagSet) {
 	c := &o.Config
 	f.IntVar(&c.HotRPS, "hot-rps", c.HotRPS, "requests per second above which a SKU becomes hot; 0 disables detection")
-	f.IntVar(&c.MaxPending, "max-pending", c.MaxPending, "maximum pending requests per shard; one SKU may use half")
-	f.DurationVar(&c.MaxBatchWait, "max-batch-wait", c.MaxBatchWait,
-		"time a batch may wait while batches use a quarter of --max-pending")
-	f.IntVar(&c.MaxParked, "max-parked", c.MaxParked, "maximum orders per SKU waiting for units in flight")
+	f.IntVar(&c.MaxPending, "max-pending", c.MaxPending,
+		"maximum pending requests per shard; one SKU may use half; also scales the bounds on forwarded requests and carts")
 	f.IntVar(&c.MaxRemembered, "max-remembered", c.MaxRemembered,
 		"maximum outcomes per SKU remembered until their deadline, such as refusals of retries")
 	f.IntVar(&c.MaxRecords, "max-records-per-caller", c.MaxRecords,
 		"maximum records holding no stock, and refunds, per key name and SKU; plus 10 per unit of stock")
-	f.IntVar(&c.ApplyBacklog, "apply-backlog", c.ApplyBacklog, "maximum committed but unapplied entries per shard")
 }
 
 func (o *nodeOptions) httpLimitFlags(f *pflag.FlagSet) {
 	c := &o.Config
 	f.IntVar(&c.MaxConns, "max-conns", c.MaxConns, "maximum public connections")
-	f.IntVar(&c.MaxAdminConns, "max-admin-conns", c.MaxAdminConns, "maximum admin connections")
 	f.IntVar(&c.MaxWaitingRoomConns, "max-waiting-room-conns", c.MaxWaitingRoomConns, "maximum waiting-room connections")
 	f.IntVar(&c.MaxQueuePolls, "max-queue-polls", c.MaxQueuePolls, "maximum queue polls per second; 0 is 1500 per processor")
-	f.IntVar(&c.MaxFeedWaits, "max-feed-waits", c.MaxFeedWaits, "maximum requests that wait for the change feed")
-	f.Int64Var(&c.MaxBodyBytes, "max-body-bytes", c.MaxBodyBytes, "maximum size of a request body")
-	f.Int64Var(&c.MaxBatchBytes, "max-batch-bytes", c.MaxBatchBytes, "maximum size of a batch request body")
 	f.Int64Var(&c.MaxBodyMemoryBytes, "max-body-memory", c.MaxBodyMemoryBytes,
 		"maximum bytes of large bodies, batch responses and pages in flight; lowered by a small --memory-limit")
 	f.DurationVar(&c.BodyTimeout, "body-timeout", c.BodyTimeout, "time limit for reading a request body")
@@ -182,7 +175,6 @@ func (o *nodeOptions) httpLimitFlags(f *pflag.FlagSet) {
 }
 
 func (o *nodeOptions) clusterTuningFlags(f *pflag.FlagSet) {
-	c := &o.Config
 	f.DurationVar(&o.JoinTimeout, "join-timeout", o.JoinTimeout,
 		"time limit for joining or creating a cluster, on top of --bootstrap-wait")
 	f.StringVar(&o.Site, "site", o.Site, "data centre of this node; a node outside the primary site is a standby")
@@ -190,10 +182,6 @@ func (o *nodeOptions) clusterTuningFlags(f *pflag.FlagSet) {
 	f.DurationVar(&o.MaxStandbyLag, "max-standby-lag", o.MaxStandbyLag, "lag of a standby replica above which an alert fires")
 	f.DurationVar(&o.BootstrapWait, "bootstrap-wait", o.BootstrapWait,
 		"time an empty node waits for an existing cluster before creating a new one")
-	f.IntVar(&c.MaxForwarded, "max-forwarded", c.MaxForwarded, "maximum forwarded requests in flight per peer")
-	f.Int64Var(&c.MaxForwardedBytes, "max-forwarded-bytes", c.MaxForwardedBytes, "maximum forwarded bytes in flight per peer")
-	f.IntVar(&c.MaxLeaderless, "max-leaderless", c.MaxLeaderless, "maximum requests waiting for a leader")
-	f.IntVar(&c.MaxCarts, "max-carts", c.MaxCarts, "maximum transactions of carts that this node runs at once")
 	f.DurationVar(&o.MaxClockSkew, "max-clock-skew", o.MaxClockSkew,
 		"maximum clock lag behind log time at startup, and skew between a leader and a majority")
 	f.DurationVar(&o.MaxDowntime, "max-downtime", o.MaxDowntime, "maximum clock lead over log time at startup")
@@ -220,8 +208,6 @@ func (o *nodeOptions) diagnosticFlags(f *pflag.FlagSet) {
 	f.Int64Var(&a.AuditFileBytes, "audit-file-bytes", audit.DefaultFileBytes, "size at which the audit log rotates")
 	f.IntVar(&a.AuditFiles, "audit-files", audit.DefaultFiles, "number of audit log files, including the current file")
 	f.IntVar(&c.RefusalEntries, "refusal-entries", c.RefusalEntries, "refusals kept in memory for explain, 32 bytes each")
-	f.Int64Var(&c.FlushBacklog, "flush-backlog", c.FlushBacklog,
-		"unflushed orders per shard above which the node reports a backlog")
 	f.DurationVar(&c.MaxFlushDelay, "max-flush-delay", c.MaxFlushDelay,
 		"how far the database may lag while a sale saturates the processors, up to 1m; 0 never postpones the flush")
 }

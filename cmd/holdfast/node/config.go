@@ -17,8 +17,6 @@ import (
 	"holdfast/api/monitor"
 	"holdfast/api/tracing"
 	"holdfast/api/transport"
-	"holdfast/cluster/cart"
-	"holdfast/cluster/forward"
 	"holdfast/cluster/meta"
 	"holdfast/cluster/peer"
 	"holdfast/cluster/raftgroup"
@@ -68,9 +66,8 @@ type Config struct {
 	Shards    int
 	Retention time.Duration
 
-	Sink         string // "sqlite", "none" or a URL, which may contain a password
-	AdoptSink    bool   // take over a sink that another cluster wrote
-	FlushBacklog int64  // unflushed orders above which the node reports a backlog
+	Sink      string // "sqlite", "none" or a URL, which may contain a password
+	AdoptSink bool   // take over a sink that another cluster wrote
 
 	// MaxFlushDelay is how long a saturated node may postpone the flush; 0 means not at all.
 	MaxFlushDelay time.Duration
@@ -80,25 +77,21 @@ type Config struct {
 	FeedAge   time.Duration
 
 	// See actors.ReplicaConfig.
-	MaxPending, MaxParked, MaxRemembered, MaxRecords, ApplyBacklog int
-	HotRPS                                                         int
-	MaxClockSkew, MaxDowntime, HashEvery                           time.Duration
-	AcceptClock, Unbatched                                         bool
+	MaxPending, MaxRemembered, MaxRecords int
+	HotRPS                                int
+	MaxClockSkew, MaxDowntime, HashEvery  time.Duration
+	AcceptClock, Unbatched                bool
 
-	// See forward.Config.
-	MaxForwarded, MaxLeaderless int
-	MaxForwardedBytes           int64
-
-	// See cart.Config.
-	MaxCarts int
+	// Zero bounds are derived from MaxPending and MemoryLimit. Only tests set them.
+	Bounds
 
 	// See api.Config.
-	MaxBodyBytes, MaxBatchBytes, MaxBodyMemoryBytes int64
-	MaxConns, MaxAdminConns, MaxFeedWaits           int
-	MaxWaitingRoomConns, MaxQueuePolls              int
-	BodyTimeout, IdleTimeout, MaxBatchWait          time.Duration
-	RequestLog                                      api.RequestLog
-	Build                                           api.Build
+	MaxBodyMemoryBytes                 int64
+	MaxConns                           int
+	MaxWaitingRoomConns, MaxQueuePolls int
+	BodyTimeout, IdleTimeout           time.Duration
+	RequestLog                         api.RequestLog
+	Build                              api.Build
 
 	// See raftgroup.Config and wal.Config.
 	SnapshotBytes, WALSegmentBytes, WALSoftBytes, WALHardBytes int64
@@ -182,23 +175,20 @@ func DefaultConfig() Config {
 		ShadowMemoryPercent: 10,
 		// A consumer can be down for days, unless a large sale fills the files first.
 		FeedBytes: 1 << 30, FeedAge: 7 * 24 * time.Hour,
-		// These bound the memory of waiting requests. A node may forward all that a shard admits.
-		MaxForwarded: 65536, MaxForwardedBytes: 64 << 20, MaxLeaderless: 65536, MaxCarts: cart.DefaultMaxCarts,
 		// Most of a flash sale fits, and the lag stays well below its alert.
 		MaxFlushDelay: 30 * time.Second,
 		// Above the soft bound, the log has room for the entries of other leaders.
 		WALSoftBytes: 8 << 30, WALHardBytes: 10 << 30,
 
-		Sink: "sqlite", FlushBacklog: 1_000_000,
-		MaxPending: 65536, MaxParked: ledger.DefaultMaxParked, MaxRemembered: ledger.DefaultMaxRemembered,
-		MaxRecords: ledger.DefaultMaxRecords, ApplyBacklog: 64,
+		Sink:       "sqlite",
+		MaxPending: 65536, MaxRemembered: ledger.DefaultMaxRemembered,
+		MaxRecords:   ledger.DefaultMaxRecords,
 		MaxClockSkew: 500 * time.Millisecond, MaxDowntime: 7 * 24 * time.Hour, HashEvery: 10 * time.Second,
-		MaxBodyBytes: api.DefaultMaxBodyBytes, MaxBatchBytes: api.DefaultMaxBatchBytes,
 		MaxBodyMemoryBytes: api.DefaultMaxBodyMemoryBytes, BodyTimeout: api.DefaultBodyTimeout,
-		MaxConns: api.DefaultMaxConns, MaxAdminConns: api.DefaultMaxAdminConns, MaxBatchWait: api.DefaultMaxBatchWait,
-		MaxFeedWaits: api.DefaultMaxFeedWaits, MaxWaitingRoomConns: api.DefaultMaxWaitingRoomConns,
-		IdleTimeout:   api.DefaultIdleTimeout,
-		SnapshotBytes: 256 << 20, SnapshotAge: 10 * time.Minute,
+		MaxConns:            api.DefaultMaxConns,
+		MaxWaitingRoomConns: api.DefaultMaxWaitingRoomConns,
+		IdleTimeout:         api.DefaultIdleTimeout,
+		SnapshotBytes:       256 << 20, SnapshotAge: 10 * time.Minute,
 		WALSegmentBytes: 64 << 20, DiskStallExit: 3 * time.Second,
 		RefusalEntries: monitor.DefaultRefusalEntries, Logger: slog.New(slog.DiscardHandler),
 	}
@@ -215,6 +205,7 @@ func (c Config) withDefaults() Config {
 		Now: time.Now, MemoryUsed: usedMemory, OpenFiles: platform.OpenFileLimit(), Level: stock.Level, PresenceTimeout: time.Second,
 		Listen: func(address string) (net.Listener, error) { return net.Listen("tcp", address) },
 	})
+	fillZeroFields(&c.Bounds, deriveBounds(c.MaxPending, c.MemoryLimit))
 	if c.MemoryLimit > 0 {
 		// Bodies get an eighth, but one caller's share must hold a batch and its response.
 		c.MaxBodyMemoryBytes = min(c.MaxBodyMemoryBytes, max(c.MemoryLimit/8, c.MaxBatchBytes*5/2))
@@ -256,11 +247,11 @@ func (c *Config) check() error {
 	case c.JoinTimeout < 0 || c.BootstrapWait < 0:
 		return configError("--join-timeout %v and --bootstrap-wait %v: must not be negative",
 			c.JoinTimeout, c.BootstrapWait)
-	case min(c.MaxPending, c.MaxParked, c.MaxRemembered, c.MaxRecords, c.ApplyBacklog, c.Shards, c.MaxCarts) < 0,
-		min(c.MaxForwarded, c.MaxLeaderless, c.HotRPS) < 0, c.MemoryLimit < 0, min(c.MaxClockSkew, c.Retention, c.FeedAge) < 0:
+	case min(c.MaxPending, c.MaxRemembered, c.MaxRecords, c.Shards, c.HotRPS) < 0,
+		c.MemoryLimit < 0, min(c.MaxClockSkew, c.Retention, c.FeedAge) < 0:
 		return configError("a bound is negative")
-	case c.MaxForwardedBytes < forward.MinForwardedBytes:
-		return configError("--max-forwarded-bytes %d: at least %d", c.MaxForwardedBytes, forward.MinForwardedBytes)
+	case c.MaxPending > highestMaxPending:
+		return configError("--max-pending %d: at most %d", c.MaxPending, highestMaxPending)
 	case c.Retention < minRetention || c.Retention.Milliseconds() > stock.MaxRetentionMS:
 		return configError("--retention %v: must be %v to %d hours; a retry may arrive a minute late, "+
 			"and a forgotten key takes stock again", c.Retention, minRetention, stock.MaxRetentionMS/3_600_000)

@@ -29,6 +29,7 @@ func TestCheck(t *testing.T) {
 		"more shards than can":   func(c *Config) { c.Shards = 100_000 },
 		"a name with a space":    func(c *Config) { c.NodeID = "n 1" },
 		"an unknown sink":        func(c *Config) { c.Sink = "mysql" },
+		"too many requests":      func(c *Config) { c.MaxPending = highestMaxPending + 1 },
 		"no retention":           func(c *Config) { c.Retention = 1 },
 		"too long a flush delay": func(c *Config) { c.MaxFlushDelay = time.Minute + 1 },
 		"too short a retention":  func(c *Config) { c.Retention = time.Minute },

@@ -335,10 +335,10 @@ func (n *Node) registerMetrics() {
 	})
 }
 
-func registerLimits[T int | ~int64](f promauto.Factory, name string, unit T, byFlag map[string]T) {
-	opts := prometheus.GaugeOpts{Name: "holdfast_limit_" + name, Help: "Configured limits in " + name + ", by flag."}
+func registerLimits[T int | ~int64](f promauto.Factory, name string, unit T, byBound map[string]T) {
+	opts := prometheus.GaugeOpts{Name: "holdfast_limit_" + name, Help: "Configured limits in " + name + ", by bound."}
 	gauges := f.NewGaugeVec(opts, []string{"bound"})
-	for flag, limit := range byFlag {
-		gauges.WithLabelValues(flag).Set(float64(limit) / float64(unit))
+	for bound, limit := range byBound {
+		gauges.WithLabelValues(bound).Set(float64(limit) / float64(unit))
 	}
 }

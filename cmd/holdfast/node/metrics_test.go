@@ -16,6 +16,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"holdfast/client"
+	"holdfast/internal/testkit/docstest"
 	"holdfast/internal/testkit/monitoring"
 )
 
@@ -75,7 +76,7 @@ func TestMetricsAreDocumented(t *testing.T) {
 		}
 	}
 	typesAreDocumented(t, n.registry.Registry, table)
-	limitsAreFlags(t, n.registry.Registry)
+	boundsHaveMetrics(t, n.registry.Registry)
 	promtoolLint(t, n)
 }
 
@@ -110,8 +111,8 @@ func typesAreDocumented(t *testing.T, reg *prometheus.Registry, table monitoring
 	}
 }
 
-// limitsAreFlags requires a limit metric for each limit flag.
-func limitsAreFlags(t *testing.T, reg *prometheus.Registry) {
+// boundsHaveMetrics requires a limit metric for each bound.
+func boundsHaveMetrics(t *testing.T, reg *prometheus.Registry) {
 	t.Helper()
 	source, err := os.ReadFile("../cli/flags.go")
 	if err != nil {
@@ -130,12 +131,13 @@ func limitsAreFlags(t *testing.T, reg *prometheus.Registry) {
 		}
 	}
 	flags := regexp.MustCompile(`Var\(&c\.\w+, "([a-z-]+)"`).FindAllStringSubmatch(string(source), -1)
-	if len(flags) < 10 {
-		t.Fatalf("vacuous: %d flags", len(flags))
+	derived := regexp.MustCompile(`(?m) // ([a-z-]+)$`).FindAllStringSubmatch(docstest.Read(t, "cmd/holdfast/node/bounds.go"), -1)
+	if len(flags) < 10 || len(derived) < 10 {
+		t.Fatalf("vacuous: %d flags and %d derived bounds", len(flags), len(derived))
 	}
-	for _, flag := range flags {
-		if !slices.Contains(limits, flag[1]) {
-			t.Errorf("the bound --%s is not among the limits that metrics show", flag[1])
+	for _, bound := range slices.Concat(flags, derived) {
+		if !slices.Contains(limits, bound[1]) {
+			t.Errorf("the bound %s is not among the limits that metrics show", bound[1])
 		}
 	}
 }

@@ -20,7 +20,7 @@ const (
 
 // connLimit is the connection limit of one HTTP listener.
 type connLimit struct {
-	flag  string
+	bound string
 	conns *int
 }
 
@@ -76,7 +76,7 @@ func (n *Node) budgetOpenFiles() error {
 	for i, l := range limits {
 		*l.conns = min(*l.conns, left/(len(limits)-i))
 		left -= *l.conns
-		attrs = append(attrs, l.flag, *l.conns)
+		attrs = append(attrs, l.bound, *l.conns)
 	}
 	c.Logger.Warn("the open-file limit is too low, so the node uses these connection limits; "+
 		"raise it with LimitNOFILE or ulimit -n", attrs...)

@@ -74,7 +74,7 @@ var (
 	quoted   = regexp.MustCompile("`([^`]+)`")
 )
 
-// The page has a row for each flag that sets a bound, with metrics that exist.
+// The page has a row for each bound, with metrics that exist.
 func TestBoundsAreDocumented(t *testing.T) {
 	c, documented := table(t), map[string]bool{}
 	for _, row := range boundRow.FindAllStringSubmatch(docstest.Read(t, "docs/operating/monitoring.md"), -1) {
@@ -88,12 +88,13 @@ func TestBoundsAreDocumented(t *testing.T) {
 		}
 	}
 	flags := regexp.MustCompile(`Var\(&c\.\w+, "([a-z-]+)"`).FindAllStringSubmatch(docstest.Read(t, "cmd/holdfast/cli/flags.go"), -1)
-	if len(flags) < 10 {
-		t.Fatalf("vacuous: %d flags", len(flags))
+	derived := regexp.MustCompile(`(?m) // ([a-z-]+)$`).FindAllStringSubmatch(docstest.Read(t, "cmd/holdfast/node/bounds.go"), -1)
+	if len(flags) < 10 || len(derived) < 10 {
+		t.Fatalf("vacuous: %d flags and %d derived bounds", len(flags), len(derived))
 	}
-	for _, flag := range flags {
-		if !documented[flag[1]] {
-			t.Errorf("docs/operating/monitoring.md does not list the bound %s", flag[1])
+	for _, bound := range slices.Concat(flags, derived) {
+		if !documented[bound[1]] {
+			t.Errorf("docs/operating/monitoring.md does not list the bound %s", bound[1])
 		}
 	}
 }
