@@ -1,5 +1,6 @@
 # Settings of 'holdfast serve --config FILE'. Every key is commented out and shows its default.
 # Flags and environment variables override this file. Validate it with 'holdfast config check'.
+# Any release may change or remove the flags that are marked as unstable.
 
 # --- Node ---
 
@@ -42,6 +43,12 @@
 
 # comma-separated peer addresses of the cluster; identical on all nodes that create it
 #join: ''
+
+# data centre of this node; a node outside the primary site is a standby
+#site: main
+
+# failure domain of this node within its site, such as a rack
+#zone: ''
 
 # number of shards; fixed when the cluster is created
 #shards: 4
@@ -120,7 +127,7 @@
 # requests to log besides 500, 504 and slow ones: off, errors (every 5xx) or all
 #log-requests: errors
 
-# --- Tuning admission ---
+# --- Tuning admission (unstable) ---
 
 # requests per second above which a SKU becomes hot; 0 disables detection
 #hot-rps: 2000
@@ -134,7 +141,7 @@
 # maximum records holding no stock, and refunds, per key name and SKU; plus 10 per unit of stock
 #max-records-per-caller: 1000000
 
-# --- Tuning HTTP ---
+# --- Tuning HTTP (unstable) ---
 
 # maximum public connections
 #max-conns: 10000
@@ -157,16 +164,10 @@
 # time without a request after which a draining node closes idle connections
 #drain-grace: 1s
 
-# --- Tuning the cluster ---
+# --- Tuning the cluster (unstable) ---
 
 # time limit for joining or creating a cluster, on top of --bootstrap-wait
 #join-timeout: 1m0s
-
-# data centre of this node; a node outside the primary site is a standby
-#site: main
-
-# failure domain of this node within its site, such as a rack
-#zone: ''
 
 # lag of a standby replica above which an alert fires
 #max-standby-lag: 10s
@@ -183,7 +184,7 @@
 # minimum interval at which active replicas compare state hashes
 #hash-every: 10s
 
-# --- Tuning the disk ---
+# --- Tuning the disk (unstable) ---
 
 # log growth after which a shard takes a snapshot
 #snapshot-bytes: 268435456
@@ -203,7 +204,7 @@
 # write or fsync duration at which the node exits
 #disk-stall-exit: 3s
 
-# --- Tuning diagnostics ---
+# --- Tuning diagnostics (unstable) ---
 
 # duration above which a request is logged as slow
 #slow-request: 1s

@@ -30,9 +30,9 @@ type nodeOptions struct {
 // flagGroup is a section of the help, the man page and the reference. Every setting is in one.
 type flagGroup struct {
 	title string
-	// tuning groups are shown only by --help-all, because most nodes keep their defaults.
-	tuning bool
-	define func(*nodeOptions, *pflag.FlagSet)
+	// unstable flags may change in any release, and only --help-all shows them.
+	unstable bool
+	define   func(*nodeOptions, *pflag.FlagSet)
 }
 
 // flagGroups defines all settings. A flag may bound admission and local resources, but it must not
@@ -48,11 +48,21 @@ var flagGroups = []flagGroup{
 	{title: "Security", define: (*nodeOptions).accessFlags},
 	{title: "Waiting room", define: (*nodeOptions).waitingRoomFlags},
 	{title: "Logging", define: (*nodeOptions).logFlags},
-	{title: "Tuning admission", tuning: true, define: (*nodeOptions).admissionFlags},
-	{title: "Tuning HTTP", tuning: true, define: (*nodeOptions).httpLimitFlags},
-	{title: "Tuning the cluster", tuning: true, define: (*nodeOptions).clusterTuningFlags},
-	{title: "Tuning the disk", tuning: true, define: (*nodeOptions).diskFlags},
-	{title: "Tuning diagnostics", tuning: true, define: (*nodeOptions).diagnosticFlags},
+	{title: "Tuning admission", unstable: true, define: (*nodeOptions).admissionFlags},
+	{title: "Tuning HTTP", unstable: true, define: (*nodeOptions).httpLimitFlags},
+	{title: "Tuning the cluster", unstable: true, define: (*nodeOptions).clusterTuningFlags},
+	{title: "Tuning the disk", unstable: true, define: (*nodeOptions).diskFlags},
+	{title: "Tuning diagnostics", unstable: true, define: (*nodeOptions).diagnosticFlags},
+}
+
+// unstableNote explains the mark that heading adds.
+const unstableNote = "Any release may change or remove the flags that are marked as unstable."
+
+func (g flagGroup) heading() string {
+	if g.unstable {
+		return g.title + " (unstable)"
+	}
+	return g.title
 }
 
 // flags returns the group's flags with their defaults, in the order of their definition.
@@ -76,7 +86,7 @@ func (o *nodeOptions) attach(cmd *cobra.Command) *cobra.Command {
 	f := cmd.Flags()
 	f.AddFlagSet(o.flags)
 	f.String(configFlag, "", "YAML configuration file; its keys are the names of the flags below")
-	f.BoolFunc(helpAllFlag, "help including the tuning flags", func(value string) error { return f.Set("help", value) })
+	f.BoolFunc(helpAllFlag, "help including the unstable tuning flags", func(value string) error { return f.Set("help", value) })
 	cmd.SetUsageFunc(nodeUsage)
 	return cmd
 }
@@ -104,6 +114,8 @@ func (o *nodeOptions) addressFlags(f *pflag.FlagSet) {
 func (o *nodeOptions) clusterFlags(f *pflag.FlagSet) {
 	f.Var((*addressList)(&o.Join), "join",
 		"comma-separated peer addresses of the cluster; identical on all nodes that create it")
+	f.StringVar(&o.Site, "site", o.Site, "data centre of this node; a node outside the primary site is a standby")
+	f.StringVar(&o.Zone, "zone", o.Zone, "failure domain of this node within its site, such as a rack")
 	f.IntVar(&o.Shards, "shards", o.Shards, "number of shards; fixed when the cluster is created")
 	f.DurationVar(&o.Retention, "retention", o.Retention,
 		"initial retention of settled orders and their keys; change it, and the separate retention of sold orders, with 'cluster set'")
@@ -177,8 +189,6 @@ func (o *nodeOptions) httpLimitFlags(f *pflag.FlagSet) {
 func (o *nodeOptions) clusterTuningFlags(f *pflag.FlagSet) {
 	f.DurationVar(&o.JoinTimeout, "join-timeout", o.JoinTimeout,
 		"time limit for joining or creating a cluster, on top of --bootstrap-wait")
-	f.StringVar(&o.Site, "site", o.Site, "data centre of this node; a node outside the primary site is a standby")
-	f.StringVar(&o.Zone, "zone", o.Zone, "failure domain of this node within its site, such as a rack")
 	f.DurationVar(&o.MaxStandbyLag, "max-standby-lag", o.MaxStandbyLag, "lag of a standby replica above which an alert fires")
 	f.DurationVar(&o.BootstrapWait, "bootstrap-wait", o.BootstrapWait,
 		"time an empty node waits for an existing cluster before creating a new one")

@@ -75,11 +75,13 @@ func nodeUsage(cmd *cobra.Command) error {
 	all := cmd.Flags().Changed(helpAllFlag)
 	var sections []helpSection
 	for _, group := range flagGroups {
-		sections = append(sections, helpSection{title: group.title, flags: group.flags(), hidden: group.tuning && !all})
+		sections = append(sections, helpSection{title: group.heading(), flags: group.flags(), hidden: group.unstable && !all})
 	}
 	text := groupedUsage(cmd, sections)
-	if !all {
-		text += fmt.Sprintf("\nSee '%s --%s' for limits, timeouts and other tuning flags.\n", cmd.CommandPath(), helpAllFlag)
+	if all {
+		text += "\n" + unstableNote + "\n"
+	} else {
+		text += fmt.Sprintf("\nSee '%s --%s' for limits, timeouts and other unstable tuning flags.\n", cmd.CommandPath(), helpAllFlag)
 	}
 	_, err := io.WriteString(cmd.OutOrStderr(), text)
 	return err
@@ -114,9 +116,9 @@ func groupForManPage(cmd *cobra.Command) {
 		return
 	}
 	var text strings.Builder
-	text.WriteString("\n\n# SETTINGS\n")
+	text.WriteString("\n\n# SETTINGS\n\n" + unstableNote + "\n")
 	for _, group := range flagGroups {
-		fmt.Fprintf(&text, "\n## %s\n", group.title)
+		fmt.Fprintf(&text, "\n## %s\n", group.heading())
 		group.flags().VisitAll(func(f *pflag.Flag) {
 			fmt.Fprintf(&text, "\n**--%s**=%s\n\t%s\n", f.Name, cmp.Or(f.DefValue, `""`), f.Usage)
 			cmd.Flags().Lookup(f.Name).Hidden = true

@@ -151,11 +151,11 @@ func TestEverySettingIsListedInItsGroup(t *testing.T) {
 		page := filepath.Join(dir, "holdfast-"+strings.ReplaceAll(command, " ", "-")+".1")
 		man := listedUnder(string(readFile(t, page)), inManPage)
 		for name, group := range groups {
-			want := []string{group.title}
+			want := []string{group.heading()}
 			if !slices.Equal(all[name], want) || !slices.Equal(man[name], want) {
 				t.Errorf("%s --%s: under %q in --help-all and %q in the man page, want %q", command, name, all[name], man[name], want)
 			}
-			if group.tuning {
+			if group.unstable {
 				want = nil
 			}
 			if !slices.Equal(short[name], want) {
@@ -217,8 +217,12 @@ func TestVersionFlagSuggestsTheCommand(t *testing.T) {
 }
 
 // Scripts and service files depend on commands, flag names, types and defaults. The golden file is
-// edited by hand, together with the changelog.
+// edited by hand, together with the changelog. compattest skips the flags marked as unstable.
 func TestCommandsAndFlagsMatchGoldenFile(t *testing.T) {
+	unstable := make(map[string]bool)
+	for _, group := range flagGroups {
+		group.flags().VisitAll(func(f *pflag.Flag) { unstable[f.Name] = group.unstable })
+	}
 	var got strings.Builder
 	for _, path := range commands() {
 		cmd := find(t, path...)
@@ -228,7 +232,11 @@ func TestCommandsAndFlagsMatchGoldenFile(t *testing.T) {
 			if f.Shorthand != "" {
 				name += ", -" + f.Shorthand
 			}
-			fmt.Fprintf(&got, "\t%s %s %q\n", name, f.Value.Type(), f.DefValue)
+			fmt.Fprintf(&got, "\t%s %s %q", name, f.Value.Type(), f.DefValue)
+			if unstable[f.Name] && cmd.Flag(helpAllFlag) != nil {
+				got.WriteString(" unstable")
+			}
+			got.WriteString("\n")
 		})
 	}
 	golden, err := os.ReadFile("testdata/flags.golden")

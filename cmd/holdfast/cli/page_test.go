@@ -29,7 +29,7 @@ func TestDocsOfConfiguration(t *testing.T) {
 			}
 			rows = append(rows, []string{"`" + f.Name + "`", value, f.Usage})
 		})
-		fmt.Fprintf(&reference, "\n### %s\n\n%s", group.title, docstest.Table([]string{"setting", "default", "meaning"}, rows))
+		fmt.Fprintf(&reference, "\n### %s\n\n%s", group.heading(), docstest.Table([]string{"setting", "default", "meaning"}, rows))
 	}
 	docstest.Section(t, settingsPage, "settings", reference.String()+"\n")
 
@@ -56,9 +56,10 @@ func TestDocsOfConfiguration(t *testing.T) {
 func TestDocsOfTheExampleFile(t *testing.T) {
 	var example strings.Builder
 	example.WriteString("# Settings of 'holdfast serve --config FILE'. Every key is commented out and shows its default.\n" +
-		"# Flags and environment variables override this file. Validate it with 'holdfast config check'.\n")
+		"# Flags and environment variables override this file. Validate it with 'holdfast config check'.\n" +
+		"# " + unstableNote + "\n")
 	for _, group := range flagGroups {
-		fmt.Fprintf(&example, "\n# --- %s ---\n", group.title)
+		fmt.Fprintf(&example, "\n# --- %s ---\n", group.heading())
 		group.flags().VisitAll(func(f *pflag.Flag) {
 			fmt.Fprintf(&example, "\n# %s\n#%s: %s\n", f.Usage, f.Name, cmp.Or(f.DefValue, "''"))
 		})

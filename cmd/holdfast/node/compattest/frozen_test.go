@@ -133,6 +133,7 @@ func surface(t *testing.T) (names []string) {
 	add("event", section(t, "docs/guides/feed.md", "event types"), firstCell)
 	const command = `holdfast(?: [a-z][a-z-]*)*` // without its arguments
 	flags := docstest.Read(t, "cmd/holdfast/cli/testdata/flags.golden")
+	flags = regexp.MustCompile(`(?m)^\t.* unstable$`).ReplaceAllString(flags, "")
 	add("command", flags, `^`+command)
 	add("flag", flags, `^(`+command+`)|^\t(--[\w-]+)`)
 	stable := regexp.MustCompile(`holdfast_\w+`).FindAllString(section(t, "docs/operating/monitoring.md", "stable metrics"), -1)
