@@ -14,7 +14,7 @@ import "sync"
 // use the share of a real key with the same name.
 const Shadow = "(shadow)"
 
-// Room returns how many of the free units a party may take in addition to those that it holds.
+// Room returns how many of the free units a party may add to the units that it holds.
 //
 // Only a fifth stays free, because most nodes have one busy caller, which should get most of a
 // limit. The fifth is rounded down, so that a limit of a few units can be used completely.

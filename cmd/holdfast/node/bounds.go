@@ -26,7 +26,7 @@ type Bounds struct {
 }
 
 const (
-	// highestMaxPending is far above any useful --max-pending, and keeps the bounds from overflowing.
+	// highestMaxPending is far above any useful --max-pending, and prevents an overflow below.
 	highestMaxPending = 1 << 24
 	// minForwarded lets one caller's share hold the largest batch. The forwarder takes orders in
 	// whole groups, so a lower bound could refuse a batch on an idle node.
