@@ -65,8 +65,10 @@ func (s *shardActor) resume(ctx actor.Context) {
 // Otherwise a later command for the SKU promotes it.
 func (s *shardActor) mayPromote(l *ledger.Ledger, next []item) bool {
 	deletes := func(it item) bool {
-		c, ok := it.cmd.(*ledger.Delete)
-		return ok && c.SKU == l.Name() || l.Shadow() && ledger.TraitsOf(it.cmd).DeletesShadows
+		if c, ok := it.cmd.(*ledger.Delete); ok && c.SKU == l.Name() {
+			return true
+		}
+		return l.Shadow() && ledger.TraitsOf(it.cmd).DeletesShadows
 	}
 	return s.book.MayDetach(l) && s.hasActorFor(l) && !slices.ContainsFunc(next, deletes)
 }
@@ -118,7 +120,8 @@ func (s *shardActor) forgetRemoved() {
 	}
 	// Go maps never shrink. Copying them this rarely costs a constant time per removal.
 	if d := &s.r.directory; s.vacated > len(d.byNumber) {
-		s.handlers, s.vacated = maps.Collect(maps.All(s.handlers)), 0
+		s.handlers = maps.Collect(maps.All(s.handlers))
+		s.vacated = 0
 		d.shrink()
 	}
 }

@@ -27,7 +27,7 @@ func (g *Gateway) Do(ctx context.Context, req ledger.Request) stock.Outcome {
 // ledger.Completion must not share a call with other classes. The same holds for ledger.ShedFirst.
 func (g *Gateway) DoAll(ctx context.Context, reqs []ledger.Request) []stock.Outcome {
 	outs := make([]stock.Outcome, len(reqs))
-	if len(reqs) == 0 || g.draining.Load() && !completes(reqs[0]) {
+	if len(reqs) == 0 || (g.draining.Load() && !completes(reqs[0])) {
 		for i := range outs {
 			outs[i].Code = stock.Draining
 		}
@@ -71,10 +71,12 @@ type share struct {
 func addToShare(shares []share, r *Replica, i int, req ledger.Request) []share {
 	at := slices.IndexFunc(shares, func(s share) bool { return s.replica == r })
 	if at < 0 {
-		at, shares = len(shares), append(shares, share{replica: r})
+		at = len(shares)
+		shares = append(shares, share{replica: r})
 	}
 	s := &shares[at]
-	s.indexes, s.reqs = append(s.indexes, i), append(s.reqs, req)
+	s.indexes = append(s.indexes, i)
+	s.reqs = append(s.reqs, req)
 	return shares
 }
 
@@ -269,7 +271,9 @@ func newRequestGroup(r *Replica, reqs []ledger.Request) *requestGroup {
 	}
 	for i, req := range reqs {
 		p := &g.requests[i]
-		p.group, p.flight.Req, p.flight.Owner = g, req, p
+		p.group = g
+		p.flight.Req = req
+		p.flight.Owner = p
 	}
 	g.setSent(len(reqs))
 	return g
@@ -383,7 +387,8 @@ type batchCompletion struct {
 func (b *batchCompletion) finish(p *pending, out stock.Outcome) {
 	if b.group != p.group || b.sku != p.sku {
 		b.end()
-		b.group, b.sku = p.group, p.sku
+		b.group = p.group
+		b.sku = p.sku
 	}
 	p.setOutcome(out)
 	b.n++

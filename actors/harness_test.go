@@ -123,7 +123,9 @@ func (l *testLog) commit(data []byte) error {
 	defer l.commits.Unlock()
 	l.mu.Lock()
 	l.entries, l.terms = append(l.entries, data), append(l.terms, l.term)
-	index, term, r := uint64(len(l.entries)), l.term, l.replica
+	index := uint64(len(l.entries))
+	term := l.term
+	r := l.replica
 	l.mu.Unlock()
 	return r.Apply(index, term, data)
 }

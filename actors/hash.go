@@ -60,14 +60,16 @@ func (h *hashReports) record(index, hash uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if index > h.index {
-		h.index, h.hash = index, hash
+		h.index = index
+		h.hash = hash
 	}
 }
 
 func (h *hashReports) forget() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.index, h.hash = 0, 0
+	h.index = 0
+	h.hash = 0
 }
 
 // nextMark builds a mark from the voters' reports on the previous mark and counts missing reports.
@@ -128,7 +130,8 @@ const (
 )
 
 func (m *hashTracker) arm(now stock.Time, every time.Duration) {
-	m.dueAt, m.lateAt = now.Add(every.Milliseconds()), now.Add(reportWaitFactor*every.Milliseconds())
+	m.dueAt = now.Add(every.Milliseconds())
+	m.lateAt = now.Add(reportWaitFactor * every.Milliseconds())
 	m.verdictAt = max(m.lateAt, now.Add(minReportWait.Milliseconds()))
 }
 

@@ -66,7 +66,8 @@ const (
 // leader proposes the same change as an operator who marks the SKU as hot.
 func (s *shardActor) detectHot(h *skuHandler, clock stock.Time) {
 	if clock >= h.windowEnd {
-		h.windowEnd, h.requests = clock.Add(hotWindowMS), 0
+		h.windowEnd = clock.Add(hotWindowMS)
+		h.requests = 0
 	}
 	h.requests++
 	rps := s.r.cfg.HotRPS
@@ -120,7 +121,9 @@ func (s *shardActor) demote(ctx actor.Context, h *hotSKU) {
 
 // attachLedger completes a demotion and processes the buffered messages.
 func (s *shardActor) attachLedger(ctx actor.Context, m *returnedLedger) {
-	handler, h, number := m.handler, m.of, m.handler.ledger.Number()
+	handler := m.handler
+	h := m.of
+	number := m.handler.ledger.Number()
 	if s.hot[number] != h {
 		undeliverable(m) // A restore replaced the state during the demotion.
 		return
@@ -157,10 +160,12 @@ func (s *shardActor) restore(ctx actor.Context, m *restored) {
 	s.index = m.book.Index()
 	s.r.changedAllAt.Store(s.index)
 	// Assume that the state has changed since the last hash mark.
-	s.hashes.worked, s.hashes.marked = s.index, 0
+	s.hashes.worked = s.index
+	s.hashes.marked = 0
 	s.r.hashes.forget()
 	s.publishSettings()
-	s.handlers, s.hot = make(map[uint32]*skuHandler), make(map[uint32]*hotSKU)
+	s.handlers = make(map[uint32]*skuHandler)
+	s.hot = make(map[uint32]*hotSKU)
 	var hot []*skuHandler
 	s.book.Each(func(l *ledger.Ledger) {
 		dirRecord := s.r.directory.add(l)
@@ -244,7 +249,8 @@ func (h *hotActor) handleBatch(ctx actor.Context, b *messageBatch) {
 		h.handler.admitAll(b.requests, clock)
 		at, ok := h.handler.expire()
 		if next, serving := h.handler.serveQueue(clock); serving && (!ok || next < at) {
-			at, ok = next, true
+			at = next
+			ok = true
 		}
 		h.alarm.set(&h.r.clock, at, ok, h.box)
 	}

@@ -107,8 +107,10 @@ func (c *leadershipChecker) enqueue(term uint64, replies []unconfirmedReply) {
 	}
 	var older []unconfirmedReply
 	if term > c.term {
-		older, c.waiting = c.waiting, nil
-		c.term, c.over = term, term-1
+		older = c.waiting
+		c.waiting = nil
+		c.term = term
+		c.over = term - 1
 	}
 	c.waiting = append(c.waiting, replies...)
 	idle := !c.busy
@@ -133,7 +135,8 @@ func (c *leadershipChecker) close(term uint64) {
 	c.over = max(c.over, term)
 	var late []unconfirmedReply
 	if c.term <= c.over {
-		late, c.waiting = c.waiting, nil
+		late = c.waiting
+		c.waiting = nil
 	}
 	c.mu.Unlock()
 	c.reject(late)
@@ -143,7 +146,8 @@ func (c *leadershipChecker) close(term uint64) {
 // committed records a committed local proposal. It confirms all decisions made before it.
 func (c *leadershipChecker) committed(term, sequence uint64) {
 	c.mu.Lock()
-	c.entry.term, c.entry.sequence = term, sequence
+	c.entry.term = term
+	c.entry.sequence = sequence
 	busy := c.busy
 	c.mu.Unlock()
 	if busy {
@@ -177,7 +181,8 @@ func (c *leadershipChecker) run() {
 func (c *leadershipChecker) begin() (replies []unconfirmedReply, term uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	replies, c.waiting = c.waiting, nil
+	replies = c.waiting
+	c.waiting = nil
 	c.busy = len(replies) > 0
 	return replies, c.term
 }
@@ -210,7 +215,8 @@ var resultNames = [endOfResults]string{"quorum", "entry", "leadership_lost"}
 // check waits until a majority acknowledges a message sent after now, or until the term ends.
 func (c *leadershipChecker) check(term uint64) checkResult {
 	began := time.Now()
-	mark, sequence := c.r.log.Sent(), c.r.issued.Load()
+	mark := c.r.log.Sent()
+	sequence := c.r.issued.Load()
 	c.r.log.Prompt()
 	for {
 		heard := c.r.log.Heard()

@@ -79,5 +79,7 @@ func (p *coldPrefetcher) reset() {
 	clear(p.requests)
 	clear(p.ledgers)
 	clear(p.handlers)
-	p.requests, p.ledgers, p.handlers = p.requests[:0], p.ledgers[:0], p.handlers[:0]
+	p.requests = p.requests[:0]
+	p.ledgers = p.ledgers[:0]
+	p.handlers = p.handlers[:0]
 }

@@ -328,7 +328,8 @@ func (p *progress) complete(e *logEntry) {
 		p.appendToFeed(p.queued[0])
 		p.logTime.Store(max(p.logTime.Load(), int64(p.queued[0].now)))
 		p.applied.Store(p.queued[0].index)
-		p.queued[0], p.queued = nil, p.queued[1:]
+		p.queued[0] = nil
+		p.queued = p.queued[1:]
 	}
 	notify(p.advanced)
 }
@@ -401,7 +402,8 @@ func (r *Replica) decode(e *logEntry, data []byte) error {
 	if h.Incarnation == r.incarnation {
 		if b := r.retained.take(h.Sequence); b != nil {
 			if b.checksum == checksum && b.term == h.Term {
-				e.header, e.items = h, b.items
+				e.header = h
+				e.items = b.items
 				return nil
 			}
 			r.fail(b.items, stock.Outcome{Code: stock.OutcomeUnknown})
@@ -411,7 +413,8 @@ func (r *Replica) decode(e *logEntry, data []byte) error {
 	if err != nil {
 		return err
 	}
-	e.header, e.items = p.Header, make([]item, len(p.Commands))
+	e.header = p.Header
+	e.items = make([]item, len(p.Commands))
 	for i, c := range p.Commands {
 		e.items[i].cmd = c
 	}

@@ -242,7 +242,7 @@ func TestPing(t *testing.T) {
 				synctest.Wait()
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 				defer cancel()
-				if err := n.replica.Ping(ctx); (err == nil) != (stuck == "none") || err != nil && !errors.Is(err, context.DeadlineExceeded) {
+				if err := n.replica.Ping(ctx); (err == nil) != (stuck == "none") || (err != nil && !errors.Is(err, context.DeadlineExceeded)) {
 					t.Errorf("%v", err)
 				}
 				close(gate)
@@ -262,7 +262,7 @@ func TestCheckClock(t *testing.T) {
 		ok  bool
 	}{{0, true}, {-400 * time.Millisecond, true}, {-501 * time.Millisecond, false}, {time.Hour, true}, {time.Hour + time.Millisecond, false}} {
 		err := CheckClock(at.Add(row.off), last, 500*time.Millisecond, time.Hour)
-		if (err == nil) != row.ok || err != nil && !errors.Is(err, ErrClock) {
+		if (err == nil) != row.ok || (err != nil && !errors.Is(err, ErrClock)) {
 			t.Errorf("%v: %v", row.off, err)
 		}
 	}

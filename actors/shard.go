@@ -191,7 +191,8 @@ func (s *shardActor) touch(handler *skuHandler) {
 
 func (s *shardActor) replyTouched() {
 	for i, handler := range s.touched {
-		s.touched[i], handler.touched = nil, false
+		s.touched[i] = nil
+		handler.touched = false
 		handler.publishAndReply()
 		s.watchQueue(handler.ledger)
 		s.dropIdle(handler)
@@ -210,7 +211,8 @@ func (s *shardActor) dropIdle(handler *skuHandler) {
 
 // applyEntry applies the commands for cold SKUs, replies, and then sends the hot SKUs their parts.
 func (s *shardActor) applyEntry(ctx actor.Context, e *logEntry) {
-	s.index, s.box.applying = e.index, e.index
+	s.index = e.index
+	s.box.applying = e.index
 	s.r.applying.Store(e.index)
 	if s.term != 0 && e.term > s.term {
 		// A newer term exists, so Follow was late or lost.
@@ -331,7 +333,8 @@ func (s *shardActor) applyToShard(ctx actor.Context, at stock.Position, e *logEn
 	for _, h := range s.hot {
 		if reach.Contains(h.number) {
 			p := s.logEntryPart(h, at, e)
-			p.items, p.next = append(p.items, item{cmd: it.cmd}), 0
+			p.items = append(p.items, item{cmd: it.cmd})
+			p.next = 0
 		}
 	}
 	shadows := s.shadowsAtRisk(it.cmd)
@@ -373,11 +376,14 @@ func (s *shardActor) fill(h *hotSKU, at stock.Position, e *logEntry, i int) {
 	p := s.logEntryPart(h, at, e)
 	switch n := len(p.items); {
 	case n == 0:
-		p.items, p.next = e.items[i:i+1:i+1], i+1
+		p.items = e.items[i : i+1 : i+1]
+		p.next = i + 1
 	case p.next == i:
-		p.items, p.next = e.items[i-n:i+1:i+1], i+1
+		p.items = e.items[i-n : i+1 : i+1]
+		p.next = i + 1
 	default:
-		p.items, p.next = append(p.items, e.items[i]), 0
+		p.items = append(p.items, e.items[i])
+		p.next = 0
 	}
 }
 

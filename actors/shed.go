@@ -18,7 +18,8 @@ const (
 	maxHotShadow = 32
 	// These sizes are reserved for a new record or SKU until its call ends. They are about those of
 	// an order and of a SKU with the longest strings.
-	shadowRecordBytes, shadowSKUBytes = 1024, 3072
+	shadowRecordBytes = 1024
+	shadowSKUBytes    = 3072
 	// maxShadowDeletes limits the deletions of one sweep, because orders wait behind them.
 	maxShadowDeletes = 4096
 	// shadowDeleteTimeoutMS is far above a commit. The next sweep repeats a lost deletion.

@@ -99,7 +99,8 @@ func (h *skuHandler) dispatch(f *ledger.Flight, action ledger.Action, out stock.
 	case ledger.Propose:
 		bound := h.r.reserveMemory(p, h.ledger)
 		if bound != "" {
-			joined, out := h.admission.Finish(f), overloaded(bound)
+			joined := h.admission.Finish(f)
+			out := overloaded(bound)
 			h.output.reply(p, out, h.term)
 			h.replyToDuplicates(joined, out)
 			return
@@ -144,7 +145,9 @@ func (h *skuHandler) handle(msg any, box *mailbox) {
 		}
 		m.release()
 	case *sweep:
-		to, n, early := h.r.evictTo(), h.ledger.Number(), h.r.evictsEarly()
+		to := h.r.evictTo()
+		n := h.ledger.Number()
+		early := h.r.evictsEarly()
 		if h.term != 0 && h.ledger.Evictable(h.r.clock.now(), to, early) {
 			h.output.propose(&ledger.FlushSpan{Index: to, First: n, Last: n, Early: early}, nil, h.term)
 		}
@@ -268,7 +271,8 @@ func (h *skuHandler) replyToDuplicates(joined []*ledger.Flight, out stock.Outcom
 		// An acceptance stays valid under any leader.
 		case out.Code == stock.OK:
 			same := out
-			same.Replayed, same.Current = true, cmp.Or(out.Current, out.Order.State)
+			same.Replayed = true
+			same.Current = cmp.Or(out.Current, out.Order.State)
 			p.finish(same)
 		// The refusal may be older than this duplicate, so it needs a leadership check.
 		default:
@@ -285,7 +289,8 @@ func (h *skuHandler) retryParked() {
 	h.admission.Reconsider(h.ledger, now, h.abandoned, func(f *ledger.Flight, action ledger.Action, out stock.Outcome) {
 		h.metrics().parked.Dec()
 		if action == 0 {
-			action, out = ledger.Reply, stock.Outcome{Code: stock.DeadlineExceeded}
+			action = ledger.Reply
+			out = stock.Outcome{Code: stock.DeadlineExceeded}
 		}
 		if action != ledger.Reply {
 			h.dispatch(f, action, out)
@@ -310,8 +315,11 @@ func (h *skuHandler) failed(m *failed) {
 }
 
 func (h *skuHandler) open(term uint64) {
-	h.term, h.expiry, h.retryAt = term, nil, 0
-	h.queue.next, h.queue.step = 0, nil
+	h.term = term
+	h.expiry = nil
+	h.retryAt = 0
+	h.queue.next = 0
+	h.queue.step = nil
 	h.publish()
 }
 
@@ -375,5 +383,6 @@ func (r *Replica) submit(items []item) []item {
 func (b *outputBuffer) abandon() {
 	finishItems(b.items, stock.Outcome{Code: stock.NoLeader})
 	rejectUnconfirmed(b.unconfirmed)
-	b.items, b.unconfirmed = nil, nil
+	b.items = nil
+	b.unconfirmed = nil
 }

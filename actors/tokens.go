@@ -67,7 +67,8 @@ func (r *Replica) acquirePerSKU(requests []pending, share *tokenShare) (remainin
 		for n < len(requests) && sameSKU(requests[0].flight.Req, requests[n].flight.Req) {
 			n++
 		}
-		sku, taken := r.directory.of(requests[0].flight.Req), n
+		sku := r.directory.of(requests[0].flight.Req)
+		taken := n
 		if sku != nil {
 			taken = share.take(&sku.tokens, n, r.cfg.maxTokensPerSKU, remaining)
 		}
@@ -77,7 +78,8 @@ func (r *Replica) acquirePerSKU(requests []pending, share *tokenShare) (remainin
 		for i := taken; i < n; i++ {
 			r.reject(&requests[i], boundPendingPerSKU)
 		}
-		remaining, requests = remaining+taken, requests[n:]
+		remaining += taken
+		requests = requests[n:]
 	}
 	return remaining
 }

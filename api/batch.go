@@ -61,7 +61,8 @@ func (req *request) admitItems(items []orderBody, retry bool) []ledger.Request {
 	orders := make([]ledger.Request, 0, len(items))
 	for i := range items {
 		o := &items[i]
-		o.Caller, o.Retry = req.caller.Name, retry
+		o.Caller = req.caller.Name
+		o.Retry = retry
 		if o.rejection == nil && o.ticket != "" {
 			o.rejection = req.verifyTicket(o)
 		}

@@ -29,7 +29,9 @@ func (buf *eventBuffer) add(shard uint32, e *stock.Event) bool {
 	if len(buf.ends) == 0 || e.Time < buf.oldest {
 		buf.oldest = e.Time
 	}
-	buf.json, buf.ends, buf.skus = b, append(buf.ends, len(b)), append(buf.skus, eventSKU{shard, e.Number, e.SKUDeleted})
+	buf.json = b
+	buf.ends = append(buf.ends, len(b))
+	buf.skus = append(buf.skus, eventSKU{shard, e.Number, e.SKUDeleted})
 	return true
 }
 
@@ -45,7 +47,7 @@ func (buf *eventBuffer) appendTo(b []byte, latest bool) []byte {
 	b = append(b, '[')
 	start := 0
 	for i, end := range buf.ends {
-		if !latest || last[buf.skus[i]] == i && !buf.skus[i].deleted {
+		if !latest || (last[buf.skus[i]] == i && !buf.skus[i].deleted) {
 			b = append(b, buf.json[start:end]...)
 		}
 		start = end

@@ -26,8 +26,8 @@ func TestSchemasSuitGenerators(t *testing.T) {
 		if _, ok := o["default"]; ok && (strings.Contains(at, "/properties/") || named.MatchString(at)) {
 			t.Errorf("%s: generators make a field with a default required; state the default in the description", at)
 		}
-		isType := o["type"] == "object" && o["properties"] != nil || o["oneOf"] != nil
-		if isType && !named.MatchString(at) || variant.MatchString(at) && o["$ref"] == nil {
+		isType := (o["type"] == "object" && o["properties"] != nil) || o["oneOf"] != nil
+		if (isType && !named.MatchString(at)) || (variant.MatchString(at) && o["$ref"] == nil) {
 			t.Errorf("%s: generators would invent a name; move the schema to components and refer to it", at)
 		}
 	})

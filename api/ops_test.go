@@ -303,7 +303,7 @@ func TestDocsOfCodes(t *testing.T) {
 			}
 			continue
 		}
-		if kind.title == "" || kind.next == "" || !isProblem(kind.status) || codeNamed(kind.name) != code || code <= stock.Internal && kind.name != code.String() {
+		if kind.title == "" || kind.next == "" || !isProblem(kind.status) || codeNamed(kind.name) != code || (code <= stock.Internal && kind.name != code.String()) {
 			t.Errorf("code %d: %+v", code, kind)
 		}
 		if err := spec().ValidateJSON(spec().Components.Schemas["Problem"].Value, problemText(p)); err != nil {

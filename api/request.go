@@ -72,8 +72,13 @@ var requestPool = sync.Pool{New: func() any { return &request{} }}
 
 func (rt *router) newRequest(w http.ResponseWriter, r *http.Request) *request {
 	req := requestPool.Get().(*request)
-	req.server, req.router, req.w, req.r = rt.server, rt, w, r
-	req.scope, req.route, req.start = rt.server.real, rt.unmatched, rt.server.cfg.Now()
+	req.server = rt.server
+	req.router = rt
+	req.w = w
+	req.r = r
+	req.scope = rt.server.real
+	req.route = rt.unmatched
+	req.start = rt.server.cfg.Now()
 	req.conn = transport.ConnOf(r)
 	rt.server.metrics.inFlight.Inc()
 	return req
@@ -85,7 +90,9 @@ func (req *request) finish() {
 	s.metrics.inFlight.Dec()
 	if req.status != 0 {
 		if req.clientClosed {
-			req.status, req.failed, req.unknown = statusClientClosed, 0, 0
+			req.status = statusClientClosed
+			req.failed = 0
+			req.unknown = 0
 		}
 		now := s.cfg.Now()
 		cmp.Or(req.scope.metrics.allRoutes, req.route).observe(req.status, now.Sub(req.start))
@@ -208,7 +215,9 @@ func (req *request) writeValue(status int, v any) *problem {
 
 func (req *request) writeProblem(p *problem) {
 	kind := problemTypeOf(p.code)
-	req.code, req.outcome, req.bound = kind.name, p.code, p.details().Bound
+	req.code = kind.name
+	req.outcome = p.code
+	req.bound = p.details().Bound
 	req.countProblem(p)
 	h := req.w.Header()
 	switch {

@@ -77,8 +77,10 @@ func (s *Status) setLag(parts []part, maxDelay time.Duration) (backlog int64) {
 func (f *shardFlusher) publish(change func(*Status)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.status.Index, f.status.connected = f.index, f.session != nil
-	f.status.LagOrders, f.status.oldest = f.backlog.orders, f.backlog.oldest
+	f.status.Index = f.index
+	f.status.connected = f.session != nil
+	f.status.LagOrders = f.backlog.orders
+	f.status.oldest = f.backlog.oldest
 	change(&f.status)
 }
 
@@ -89,12 +91,16 @@ func (f *shardFlusher) report(ctx context.Context, p progress, err error) {
 	} else if ctx.Err() == nil {
 		f.events.failed(f.ID, f.index, err)
 	}
-	if err != nil || p == fullBatch && f.cfg.Now().Sub(f.measuredAt) >= time.Second {
+	measurementDue := p == fullBatch && f.cfg.Now().Sub(f.measuredAt) >= time.Second
+	if err != nil || measurementDue {
 		f.measureBacklog(ctx)
 	}
 	f.publish(func(s *Status) {
-		s.Err, s.Remote = err, p == notLeader
-		s.compared = s.compared && !s.Remote || err == nil && f.compared
+		s.Err = err
+		s.Remote = p == notLeader
+		comparedBefore := s.compared && !s.Remote
+		comparedNow := err == nil && f.compared
+		s.compared = comparedBefore || comparedNow
 		if err == nil {
 			s.failures = 0
 			return
@@ -150,7 +156,8 @@ func (b *backlog) add(ch *stock.Changes, now time.Time, useOrderTimes bool) {
 		return
 	}
 	n := int64(len(ch.Orders))
-	b.seen, b.orders = ch.UpTo, b.orders+n
+	b.seen = ch.UpTo
+	b.orders += n
 	if last := len(b.parts) - 1; last >= 0 && b.parts[last].orders+n <= b.mergeBelow {
 		b.parts[last] = backlogPart{ch.UpTo, b.parts[last].orders + n}
 		return
@@ -163,7 +170,8 @@ func (b *backlog) flushed(index uint64) {
 		b.orders -= b.parts[0].orders
 		b.parts = b.parts[1:]
 	}
-	b.seen, b.oldest = max(b.seen, index), time.Time{}
+	b.seen = max(b.seen, index)
+	b.oldest = time.Time{}
 }
 
 const metricPrefix = "holdfast_storage_"

@@ -136,7 +136,8 @@ func (l *Log) pinSource(source *segment) bool {
 // readChunk reads and verifies the frames of c.entries, and changes their kind to moved.
 func (l *Log) readChunk(c *chunk) error {
 	for rest := c.entries; len(rest) > 0; {
-		start, size := rest[0].at.offset, uint32(0)
+		start := rest[0].at.offset
+		size := uint32(0)
 		for ; len(rest) > 0 && rest[0].at.offset == start+size; rest = rest[1:] {
 			size += rest[0].at.bytes // adjacent frames share one read
 		}
@@ -225,7 +226,8 @@ func (l *Log) deferChunk() {
 func (l *Log) chunkTaken() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.chunk, l.chunkDeferred = nil, false
+	l.chunk = nil
+	l.chunkDeferred = false
 	l.compactorWork.Signal()
 }
 
@@ -236,7 +238,8 @@ func (l *Log) chooseSourceLocked() {
 	if l.source != nil || len(l.segments) < 2 {
 		return
 	}
-	oldest, s := l.segments[0], l.spaceLocked()
+	oldest := l.segments[0]
+	s := l.spaceLocked()
 	need := l.compactionThreshold(s)
 	switch {
 	case l.pass.until == 0 && s.Reclaimable >= need && l.pass.deleted >= need:
@@ -323,7 +326,10 @@ func (l *Log) forceCompaction(until uint64) bool {
 	defer l.mu.Unlock()
 	oldest := l.segments[0]
 	capacity := oldest.size - oldest.start - int64(l.reserved)
-	if len(l.segments) < 2 || oldest.seq > until || l.source == nil && oldest.live > capacity/4*3 {
+	if len(l.segments) < 2 || oldest.seq > until {
+		return false
+	}
+	if l.source == nil && oldest.live > capacity/4*3 {
 		return false
 	}
 	room := l.active.size - l.active.end

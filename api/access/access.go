@@ -72,7 +72,10 @@ func ParseRole(name string) (Role, error) {
 
 // Includes reports whether r may do everything that other may do.
 func (r Role) Includes(other Role) bool {
-	return r == other || r == RoleAdmin || r == RoleRead && other == RoleView
+	if r == other || r == RoleAdmin {
+		return true
+	}
+	return r == RoleRead && other == RoleView
 }
 
 // Caller is the identity behind a key. Several keys may share a name.
@@ -241,7 +244,7 @@ func Bearer(headers []string) (token string, ok bool) {
 func isToken68(s string) bool {
 	s = strings.TrimRight(s, "=")
 	for _, c := range []byte(s) {
-		alphanumeric := 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9'
+		alphanumeric := ('a' <= c && c <= 'z') || ('A' <= c && c <= 'Z') || ('0' <= c && c <= '9')
 		if !alphanumeric && strings.IndexByte("-._~+/", c) < 0 {
 			return false
 		}
@@ -257,7 +260,8 @@ func parseKeys(text []byte) ([]credential, error) {
 	list := &yaml.Node{Kind: yaml.SequenceNode}
 	err := decoder.Decode(&document)
 	if err == nil {
-		list, err = document.Content[0], decoder.Decode(&extra)
+		list = document.Content[0]
+		err = decoder.Decode(&extra)
 	}
 	switch {
 	case err == nil:
@@ -302,7 +306,8 @@ func (c *credential) parse(node *yaml.Node) error {
 	}
 	hint := "unknown or duplicate field; use name, role and " + missing[2] + ", and optionally shadow"
 	for pair := range slices.Chunk(node.Content, 2) {
-		field, value := pair[0], pair[1]
+		field := pair[0]
+		value := pair[1]
 		i := slices.Index(missing, field.Value)
 		switch {
 		case i < 0 || field.Kind != yaml.ScalarNode:
@@ -351,7 +356,8 @@ func (c *credential) set(field, value string) (err error) {
 		if len(value) < minIdentityKeyBytes || len(value) > maxTokenBytes {
 			return fmt.Errorf("key must be %d to %d bytes", minIdentityKeyBytes, maxTokenBytes)
 		}
-		c.key, c.hash = []byte(value), sha256.Sum256([]byte(value))
+		c.key = []byte(value)
+		c.hash = sha256.Sum256([]byte(value))
 	}
 	return err
 }

@@ -168,7 +168,7 @@ func TestBearer(t *testing.T) {
 		{[]string{"Bearer abc", "Bearer abc"}, ""},
 		{[]string{"Bearer " + strings.Repeat("a", 256)}, strings.Repeat("a", 256)}, {[]string{"Bearer " + strings.Repeat("a", 257)}, ""},
 	} {
-		if token, ok := Bearer(row.headers); ok != (row.token != "") || ok && token != row.token {
+		if token, ok := Bearer(row.headers); ok != (row.token != "") || (ok && token != row.token) {
 			t.Errorf("%q: %q %v", row.headers, token, ok)
 		}
 	}
@@ -216,7 +216,7 @@ func FuzzKeysFile(f *testing.F) {
 		}
 		seen := map[hash]bool{}
 		for _, e := range entries {
-			if !validName(e.Name) || e.Role != RoleOrder && e.Role != RoleAdmin || seen[e.hash] {
+			if !validName(e.Name) || (e.Role != RoleOrder && e.Role != RoleAdmin) || seen[e.hash] {
 				t.Fatalf("%+v", e)
 			}
 			seen[e.hash] = true

@@ -90,7 +90,8 @@ func (c *Contract) inherit(name string, schemas jsonObject) {
 		return
 	}
 	c.Bases[name] = path.Base(parts[0].(jsonObject)["$ref"].(string))
-	base, added := schemas[c.Bases[name]].(jsonObject), parts[1].(jsonObject)
+	base := schemas[c.Bases[name]].(jsonObject)
+	added := parts[1].(jsonObject)
 	maps.Copy(added["properties"].(jsonObject), base["properties"].(jsonObject))
 	added["required"] = slices.Concat(base["required"].([]any), added["required"].([]any))
 	maps.Copy(schema, added)

@@ -162,7 +162,8 @@ func (qs *Queues) follow(caller, sku string) (_ *queue, failure stock.Outcome) {
 	case !share.Allows(party, int64(qs.lookups[caller]), int64(MaxQueues-len(qs.bySKU)), 1):
 		return nil, stock.Outcome{Code: stock.Overloaded, Detail: &stock.Detail{Bound: BoundQueues}}
 	}
-	q, name := &queue{}, strings.Clone(sku) // sku may be part of a large request line
+	q := &queue{}
+	name := strings.Clone(sku) // sku may be part of a large request line
 	q.latest.Store(&exchange{replaced: make(chan struct{})})
 	qs.bySKU[name] = q
 	qs.lookups[caller]++
@@ -219,7 +220,9 @@ func (qs *Queues) run(sku string, q *queue, endLookup func()) {
 			break
 		}
 		// A new leader needs the sketch of cohort 0, whose users may not poll before the opening.
-		if hasUsers := q.openCohort(&e.state.Queue); q.used.Swap(false) || hasUsers && e.state.Now < e.state.OpensAt {
+		hasUsers := q.openCohort(&e.state.Queue)
+		awaitsOpening := hasUsers && e.state.Now < e.state.OpensAt
+		if q.used.Swap(false) || awaitsOpening {
 			idle = 0
 		}
 		q.publish(e)
@@ -268,7 +271,9 @@ func (q *queue) openCohort(state *stock.Queue) bool {
 		q.polling = nil
 	}
 	if state.ID != q.id || state.Open != q.cohort {
-		q.id, q.cohort, q.users = state.ID, state.Open, nil
+		q.id = state.ID
+		q.cohort = state.Open
+		q.users = nil
 	}
 	return len(q.users) > 0
 }

@@ -194,7 +194,8 @@ func (c *checker) possible(s *skuLog, logged states) states {
 		return logged
 	case s.mustExpire:
 		return logged&^(unpaid|entered) | expired
-	case s.mayExpire || s.HoldTTL > 0 && time.Since(c.started) >= s.HoldTTL:
+	case s.mayExpire,
+		s.HoldTTL > 0 && time.Since(c.started) >= s.HoldTTL:
 		return logged | expired
 	}
 	return logged
@@ -283,7 +284,9 @@ func (c *checker) checkCounters(src Source) {
 		if !ok {
 			continue
 		}
-		t, stock, sum := &c.totals[i], s.Stock, n.Available+n.Held+n.Sold
+		t := &c.totals[i]
+		stock := s.Stock
+		sum := n.Available + n.Held + n.Sold
 		if s.Mutable {
 			stock = n.Stock
 		}
@@ -312,10 +315,12 @@ func (c *checker) checkCounters(src Source) {
 			fewSold, manySold := deviation(n.Sold, confirmed)
 			below = max(fewHeld, manyHeld, fewSold, manySold)
 		}
-		lost, surplus = lost+below, surplus+above
+		lost += below
+		surplus += above
 	}
 	v := &c.verdict.Violations
-	v.Lost, v.Duplicated = max(v.Lost, lost), max(v.Duplicated, surplus)
+	v.Lost = max(v.Lost, lost)
+	v.Duplicated = max(v.Duplicated, surplus)
 }
 
 // wronglyRefused returns the available units that a refused order should have received.
@@ -426,7 +431,10 @@ func (s *scan) countUnits(sku *skuLog, r *Record) {
 
 // checkUnlogged checks an order that the log lacks. Each unresolved key explains one such order.
 func (s *scan) checkUnlogged(r *Record) {
-	if !sampled(hash(r.ID), s.bits) || r.Key == "" && s.verdict.Unresolved > 0 {
+	if !sampled(hash(r.ID), s.bits) {
+		return
+	}
+	if r.Key == "" && s.verdict.Unresolved > 0 {
 		return
 	}
 	key := orderKey{r.SKU, r.Key}
@@ -443,15 +451,18 @@ func (s *scan) checkUnlogged(r *Record) {
 }
 
 func (s *scan) matches(e *receipt, r *Record) bool {
-	sku, state := s.skus[e.sku], parseState(r.State)
-	wantReturned, wantPayment := int64(0), hash("")
+	sku := s.skus[e.sku]
+	state := parseState(r.State)
+	wantReturned := int64(0)
+	wantPayment := hash("")
 	if state == returned {
 		wantReturned = r.Qty
 	}
 	if paid := s.updates[e.id].payment; paid != 0 && state&(confirmed|returned) != 0 {
 		wantPayment = paid
 	}
-	sameUser := hash(r.User) == e.user || r.User == "" && s.erased[e.user]
+	erased := r.User == "" && s.erased[e.user]
+	sameUser := hash(r.User) == e.user || erased
 	return r.SKU == sku.Name && sameUser && r.Qty == e.qty && r.Revision <= 1 && state&s.statesOf(e) != 0 &&
 		(r.Key == "" || uint32(hash(r.Key)) == e.key) &&
 		(sku.Mutable || r.Returned == wantReturned) &&
@@ -487,17 +498,21 @@ func (s *scan) checkTotals() {
 	var missing, surplus int64
 	complete := s.src.Orders != nil || s.lookupBits == 0
 	for i, sku := range s.skus {
-		t, want := &s.totals[i], sku.orders.Load()
+		t := &s.totals[i]
+		want := sku.orders.Load()
 		if !sku.Mutable {
 			t.oversold = max(t.oversold, s.active[i]-sku.Stock)
 		}
-		few, many := max(0, want-s.orders[i]), max(0, s.orders[i]-want-t.unknownOrders)
+		few := max(0, want-s.orders[i])
+		many := max(0, s.orders[i]-want-t.unknownOrders)
 		if complete && s.covers(sku.Name) && few+many > 0 {
-			missing, surplus = missing+few, surplus+many
+			missing += few
+			surplus += many
 			s.findings.add("%s: %d orders of %s, but %d were acknowledged", s.src.Name, s.orders[i], sku.Name, want)
 		}
 	}
-	s.sum.Missing, s.sum.Unexpected = max(s.sum.Missing, missing), max(s.sum.Unexpected, surplus)
+	s.sum.Missing = max(s.sum.Missing, missing)
+	s.sum.Unexpected = max(s.sum.Unexpected, surplus)
 	v := &s.verdict.Violations
 	v.Lost = max(v.Lost, s.sum.Missing+s.sum.Different, int64(len(s.lost)))
 	v.Duplicated = max(v.Duplicated, s.sum.Unexpected)

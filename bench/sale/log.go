@@ -131,7 +131,8 @@ func (l *Log) Placed(o Order, r Reply) (first bool) {
 }
 
 func (l *Log) placed(o Order, r Reply) (first bool) {
-	s, key := l.byName[o.SKU], orderKey{o.SKU, o.Key}
+	s := l.byName[o.SKU]
+	key := orderKey{o.SKU, o.Key}
 	before, repeated := l.keys[key]
 	cart := l.cartKeys[key]
 	switch {
@@ -152,7 +153,8 @@ func (l *Log) placed(o Order, r Reply) (first bool) {
 			l.contradict("order %s was returned for keys %s and %s", r.ID, other.key, o.Key)
 			return false
 		}
-		l.keys[key], l.ids[hash(r.ID)] = keyLog{o, r}, key
+		l.keys[key] = keyLog{o, r}
+		l.ids[hash(r.ID)] = key
 		if cart != nil {
 			l.acceptCart(cart, o, r.ID)
 		} else {
@@ -175,7 +177,8 @@ func (l *Log) PlacedBatch(orders []Order, replies []Reply) {
 	part := &l.shares[l.batches.Add(1)%uint64(len(l.shares))]
 	rare := func(r *Reply) bool { return r.Status == Unknown || r.Reason == "insufficient_stock" }
 	for len(orders) > 0 {
-		s, n := l.byName[orders[0].SKU], 1
+		s := l.byName[orders[0].SKU]
+		n := 1
 		if s == nil || len(s.Pools) > 0 || rare(&replies[0]) {
 			l.Placed(orders[0], replies[0])
 		} else {
@@ -184,7 +187,8 @@ func (l *Log) PlacedBatch(orders []Order, replies []Reply) {
 			}
 			l.record(part, s, orders[:n], replies[:n])
 		}
-		orders, replies = orders[n:], replies[n:]
+		orders = orders[n:]
+		replies = replies[n:]
 	}
 }
 
@@ -194,7 +198,8 @@ func (l *Log) record(c *share, s *skuLog, orders []Order, replies []Reply) {
 	defer c.mu.Unlock()
 	var accepted, units int64
 	for i := range orders {
-		o, r := &orders[i], &replies[i]
+		o := &orders[i]
+		r := &replies[i]
 		if r.Status != Accepted {
 			if !s.soldOut.Load() && (r.Reason == "sold_out" || r.Reason == "sold_out_pending") {
 				s.soldOut.Store(true)
@@ -237,7 +242,9 @@ func (l *Log) Updated(u Update, status Status) (first bool) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	s, id, bits := l.byName[u.Order.SKU], hash(u.ID), l.sampleBits.Load()
+	s := l.byName[u.Order.SKU]
+	id := hash(u.ID)
+	bits := l.sampleBits.Load()
 	if k := l.carts[id]; k != nil {
 		return l.updateCart(k, u, status)
 	}
@@ -272,7 +279,8 @@ func (l *Log) Updated(u Update, status Status) (first bool) {
 
 // follow returns the result of an update, and whether the update is possible at all.
 func (l *Log) follow(before updateLog, u Update, status Status) (after updateLog, possible bool) {
-	from, to := unpaid, stateAfter[u.Step]
+	from := unpaid
+	to := stateAfter[u.Step]
 	if u.Step == Return {
 		from = confirmed
 	} else if u.mayBeLate {

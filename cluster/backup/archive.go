@@ -298,7 +298,8 @@ func (r *reader) readStates(use func(group uint32, state io.Reader) error) ([]Fi
 }
 
 func (r *reader) close() ([]File, error) {
-	files, sum := r.files, r.sum
+	files := r.files
+	sum := r.sum
 	r.sum = sha256.New()
 	var c checksums
 	if err := r.file(checksumsName, maxJSONBytes, func(from io.Reader) error { return decodeJSON(from, &c) }); err != nil {
@@ -308,7 +309,8 @@ func (r *reader) close() ([]File, error) {
 		return nil, damaged("%d files but %d checksums", len(files), len(c.Files))
 	}
 	for i, f := range c.Files {
-		f.Index, f.Term = 0, 0
+		f.Index = 0
+		f.Term = 0
 		if f != files[i] {
 			return nil, damaged("wrong checksum of %s", files[i].Name)
 		}

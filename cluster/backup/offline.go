@@ -235,7 +235,10 @@ func (o *Offline) writeShard(ctx context.Context, w *writer, table *meta.Table, 
 	book := emptyShard(table, group)
 	if r.state != nil {
 		book = r.state.(*shardReplay).book
-		s.Dir, s.Index, s.Term, s.LastEntry = r.disk.Dir, r.replica.Index, r.replica.Term, book.Now()
+		s.Dir = r.disk.Dir
+		s.Index = r.replica.Index
+		s.Term = r.replica.Term
+		s.LastEntry = book.Now()
 	}
 	cut := book.Cut()
 	size, err := cut.WriteTo(io.Discard) // the tar header needs the size
@@ -302,7 +305,8 @@ func (s *shardReplay) apply(e raftgroup.LogEntry) error {
 	if err != nil || p.Term != e.Term {
 		return err
 	}
-	at, marked := s.book.Begin(p.Header, e.Index), false
+	at := s.book.Begin(p.Header, e.Index)
+	marked := false
 	for _, c := range p.Commands {
 		s.book.Apply(at, c)
 		if m, ok := c.(*ledger.HashMark); ok {

@@ -92,7 +92,8 @@ func Verify(from io.Reader) (*Contents, error) {
 			return nil, fmt.Errorf("%w: %s is listed at index %d of term %d but holds entry %d",
 				ErrUnsound, f.Name, f.Index, f.Term, s.Index)
 		}
-		s.Index, s.Term = f.Index, f.Term
+		s.Index = f.Index
+		s.Term = f.Term
 	}
 	return c, nil
 }
@@ -113,7 +114,9 @@ func (c *Contents) verifyMeta(from io.Reader) (*meta.Table, error) {
 	case len(table.Partitions) != stock.Partitions:
 		return nil, fmt.Errorf("%w: the table has %d partitions, want %d", ErrUnsound, len(table.Partitions), stock.Partitions)
 	}
-	c.Settings, c.Promotions, c.Partitions = table.Settings, table.Promotions, table.Partitions
+	c.Settings = table.Settings
+	c.Promotions = table.Promotions
+	c.Partitions = table.Partitions
 	c.Replaced = table.Replaced
 	return table, nil
 }
@@ -238,7 +241,8 @@ func seed(from io.Reader, c *Contents, to *Destination) error {
 		if group == 0 {
 			return nil
 		}
-		s, first := c.Shards[group-1], ledger.NewProposalWriter(0)
+		s := c.Shards[group-1]
+		first := ledger.NewProposalWriter(0)
 		first.Reset(ledger.Header{Term: s.Term})
 		if err := first.Add(&ledger.RaiseEpoch{Epoch: epoch, Issuer: stock.IssuerOf(to.ClusterID)}); err != nil {
 			return err
@@ -320,7 +324,8 @@ func (w *logEntryWriter) add(c ledger.Command) {
 }
 
 func (w *logEntryWriter) flush(i int) {
-	s, batch := &w.contents.Shards[i], w.batches[i]
+	s := &w.contents.Shards[i]
+	batch := w.batches[i]
 	if w.err == nil && batch.Count() > 0 {
 		w.err = w.write(s, batch.Seal(s.Clock))
 		batch.Reset(ledger.Header{Term: s.Term})

@@ -129,7 +129,8 @@ func (f *fetcher) open() error {
 func (f *fetcher) call(q request, timeout time.Duration) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(f.ctx, timeout)
 	defer cancel()
-	q.Group, q.ReadID = f.group, f.ReadID
+	q.Group = f.group
+	q.ReadID = f.ReadID
 	r := peer.Request{Kind: peer.KindSnapshot, Attempt: 1, Body: encodeMessage(q)}
 	if f.node == f.backups.cfg.NodeID {
 		return f.backups.ServePeer(ctx, r)
@@ -260,7 +261,8 @@ func (b *Backups) readChunk(q request) ([]byte, error) {
 	if _, err := io.ReadFull(r.state, chunk); err != nil {
 		return nil, err
 	}
-	r.chunk, r.offset = chunk, r.offset+int64(len(chunk))
+	r.chunk = chunk
+	r.offset += int64(len(chunk))
 	return encodeChunk(chunk), nil
 }
 

@@ -127,7 +127,8 @@ func (c *call) attempt(ctx context.Context, repeated bool) stock.Outcome {
 	}
 	out := c.begin(ctx, &v.plan)
 	if v.confirmedBy(&out) {
-		out.Code, out.Detail = v.failure.Code, v.failure.Detail
+		out.Code = v.failure.Code
+		out.Detail = v.failure.Detail
 		return out
 	}
 	return c.follow(ctx, out)
@@ -197,7 +198,8 @@ func (c *call) begin(ctx context.Context, plan *ledger.Plan) stock.Outcome {
 	case out.Order != nil && !out.Replayed:
 		c.metricsOf(c.shadow()).committed.Inc()
 	case out.Resent:
-		c.copyInFlight, c.mayHaveCommitted = true, true
+		c.copyInFlight = true
+		c.mayHaveCommitted = true
 	}
 	return out
 }
@@ -234,8 +236,11 @@ func (c *call) follow(ctx context.Context, begun stock.Outcome) stock.Outcome {
 	if out := c.takeSlot(); out.Code != 0 { // It has joined a duplicate's transaction.
 		return out
 	}
-	c.hasSlot, c.undecided = false, true
-	prepares, decided, resolved := c.prepares(t), make(chan decision, 1), make(chan struct{})
+	c.hasSlot = false
+	c.undecided = true
+	prepares := c.prepares(t)
+	decided := make(chan decision, 1)
+	resolved := make(chan struct{})
 	started := c.start(c.party(), func() {
 		d := c.decide(t, prepares)
 		decided <- d

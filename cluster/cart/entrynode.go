@@ -35,14 +35,16 @@ const (
 	// DefaultMaxCarts is the default of Config.MaxCarts.
 	DefaultMaxCarts = 8192
 	// BoundCarts and BoundAttempts are Detail.Bound for Config.MaxCarts and for maxAttempts.
-	BoundCarts, BoundAttempts = "max-carts", "cart-attempts"
+	BoundCarts    = "max-carts"
+	BoundAttempts = "cart-attempts"
 
 	// deliveryTimeout limits step 5, and then step 6. After it, the resolver repeats them anyway.
 	deliveryTimeout = time.Second
 	// maxBatchCarts bounds the carts that one batch runs at once.
 	maxBatchCarts = 64
 	// The pause after an abort is random, so that one of two competing carts gets ahead.
-	minPause, maxPause = 10 * time.Millisecond, 200 * time.Millisecond
+	minPause = 10 * time.Millisecond
+	maxPause = 200 * time.Millisecond
 )
 
 // Forwarder is implemented by *forward.Forwarder, which documents the methods. Tests substitute

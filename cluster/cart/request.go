@@ -133,7 +133,8 @@ func (e *EntryNode) newPlacement(p *Placement, lines []ledger.Line) *call {
 	begin := ledger.BeginPlace{SKU: c.goal.coordinator, User: p.User, ClientRef: p.ClientRef, Lines: ledger.DigestLines(lines)}
 	c.newBegin = func(m ledger.Meta, plan *ledger.Plan) ledger.Command {
 		next := begin
-		next.Meta, next.Plan = m, *plan
+		next.Meta = m
+		next.Plan = *plan
 		return &next
 	}
 	return c
@@ -161,12 +162,14 @@ func (e *EntryNode) Change(ctx context.Context, change *Change) stock.Outcome {
 
 func (e *EntryNode) newChange(change *Change, lines []ledger.Line) *call {
 	c := e.newCall(change.Meta, change.Lines, change.Verify)
-	c.change, c.meta.Key = change, change.key(lines)
+	c.change = change
+	c.meta.Key = change.key(lines)
 	c.goal = goal{lines: lines, qty: change.Qty, amount: change.Amount}
 	begin := ledger.BeginChange{Order: change.Order, Revision: change.Revision, ExpiresAt: change.ExpiresAt}
 	c.newBegin = func(m ledger.Meta, plan *ledger.Plan) ledger.Command {
 		next := begin
-		next.Meta, next.Plan = m, *plan
+		next.Meta = m
+		next.Plan = *plan
 		return &next
 	}
 	return c
@@ -194,7 +197,10 @@ func (c *Change) key(lines []ledger.Line) string {
 // be equal, so a SKU must get no other ticket. Any line may have the ticket of a pool.
 func findTicket(lines []Line, verify Verifier, user, sku string, pool bool) *stock.Ticket {
 	for _, line := range lines {
-		if line.Ticket == "" || verify == nil || line.SKU != sku && !pool {
+		if line.Ticket == "" || verify == nil {
+			continue
+		}
+		if line.SKU != sku && !pool {
 			continue
 		}
 		if ticket := verify(line.Ticket, sku, user); ticket != nil {

@@ -163,7 +163,7 @@ func TestChoiceOfReplica(t *testing.T) {
 		"other number of shards":  {cursorAt(ClusterTag{}, 3, 3), []*replica{{last: 4}}, ErrCursor.Error()},
 	} {
 		got, page := describePage(t, cluster(1, c.replicas...)[0], Query{Cursor: c.cursor, Limit: 100})
-		if got != c.want || got == "[]" && page.Next != page.Cursor {
+		if got != c.want || (got == "[]" && page.Next != page.Cursor) {
 			t.Errorf("%s: %s, want %s; %+v", name, got, c.want, page)
 		}
 		if c.cursor == Now && got == "[]" && page.Cursor != cursorAt(ClusterTag{}, 10) {
@@ -178,7 +178,9 @@ func TestPagesReturnEachEventOnce(t *testing.T) {
 		const last = 12
 		shards, split := rapid.IntRange(1, 4).Draw(t, "shards"), rapid.Uint64Range(1, last).Draw(t, "split")
 		readers := cluster(shards, &replica{first: 1, last: split}, &replica{first: split, last: last}, &replica{err: feed.ErrNoShard})
-		q, seen, left := Query{Cursor: Start}, make([]uint64, shards+1), 2*last*shards
+		q := Query{Cursor: Start}
+		seen := make([]uint64, shards+1)
+		left := 2 * last * shards
 		for pages := 0; left > 0; pages++ {
 			q.Limit = rapid.IntRange(1, 30).Draw(t, "limit")
 			room, count := rapid.IntRange(1, 30).Draw(t, "room"), 0
@@ -194,7 +196,7 @@ func TestPagesReturnEachEventOnce(t *testing.T) {
 				return true
 			})
 			left -= count
-			if err != nil || pages > 200 || q.Cursor != Start && page.Cursor != q.Cursor {
+			if err != nil || pages > 200 || (q.Cursor != Start && page.Cursor != q.Cursor) {
 				t.Fatalf("page %d: %+v, %v", pages, page, err)
 			}
 			q.Cursor = page.Next

@@ -98,7 +98,8 @@ const (
 	defaultTimeout = time.Minute
 	// The pause before a retry at the same leader doubles from minBackoff to maxBackoff. The
 	// maximum is below an election timeout, so it adds little to a failover.
-	minBackoff, maxBackoff = 10 * time.Millisecond, 200 * time.Millisecond
+	minBackoff = 10 * time.Millisecond
+	maxBackoff = 200 * time.Millisecond
 )
 
 // Forwarder routes requests to shard leaders. It implements api.Core.
@@ -281,9 +282,11 @@ func (f *Forwarder) leader(p stock.Partition) (route, <-chan struct{}) {
 	shard := f.cfg.Gateway.ShardOf(p)
 	own := f.route(shard)
 	f.mu.Lock()
-	best, hinted := f.hints[shard], f.hinted
+	best := f.hints[shard]
+	hinted := f.hinted
 	f.mu.Unlock()
-	if own.term > best.term || own.term == best.term && own.node != "" {
+	leaderInSameTerm := own.term == best.term && own.node != ""
+	if own.term > best.term || leaderInSameTerm {
 		best = own
 	}
 	if best.node != f.cfg.NodeID && f.cfg.Gateway.Leads(p) {

@@ -131,14 +131,18 @@ type outbox struct {
 
 // post adds a batch to its lane, or returns the name of the bound that it would exceed.
 func (o *outbox) post(key laneKey, b *batch) (bound string) {
-	owner, reserve := loadKey{key.node, key.party}, int64(key.class.Reserved(operatorRequests))
-	maxRequests, maxBytes := int64(o.f.cfg.MaxForwarded)+reserve, o.f.cfg.MaxForwardedBytes+reserve*MaxRequestBytes
+	owner := loadKey{key.node, key.party}
+	reserve := int64(key.class.Reserved(operatorRequests))
+	maxRequests := int64(o.f.cfg.MaxForwarded) + reserve
+	maxBytes := o.f.cfg.MaxForwardedBytes + reserve*MaxRequestBytes
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	used, own := o.loads[key.node], o.parts[owner]
+	used := o.loads[key.node]
+	own := o.parts[owner]
 	if key.class == ledger.Completion {
 		owner.party = completions
-		used, maxRequests = o.parts[owner], int64(ledger.CompletionLimit(o.f.cfg.MaxForwarded))
+		used = o.parts[owner]
+		maxRequests = int64(ledger.CompletionLimit(o.f.cfg.MaxForwarded))
 		maxBytes = maxRequests * MaxRequestBytes
 	}
 	switch {
@@ -232,14 +236,16 @@ func (o *outbox) gather(l *lane) (ctx context.Context, fr *frame, body []byte, a
 	defer o.mu.Unlock()
 	var earliest time.Time
 	var tolerance time.Duration
-	bytes, pageBytes := 0, 0
+	var bytes, pageBytes int
 	for ; len(l.batches) > 0; l.batches[0], l.batches = nil, l.batches[1:] {
 		b := l.batches[0]
 		if b.done {
 			continue
 		}
 		if fr == nil {
-			fr, earliest, tolerance = &frame{}, b.deadline, time.Until(b.deadline)/8
+			fr = &frame{}
+			earliest = b.deadline
+			tolerance = time.Until(b.deadline) / 8
 		} else if fr.requests+b.count > o.f.cfg.maxFrameRequests || bytes+len(b.body) > maxFrameBytes ||
 			pageBytes+b.pageBytes > maxPageBytes || b.deadline.Sub(fr.batches[0].deadline).Abs() > tolerance {
 			break
@@ -247,10 +253,12 @@ func (o *outbox) gather(l *lane) (ctx context.Context, fr *frame, body []byte, a
 		if b.deadline.Before(earliest) {
 			earliest = b.deadline
 		}
-		b.frame, fr.batches = fr, append(fr.batches, b)
+		b.frame = fr
+		fr.batches = append(fr.batches, b)
 		fr.requests += b.count
 		pageBytes += b.pageBytes
-		bytes, attempt = bytes+len(b.body), max(attempt, b.attempt)
+		bytes += len(b.body)
+		attempt = max(attempt, b.attempt)
 	}
 	if fr == nil {
 		l.senders--
@@ -298,7 +306,8 @@ func (o *outbox) deliver(fr *frame, d delivery) {
 	rest := d.outcomes
 	for _, b := range fr.batches {
 		n := min(b.count, len(rest))
-		d.outcomes, rest = rest[:n], rest[n:]
+		d.outcomes = rest[:n]
+		rest = rest[n:]
 		o.finishLocked(b, d)
 	}
 }

@@ -72,7 +72,8 @@ func (c *shardCall) countWaiting() {
 // addWaiting counts n more waiting requests like r. It returns false if they exceed their party's
 // part of the limit. n may be negative.
 func (f *Forwarder) addWaiting(w wait, r ledger.Request, n int) bool {
-	count, party := &f.waiting[w], partyOf(r)
+	count := &f.waiting[w]
+	party := partyOf(r)
 	limit := count.limit + ledger.TraitsOf(r).Class.Reserved(operatorRequests)
 	count.gauge.Add(float64(n))
 	f.mu.Lock()

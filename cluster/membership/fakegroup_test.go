@@ -213,7 +213,7 @@ func (s *fakeShard) Transfer(ctx context.Context, to string) error {
 	}
 	for i := range s.g.config.Members {
 		m := &s.g.config.Members[i]
-		if (m.Node == to || to == "" && m.Node != s.n.id) && m.Role == meta.Voter && w.present(s.g, m) {
+		if (m.Node == to || (to == "" && m.Node != s.n.id)) && m.Role == meta.Voter && w.present(s.g, m) {
 			s.g.leader = m.Node
 			s.g.term++
 			s.g.index++

@@ -147,7 +147,9 @@ func (n *fakeNode) start() {
 		Replicas: n, Report: n.report, Now: n.clock.Now, Logger: n.logger,
 	})
 	n.w.mu.Lock()
-	n.manager, n.up, n.serving = c, true, map[peer.Kind]peer.Handler{}
+	n.manager = c
+	n.up = true
+	n.serving = map[peer.Kind]peer.Handler{}
 	n.machine, n.given = nil, 0
 	if n.held[0] != 0 {
 		n.machine = c.Machine()
@@ -359,11 +361,13 @@ func (f *fakeGroups) Call(ctx context.Context, node, address string, r peer.Requ
 	w.mu.Lock()
 	w.calls++
 	to := w.nodes[address[:len(address)-2]]
-	if !f.n.up || to == nil || !to.up || node != "" && to.id != node {
+	if !f.n.up || to == nil || !to.up || (node != "" && to.id != node) {
 		w.mu.Unlock()
 		return nil, fmt.Errorf("%w: %w: no node at %s", stock.ErrNotExecuted, peer.ErrNotSent, address)
 	}
-	h, lost, late := to.serving[r.Kind], w.lose(), w.lose()
+	h := to.serving[r.Kind]
+	lost := w.lose()
+	late := w.lose()
 	w.mu.Unlock()
 	if h == nil || lost {
 		<-ctx.Done()

@@ -70,7 +70,8 @@ func EncodeEntry(clock stock.Time, c Command) ([]byte, error) {
 		return nil, fmt.Errorf("%w: a field of %T exceeds its limit", ErrMalformed, c)
 	}
 	e := logEntry{Command: marshal(c)}
-	e.Head.Kind, e.Head.Clock = kindOf(c), clock
+	e.Head.Kind = kindOf(c)
+	e.Head.Clock = clock
 	return encode(&e, MaxEntryBytes)
 }
 

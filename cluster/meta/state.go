@@ -70,7 +70,9 @@ func (s *State) recall(h *Header) *remembered {
 
 // executeOnce executes a command unless its key already has an outcome.
 func (s *State) executeOnce(c Command) Outcome {
-	h, body, latest := c.Head(), bodyHash(c), s.now.Add(MaxDeadlineMS)
+	h := c.Head()
+	body := bodyHash(c)
+	latest := s.now.Add(MaxDeadlineMS)
 	switch r := s.recall(h); {
 	case r != nil && r.Body != body:
 		return Outcome{Code: KeyReused}

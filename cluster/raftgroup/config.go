@@ -145,8 +145,11 @@ func entryLimits(shard uint32) (bytes, entries int) {
 // raftConfig returns the library options. docs/design/libraries.md explains the pitfalls behind them.
 func raftConfig(c *Config, shard uint32, id raft.ServerID, logger hclog.Logger, notify chan<- bool) *raft.Config {
 	rc := raft.DefaultConfig()
-	rc.LocalID, rc.Logger, rc.NotifyCh = id, logger, notify
-	rc.HeartbeatTimeout, rc.ElectionTimeout = c.HeartbeatTimeout, c.HeartbeatTimeout
+	rc.LocalID = id
+	rc.Logger = logger
+	rc.NotifyCh = notify
+	rc.HeartbeatTimeout = c.HeartbeatTimeout
+	rc.ElectionTimeout = c.HeartbeatTimeout
 	// The lease is two heartbeat intervals. Safety does not depend on it, because refusals and
 	// reads wait for a majority to confirm the leader (R9).
 	rc.LeaderLeaseTimeout = c.HeartbeatTimeout * 4 / 5
@@ -187,7 +190,8 @@ type groupMetrics struct {
 }
 
 func newGroupMetrics(reg prometheus.Registerer, shard uint32) *groupMetrics {
-	m, id := &groupMetrics{}, prometheus.Labels{"shard": fmt.Sprint(shard)}
+	m := &groupMetrics{}
+	id := prometheus.Labels{"shard": fmt.Sprint(shard)}
 	gauge := func(name, help string) prometheus.Gauge {
 		g := promauto.With(reg).NewGauge(prometheus.GaugeOpts{Name: metricPrefix + name, Help: help, ConstLabels: id})
 		m.collectors = append(m.collectors, g)
@@ -216,13 +220,20 @@ func newGroupMetrics(reg prometheus.Registerer, shard uint32) *groupMetrics {
 	m.lateSnapshots = counter("stale_snapshots_total", "Snapshots from a leader that were dropped as outdated.")()
 
 	proposals := counter("proposals_total", "Proposals by outcome.", "outcome")
-	m.committed, m.notExecuted, m.unknown = proposals("committed"), proposals("not_executed"), proposals("unknown")
+	m.committed = proposals("committed")
+	m.notExecuted = proposals("not_executed")
+	m.unknown = proposals("unknown")
 	bound := counter("rejected_total", "Proposals and Raft messages that were rejected at a limit.", "bound")
-	m.outstandingBound, m.entryBound, m.termBound = bound("proposals_pending"), bound("entry_bytes"), bound("term_jump")
+	m.outstandingBound = bound("proposals_pending")
+	m.entryBound = bound("entry_bytes")
+	m.termBound = bound("term_jump")
 	snapshots := counter("snapshots_total", "Snapshots by result.", "result")
-	m.snapshotsTaken, m.snapshotsFailed = snapshots("taken"), snapshots("failed")
+	m.snapshotsTaken = snapshots("taken")
+	m.snapshotsFailed = snapshots("failed")
 	transfers := counter("leader_transfers_total", "Leadership transfers from this node by result.", "result")
-	m.transfersDone, m.transfersFailed, m.transfersStuck = transfers("ok"), transfers("failed"), transfers("stuck")
+	m.transfersDone = transfers("ok")
+	m.transfersFailed = transfers("failed")
+	m.transfersStuck = transfers("stuck")
 	return m
 }
 

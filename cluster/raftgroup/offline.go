@@ -84,7 +84,8 @@ func (d *Disk) Replica(shard uint32) (*DiskReplica, error) {
 	if err == nil && !superseded && last > r.Index {
 		var entry raft.Log
 		err = r.getLog(last, &entry)
-		r.Index, r.Term = last, entry.Term
+		r.Index = last
+		r.Term = entry.Term
 	}
 	switch {
 	case err != nil:

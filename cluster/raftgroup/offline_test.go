@@ -100,7 +100,9 @@ func TestDiskReplicaReplaysSnapshotAndLog(t *testing.T) {
 
 // The higher term wins, then the higher index.
 func TestDiskReplicasCompareAsRaftDoes(t *testing.T) {
-	long, short, newer := &DiskReplica{Term: 2, Index: 9}, &DiskReplica{Term: 2, Index: 8}, &DiskReplica{Term: 3, Index: 1}
+	long := &DiskReplica{Term: 2, Index: 9}
+	short := &DiskReplica{Term: 2, Index: 8}
+	newer := &DiskReplica{Term: 3, Index: 1}
 	if long.Compare(short) != 1 || long.Compare(newer) != -1 || short.Compare(short) != 0 {
 		t.Error("a shorter log or an older term won")
 	}

@@ -91,7 +91,8 @@ func readHeader(f io.ReaderAt) (*snapshot, error) {
 	if crc32.Checksum(slices.Concat(header[:12], meta), castagnoli) != binary.LittleEndian.Uint32(header[12:]) {
 		return nil, fmt.Errorf("%w: wrong header checksum", ErrSnapshotCorrupt)
 	}
-	snap, in := &snapshot{blocksAt: snapHeaderBytes + int64(length)}, bytes.NewReader(meta)
+	snap := &snapshot{blocksAt: snapHeaderBytes + int64(length)}
+	in := bytes.NewReader(meta)
 	err := catch(func() error {
 		err := msgpack.NewDecoder(in).Decode(&snap.snapMeta)
 		snap.config = raft.DecodeConfiguration(snap.Members) // panics on invalid input
@@ -151,7 +152,8 @@ func newBlockWriter(to io.Writer) *blockWriter {
 func (w *blockWriter) Write(p []byte) (n int, err error) {
 	for n < len(p) && err == nil {
 		end := min(len(p), n+cap(w.block)-len(w.block))
-		w.block, n = append(w.block, p[n:end]...), end
+		w.block = append(w.block, p[n:end]...)
+		n = end
 		if len(w.block) == cap(w.block) {
 			err = w.flush()
 		}

@@ -37,7 +37,9 @@ func TestEachPartyLeavesAFifth(t *testing.T) {
 	if p.Take("a", 801, limit) {
 		t.Error("one large request exceeds the share")
 	}
-	a, b, rest := takeAll("a"), takeAll("b"), takeAll("")
+	a := takeAll("a")
+	b := takeAll("b")
+	rest := takeAll("")
 	if a != 800 || b != 160 || rest != 40 || p.Used() != limit {
 		t.Errorf("the parties got %d, %d and %d; %d are used", a, b, rest, p.Used())
 	}

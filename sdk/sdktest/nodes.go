@@ -48,7 +48,8 @@ func StartCluster(t testing.TB, nodes int, args ...string) *Cluster {
 		return key
 	}
 	c := &Cluster{OrderKey: newKey("shop", "order"), AdminKey: newKey("ops", "admin"), IdentityKey: newKey("identity", "identity")}
-	keys, token := filepath.Join(t.TempDir(), "keys.yaml"), filepath.Join(t.TempDir(), "join.token")
+	keys := filepath.Join(t.TempDir(), "keys.yaml")
+	token := filepath.Join(t.TempDir(), "join.token")
 	err := cmp.Or(os.WriteFile(keys, []byte(entries.String()), 0o600), os.WriteFile(token, []byte(peer.NewToken()), 0o600))
 	if err != nil {
 		t.Fatal(err)
@@ -66,7 +67,8 @@ func (c *Cluster) WaitingRoom() string { return "http://" + c.Nodes[0].Process()
 func (c *Cluster) Env() []string {
 	var public, admin []string
 	for _, n := range c.Nodes {
-		public, admin = append(public, "http://"+n.Addrs[0]), append(admin, "http://"+n.Addrs[1])
+		public = append(public, "http://"+n.Addrs[0])
+		admin = append(admin, "http://"+n.Addrs[1])
 	}
 	return []string{
 		"TEST_NODES=" + strings.Join(public, ","), "TEST_ADMIN_NODES=" + strings.Join(admin, ","),

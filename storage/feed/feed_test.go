@@ -153,7 +153,9 @@ func (f *fixture) ranges(limit int) (ranges []span) {
 		if !isGap {
 			return ranges
 		}
-		got, after, q.From = nil, gap.Next.Index-1, gap.Next
+		got = nil
+		after = gap.Next.Index - 1
+		q.From = gap.Next
 	}
 }
 

@@ -278,7 +278,8 @@ func checkSetting(f *pflag.Flag) error {
 		"memory-limit", "bootstrap-wait", "drain-grace", "hot-rps", "feed-bytes", "max-queue-polls", "max-flush-delay",
 		"shadow-memory-percent",
 	}, f.Name)
-	if strings.HasPrefix(value, "-") || !zeroAllowed && (value == "0" || value == "0s") {
+	forbiddenZero := !zeroAllowed && (value == "0" || value == "0s")
+	if strings.HasPrefix(value, "-") || forbiddenZero {
 		return usagef("--%s must be positive", f.Name)
 	}
 	return nil

@@ -69,12 +69,15 @@ func (a *app) newKey(name, roleName, file string, shadow bool) error {
 	if err != nil {
 		return usagef("--name %q: %w", name, err)
 	}
-	text, where := key+"\n"+entry, "This is the only time the key is shown."
+	text := key + "\n" + entry
+	where := "This is the only time the key is shown."
 	if file != "" {
 		if err := writeSecret(file, key); err != nil {
 			return err
 		}
-		key, text, where = "", entry, "Wrote the key to "+file+"."
+		key = ""
+		text = entry
+		where = "Wrote the key to " + file + "."
 	}
 	a.note("%s Add the entry to the --api-keys file and send the node SIGHUP.", where)
 	if a.output == "json" {

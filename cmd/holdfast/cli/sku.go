@@ -176,9 +176,13 @@ func (a *app) skuListCommand(r *remote) *cobra.Command {
 		if *limit < 1 {
 			return usagef("--limit must be 1 to 1000, not %d", *limit)
 		}
-		list, tableOf, next := c.SKUsWithPrefix, skuTable, ""
+		list := c.SKUsWithPrefix
+		tableOf := skuTable
+		next := ""
 		if *onlyShort {
-			list, tableOf, next = c.SKUsWithShortfall, shortfallTable, "--shortfall "
+			list = c.SKUsWithShortfall
+			tableOf = shortfallTable
+			next = "--shortfall "
 		}
 		page, err := list(ctx, *prefix, *cursor, *limit)
 		if err != nil {

@@ -105,14 +105,16 @@ func (a *app) readImport(path string, o *importOptions) (*skucsv.File, error) {
 
 // parseInput parses a file, or stdin if the path is "-".
 func parseInput[T any](stdin io.Reader, path string, parse func(io.Reader) (T, error)) (result T, err error) {
-	in, name := stdin, "standard input"
+	in := stdin
+	name := "standard input"
 	if path != "-" {
 		f, err := os.Open(path)
 		if err != nil {
 			return result, err
 		}
 		defer f.Close()
-		in, name = f, path
+		in = f
+		name = path
 	}
 	result, err = parse(in)
 	if err != nil {

@@ -170,8 +170,12 @@ func TestConsole(t *testing.T) {
 func TestConsoleShowsADraw(t *testing.T) {
 	longtest.Skip(t, needsBrowser)
 	t.Parallel()
-	axe, b, n := browsertest.AxeSource(t), newBrowser(t), launch(t, t.TempDir())
-	c, ctx, page := clientOf(t, n), waittest.Context(t), "http://"+n.Ready.Admin+"/"
+	axe := browsertest.AxeSource(t)
+	b := newBrowser(t)
+	n := launch(t, t.TempDir())
+	c := clientOf(t, n)
+	ctx := waittest.Context(t)
+	page := "http://" + n.Ready.Admin + "/"
 	_, err := c.CreateSKU(ctx, client.SKUSpec{
 		SKU: "ticket", Stock: 1, LimitPerUser: 1, HoldTTLMS: 3_600_000, ClosesAt: new(time.Now().Add(time.Hour).Truncate(time.Second)),
 		Allocation: "raffle", WindowMS: 1, PublicSource: "the lottery",
@@ -392,7 +396,9 @@ const virtualTime = `(() => {
 func TestConsoleReconnects(t *testing.T) {
 	longtest.Skip(t, needsBrowser)
 	b, f := newBrowser(t), fleettest.Start(t, fleettest.Options{})
-	sku, serving, other := f.CreateSKUs(1, 100)[0], f.Nodes[0], f.Nodes[1]
+	sku := f.CreateSKUs(1, 100)[0]
+	serving := f.Nodes[0]
+	other := f.Nodes[1]
 	b.Preload(virtualTime)
 	// A paused node is the harder case: the connection stays open, and only a timer can notice.
 	for _, fault := range []struct{ begin, end func() }{{serving.Pause, serving.Resume}, {serving.Kill, func() {}}} {

@@ -241,7 +241,9 @@ func (p *nginx) checkPages() {
 // The node is a fake, because it must fail at an exact moment.
 func TestNginxKeepsConnectionsAndRepeatsNoCommand(t *testing.T) {
 	t.Parallel()
-	g, arrived, firstPartRead := newCertificate(t), make(chan string, 100), make(chan struct{})
+	g := newCertificate(t)
+	arrived := make(chan string, 100)
+	firstPartRead := make(chan struct{})
 	node := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		arrived <- r.RemoteAddr
 		switch r.URL.Path {

@@ -107,7 +107,9 @@ func TestFeedRelay(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	dir, n, calls := t.TempDir(), launch(t, t.TempDir()), make(chan webhookCall)
+	dir := t.TempDir()
+	n := launch(t, t.TempDir())
+	calls := make(chan webhookCall)
 	want := sellTickets(t, clientOf(t, n).Retrying(client.RetryPolicy{}), 900)
 	stopReceiver := webhookReceiver(t, addrs[0], calls)
 	startRelay := func() *relayProcess {
@@ -137,7 +139,7 @@ func TestFeedRelay(t *testing.T) {
 			c.respond <- 200
 			continue
 		}
-		if page > 0 && c.page.Cursor != last.page.NextCursor || len(c.page.Events) == 0 || len(c.page.Events) > 200 {
+		if (page > 0 && c.page.Cursor != last.page.NextCursor) || len(c.page.Events) == 0 || len(c.page.Events) > 200 {
 			t.Fatalf("page %d has %d events and starts at %s, after %s", page, len(c.page.Events), c.page.Cursor, last.page.NextCursor)
 		}
 		for _, e := range c.page.Events {
@@ -185,7 +187,9 @@ func TestFeedRelayFlags(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	dir, n, receiver := t.TempDir(), launch(t, t.TempDir()), httptest.NewTLSServer(&pageReceiver{})
+	dir := t.TempDir()
+	n := launch(t, t.TempDir())
+	receiver := httptest.NewTLSServer(&pageReceiver{})
 	t.Cleanup(receiver.Close)
 	sellTickets(t, clientOf(t, n).Retrying(client.RetryPolicy{}), 3)
 	ca := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: receiver.Certificate().Raw})

@@ -196,8 +196,12 @@ func DefaultConfig() Config {
 
 func (c Config) withDefaults() Config {
 	defaults := DefaultConfig()
-	defaults.BootstrapWait, defaults.DrainGrace, defaults.FeedBytes, defaults.HotRPS = 0, 0, 0, 0
-	defaults.MaxFlushDelay, defaults.ShadowMemoryPercent = 0, 0
+	defaults.BootstrapWait = 0
+	defaults.DrainGrace = 0
+	defaults.FeedBytes = 0
+	defaults.HotRPS = 0
+	defaults.MaxFlushDelay = 0
+	defaults.ShadowMemoryPercent = 0
 	defaults.Opening = func(string) {}
 	defaults.DroppedLogLines = func() uint64 { return 0 }
 	fillZeroFields(&c, defaults)
@@ -214,7 +218,8 @@ func (c Config) withDefaults() Config {
 }
 
 func fillZeroFields[T any](target *T, defaults T) {
-	to, from := reflect.ValueOf(target).Elem(), reflect.ValueOf(defaults)
+	to := reflect.ValueOf(target).Elem()
+	from := reflect.ValueOf(defaults)
 	for i := range to.NumField() {
 		if to.Field(i).IsZero() {
 			to.Field(i).Set(from.Field(i))

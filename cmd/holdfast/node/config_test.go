@@ -42,7 +42,10 @@ func TestCheck(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg := DefaultConfig()
-			cfg.DataDir, cfg.HTTP, cfg.Admin, cfg.Peer = filepath.Join(t.TempDir(), "node"), "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0"
+			cfg.DataDir = filepath.Join(t.TempDir(), "node")
+			cfg.HTTP = "127.0.0.1:0"
+			cfg.Admin = "127.0.0.1:0"
+			cfg.Peer = "127.0.0.1:0"
 			if err := cfg.Check(); err != nil {
 				t.Fatal(err)
 			}
@@ -76,7 +79,7 @@ func TestIgnoredSettingsAreLogged(t *testing.T) {
 	drain(t, open(t, cfg))
 	for part, want := range map[string][2]float64{"number of shards": {4, 2}, "retention is a setting": {24 * 3600e9, 48 * 3600e9}} {
 		found := logged.Records(t, part)
-		if len(found) != 1 || found[0]["ignored"] != want[1] || found[0]["shards"] != want[0] && found[0]["retention"] != want[0] {
+		if len(found) != 1 || found[0]["ignored"] != want[1] || (found[0]["shards"] != want[0] && found[0]["retention"] != want[0]) {
 			t.Errorf("%s: %v", part, found)
 		}
 	}
@@ -88,9 +91,13 @@ func TestAddressValidation(t *testing.T) {
 		change func(*Config)
 		want   string
 	}{
-		"nothing":               {func(*Config) {}, ""},
-		"names and addresses":   {func(c *Config) { c.Join = []string{"n1.shop.example:8082", "10.0.0.1:1", "[::1]:8082"} }, ""},
-		"advertised":            {func(c *Config) { c.AdvertiseHTTP, c.AdvertiseAdmin, c.AdvertisePeer = "a:1", "b:2", "c:3" }, ""},
+		"nothing":             {func(*Config) {}, ""},
+		"names and addresses": {func(c *Config) { c.Join = []string{"n1.shop.example:8082", "10.0.0.1:1", "[::1]:8082"} }, ""},
+		"advertised": {func(c *Config) {
+			c.AdvertiseHTTP = "a:1"
+			c.AdvertiseAdmin = "b:2"
+			c.AdvertisePeer = "c:3"
+		}, ""},
 		"no port":               {func(c *Config) { c.Join = []string{"a:1", "b"} }, `--join "b": must be host:port`},
 		"no host":               {func(c *Config) { c.Join = []string{":8082"} }, "must be host:port"},
 		"an empty one":          {func(c *Config) { c.Join = []string{""} }, "must be host:port"},
@@ -104,11 +111,17 @@ func TestAddressValidation(t *testing.T) {
 			c.Join, c.Peer = []string{"a:1"}, "0.0.0.0:8082"
 		}, "give --advertise-peer"},
 		"bound everywhere, known": {func(c *Config) {
-			c.Join, c.Peer, c.AdvertisePeer = []string{"a:1"}, ":8082", "b:8082"
+			c.Join = []string{"a:1"}
+			c.Peer = ":8082"
+			c.AdvertisePeer = "b:8082"
 		}, ""},
-		"one place for two":    {func(c *Config) { c.Admin = c.HTTP }, "--http 127.0.0.1:8080 and --admin 127.0.0.1:8080 use the same port"},
-		"everywhere is there":  {func(c *Config) { c.HTTP = ":8082" }, "--http :8082 and --peer 127.0.0.1:8082 use the same port"},
-		"free ports":           {func(c *Config) { c.HTTP, c.Admin, c.Peer = "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0" }, ""},
+		"one place for two":   {func(c *Config) { c.Admin = c.HTTP }, "--http 127.0.0.1:8080 and --admin 127.0.0.1:8080 use the same port"},
+		"everywhere is there": {func(c *Config) { c.HTTP = ":8082" }, "--http :8082 and --peer 127.0.0.1:8082 use the same port"},
+		"free ports": {func(c *Config) {
+			c.HTTP = "127.0.0.1:0"
+			c.Admin = "127.0.0.1:0"
+			c.Peer = "127.0.0.1:0"
+		}, ""},
 		"one port, two places": {func(c *Config) { c.HTTP, c.Admin = "127.0.0.1:9000", "127.0.0.2:9000" }, ""},
 		"no time to join":      {func(c *Config) { c.JoinTimeout = -time.Second }, "--join-timeout"},
 	} {
@@ -116,7 +129,7 @@ func TestAddressValidation(t *testing.T) {
 		c.Insecure = true
 		row.change(&c)
 		err := c.Check()
-		if (err == nil) != (row.want == "") || err != nil && (ExitCode(err) != 2 || !strings.Contains(err.Error(), row.want)) {
+		if (err == nil) != (row.want == "") || (err != nil && (ExitCode(err) != 2 || !strings.Contains(err.Error(), row.want))) {
 			t.Errorf("%s: %v, exit code %d", name, err, ExitCode(err))
 		}
 	}
@@ -132,19 +145,27 @@ func TestAccessIsCheckedFirst(t *testing.T) {
 		change      func(*Config)
 		notLoopback bool
 	}{
-		"public without either":     {func(c *Config) { c.HTTP = ":0" }, true},
-		"admin without either":      {func(c *Config) { c.Admin = "0.0.0.0:0" }, true},
-		"keys without TLS":          {func(c *Config) { c.HTTP, c.Access.APIKeys = ":0", keys }, true},
-		"TLS without keys":          {func(c *Config) { c.HTTP, c.Access.TLSCert, c.Access.TLSKey = ":0", keys, keys }, true},
-		"the peer port":             {func(c *Config) { c.Peer, c.Access = ":0", Access{APIKeys: keys, TLSCert: keys, TLSKey: keys} }, true},
-		"a peer certificate alone":  {func(c *Config) { c.Access.PeerCert = keys }, false},
-		"no peer authorities":       {func(c *Config) { c.Access.PeerCert, c.Access.PeerKey = keys, keys }, false},
-		"peer authorities alone":    {func(c *Config) { c.Access.PeerCA = keys }, false},
-		"no peer certificate in it": {func(c *Config) { c.Access.PeerCert, c.Access.PeerKey, c.Access.PeerCA = keys, keys, keys }, false},
-		"half a pair":               {func(c *Config) { c.Access.TLSCert = keys }, false},
-		"no keys file":              {func(c *Config) { c.Access.APIKeys = keys + ".none" }, false},
-		"no certificate":            {func(c *Config) { c.Access.TLSCert, c.Access.TLSKey = keys, keys }, false},
-		"one file for the audit":    {func(c *Config) { c.Access.AuditFiles = 1 }, false},
+		"public without either": {func(c *Config) { c.HTTP = ":0" }, true},
+		"admin without either":  {func(c *Config) { c.Admin = "0.0.0.0:0" }, true},
+		"keys without TLS":      {func(c *Config) { c.HTTP, c.Access.APIKeys = ":0", keys }, true},
+		"TLS without keys": {func(c *Config) {
+			c.HTTP = ":0"
+			c.Access.TLSCert = keys
+			c.Access.TLSKey = keys
+		}, true},
+		"the peer port":            {func(c *Config) { c.Peer, c.Access = ":0", Access{APIKeys: keys, TLSCert: keys, TLSKey: keys} }, true},
+		"a peer certificate alone": {func(c *Config) { c.Access.PeerCert = keys }, false},
+		"no peer authorities":      {func(c *Config) { c.Access.PeerCert, c.Access.PeerKey = keys, keys }, false},
+		"peer authorities alone":   {func(c *Config) { c.Access.PeerCA = keys }, false},
+		"no peer certificate in it": {func(c *Config) {
+			c.Access.PeerCert = keys
+			c.Access.PeerKey = keys
+			c.Access.PeerCA = keys
+		}, false},
+		"half a pair":            {func(c *Config) { c.Access.TLSCert = keys }, false},
+		"no keys file":           {func(c *Config) { c.Access.APIKeys = keys + ".none" }, false},
+		"no certificate":         {func(c *Config) { c.Access.TLSCert, c.Access.TLSKey = keys, keys }, false},
+		"one file for the audit": {func(c *Config) { c.Access.AuditFiles = 1 }, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg := config(filepath.Join(t.TempDir(), "data"))
@@ -171,7 +192,9 @@ func TestPeerCertificates(t *testing.T) {
 	with := func(i int) Config {
 		cfg := config(t.TempDir())
 		cfg.Peer = ":0"
-		cfg.Access.PeerCert, cfg.Access.PeerKey, cfg.Access.PeerCA = made.Nodes[i].Cert, made.Nodes[i].Key, made.CA
+		cfg.Access.PeerCert = made.Nodes[i].Cert
+		cfg.Access.PeerKey = made.Nodes[i].Key
+		cfg.Access.PeerCA = made.CA
 		return cfg
 	}
 	if n, err := Open(t.Context(), with(1)); n != nil || ExitCode(err) != 2 || !errors.Is(err, peer.ErrWrongNode) {

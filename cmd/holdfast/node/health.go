@@ -28,7 +28,8 @@ import (
 func (n *Node) Ready() []api.Check {
 	checks := []api.Check{{Name: "draining", OK: true, Detail: "accepting requests"}, n.memberCheck()}
 	if n.draining.Load() {
-		checks[0].OK, checks[0].Detail = false, "the node is shutting down"
+		checks[0].OK = false
+		checks[0].Detail = "the node is shutting down"
 	}
 	if peers, ok := n.peersCheck(); ok {
 		checks = append(checks, peers)
@@ -57,14 +58,16 @@ func (n *Node) notReady() string {
 }
 
 func (n *Node) memberCheck() api.Check {
-	c, table := api.Check{Name: "cluster"}, n.members.Table()
+	c := api.Check{Name: "cluster"}
+	table := n.members.Table()
 	switch member := table.Node(n.cfg.NodeID); {
 	case n.members.Removed():
 		c.Detail = "this node was removed from the cluster: stop it; its id and data directory cannot be reused"
 	case member == nil:
 		c.Detail = "waiting for the cluster's table"
 	default:
-		c.OK, c.Detail = true, fmt.Sprintf("%v of %d, table %d", member.State, len(table.Nodes), table.Version)
+		c.OK = true
+		c.Detail = fmt.Sprintf("%v of %d, table %d", member.State, len(table.Nodes), table.Version)
 	}
 	return c
 }
@@ -96,7 +99,8 @@ func (n *Node) shardCheck(id uint32) api.Check {
 	leader, address, term := n.members.Leader(id)
 	switch r := n.gateway.Replica(id); {
 	case leader == n.cfg.NodeID && r != nil && r.Term() != 0:
-		c.OK, c.Detail = true, fmt.Sprintf("open in term %d, applied %d", r.Term(), r.Applied())
+		c.OK = true
+		c.Detail = fmt.Sprintf("open in term %d, applied %d", r.Term(), r.Applied())
 	case leader == n.cfg.NodeID || leader == "":
 		if r != nil {
 			c.Detail = cmp.Or(n.fault(id), fmt.Sprintf("%s, applied %d", c.Detail, r.Applied()))
@@ -104,7 +108,8 @@ func (n *Node) shardCheck(id uint32) api.Check {
 	case !n.reaches(leader):
 		c.Detail = fmt.Sprintf("leader %s is unreachable at %s", leader, address)
 	default:
-		c.OK, c.Detail = true, fmt.Sprintf("%s leads in term %d", leader, term)
+		c.OK = true
+		c.Detail = fmt.Sprintf("%s leads in term %d", leader, term)
 	}
 	return c
 }
@@ -133,7 +138,8 @@ func (n *Node) storageCheck() api.Check {
 	for _, st := range n.flusher.Status() {
 		switch {
 		case st.Err != nil:
-			c.OK, c.Detail = false, fmt.Sprintf("shard %d: %v", st.Shard, st.Err)
+			c.OK = false
+			c.Detail = fmt.Sprintf("shard %d: %v", st.Shard, st.Err)
 		case st.LagOrders > 0 && c.OK:
 			c.Detail = fmt.Sprintf("shard %d: %d orders, %d ms behind", st.Shard, st.LagOrders, st.LagMS)
 			if st.Postponed {
@@ -170,9 +176,11 @@ func (n *Node) memoryCheck() api.Check {
 	case m.Limit <= 0:
 		c.Detail = fmt.Sprintf("%d bytes, no limit", m.Used)
 	case pressure == ledger.RaisedPressure:
-		c.OK, c.Detail = false, c.Detail+": records per caller are limited"
+		c.OK = false
+		c.Detail += ": records per caller are limited"
 	case pressure > ledger.RaisedPressure:
-		c.OK, c.Detail = false, c.Detail+": no new orders are admitted"
+		c.OK = false
+		c.Detail += ": no new orders are admitted"
 	}
 	return c
 }
@@ -192,17 +200,21 @@ func (n *Node) Pulse(ctx context.Context) error {
 // else GOMEMLIMIT, else 80% of the control group or machine; the rest is for page cache, sockets
 // and threads. A lower "ulimit -d" overrides all of them.
 func MemoryLimit(wanted int64) (limit int64, source string) {
-	limit, source = math.MaxInt64, "no limit is known"
+	limit = math.MaxInt64
+	source = "no limit is known"
 	lower := func(to int64, from string) {
 		if to > 0 && to < limit {
-			limit, source = to, from
+			limit = to
+			source = from
 		}
 	}
 	switch {
 	case wanted > 0:
-		limit, source = wanted, "--memory-limit"
+		limit = wanted
+		source = "--memory-limit"
 	case os.Getenv("GOMEMLIMIT") != "":
-		limit, source = debug.SetMemoryLimit(-1), "GOMEMLIMIT"
+		limit = debug.SetMemoryLimit(-1)
+		source = "GOMEMLIMIT"
 	default:
 		machine, _ := memlimit.FromSystem() // 0 if unknown
 		group, _ := memlimit.FromCgroup()
@@ -277,7 +289,8 @@ type cpuMeter struct {
 func (m *cpuMeter) load() float64 {
 	now := m.read()
 	if m.last == nil {
-		m.last, m.shares = now, make([]float64, len(now))
+		m.last = now
+		m.shares = make([]float64, len(now))
 	}
 	for i, u := range now {
 		if passed := u.total - m.last[i].total; passed != 0 {
@@ -290,7 +303,8 @@ func (m *cpuMeter) load() float64 {
 
 // registerMetrics registers the metrics of the process and the configured limits.
 func (n *Node) registerMetrics() {
-	c, f := &n.cfg, promauto.With(n.registry)
+	c := &n.cfg
+	f := promauto.With(n.registry)
 	n.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	f.NewGauge(prometheus.GaugeOpts{
 		Name: "holdfast_build_info", Help: "Always 1; the labels identify the build.",

@@ -51,7 +51,11 @@ func freeAddrs(t testing.TB, count int) (addrs []string) {
 // listed returns the configuration of a node with a --join list.
 func listed(t *testing.T, id, peer string, join ...string) Config {
 	c := config(filepath.Join(t.TempDir(), id))
-	c.NodeID, c.Peer, c.Join, c.BootstrapWait, c.Shards = id, peer, join, 100*time.Millisecond, 1
+	c.NodeID = id
+	c.Peer = peer
+	c.Join = join
+	c.BootstrapWait = 100 * time.Millisecond
+	c.Shards = 1
 	return c
 }
 
@@ -121,7 +125,10 @@ func TestLostDiskCreatesNoCluster(t *testing.T) {
 	dirs := []string{t.TempDir(), t.TempDir(), t.TempDir()}
 	start := func(i int, wait time.Duration) error {
 		c := c
-		c.DataDir, c.Join, c.BootstrapWait, c.JoinTimeout = dirs[i], joins[i], wait, time.Hour
+		c.DataDir = dirs[i]
+		c.Join = joins[i]
+		c.BootstrapWait = wait
+		c.JoinTimeout = time.Hour
 		n, err := Open(waittest.Context(t), c)
 		if n != nil || !errors.Is(err, ErrDataDir) {
 			t.Errorf("--join %v: %v", c.Join, err)
@@ -228,7 +235,9 @@ func TestJoinWithAPIKeysRequiresPeerAuth(t *testing.T) {
 		t.Errorf("a process without the token: %v", err)
 	}
 	second := config(filepath.Join(dir, "n2"))
-	second.NodeID, second.Join, second.Access.APIKeys = "n2", []string{n.Addrs().Peer}, c.Access.APIKeys
+	second.NodeID = "n2"
+	second.Join = []string{n.Addrs().Peer}
+	second.Access.APIKeys = c.Access.APIKeys
 	if err := second.Check(); !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), "--join-token-file") {
 		t.Errorf("a node that could not join starts: %v", err)
 	}

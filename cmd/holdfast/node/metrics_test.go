@@ -160,7 +160,9 @@ func promtoolLint(t *testing.T, n *Node) {
 	defer answer.Body.Close()
 	var said bytes.Buffer
 	cmd := exec.Command(program, "check", "metrics")
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = answer.Body, &said, &said
+	cmd.Stdin = answer.Body
+	cmd.Stdout = &said
+	cmd.Stderr = &said
 	if err := cmd.Run(); err != nil {
 		t.Errorf("promtool check metrics: %v\n%s", err, &said)
 	}

@@ -188,7 +188,8 @@ func (n *Node) listen() error {
 		if err != nil {
 			return fmt.Errorf("%w on --%s %s: %w%s", ErrListen, l.flag, l.addr, err, listenAdvice(err))
 		}
-		*l.listener, *l.bound = listener, listener.Addr().String()
+		*l.listener = listener
+		*l.bound = listener.Addr().String()
 		if l.flag != "peer" && !ephemeral(l.addr) { // A pause would release an ephemeral port.
 			if err := pauseAccept(listener); err != nil {
 				return err
@@ -201,7 +202,9 @@ func (n *Node) listen() error {
 func (n *Node) openLog() (err error) {
 	dir := n.cfg.DataDir
 	cfg := n.cfg.logConfig()
-	cfg.ClusterID, cfg.OnFatal, cfg.Registerer = n.id.clusterID(), n.fail, n.registry
+	cfg.ClusterID = n.id.clusterID()
+	cfg.OnFatal = n.fail
+	cfg.Registerer = n.registry
 	n.log, err = wal.Open(cfg)
 	switch {
 	case errors.Is(err, vfs.ErrLocked):
@@ -374,12 +377,16 @@ func (n *Node) startAPI() (err error) {
 		return configError("%w", err)
 	}
 	n.startLimits()
-	public, admin, waitingRoom := n.listeners.http, n.listeners.admin, n.listeners.waitingRoom
+	public := n.listeners.http
+	admin := n.listeners.admin
+	waitingRoom := n.listeners.waitingRoom
 	if err := errors.Join(resumeAccept(public), resumeAccept(admin), resumeAccept(waitingRoom)); err != nil {
 		n.served <- nil // close reads it.
 		return err
 	}
-	n.listeners.http, n.listeners.admin, n.listeners.waitingRoom = nil, nil, nil
+	n.listeners.http = nil
+	n.listeners.admin = nil
+	n.listeners.waitingRoom = nil
 	n.serving = []net.Listener{public, admin, waitingRoom}
 	go func() { n.served <- n.server.Serve(public, admin, waitingRoom) }()
 	return nil
@@ -410,7 +417,8 @@ type voterHints struct {
 
 // voterAddrs lists the public addresses of a shard's voters, or none if there is no choice.
 func (n *Node) voterAddrs(shard uint32) string {
-	table, hints := n.members.Table(), n.voters.Load()
+	table := n.members.Table()
+	hints := n.voters.Load()
 	if hints != nil && hints.table == table {
 		return hints.byShard[shard]
 	}

@@ -58,7 +58,8 @@ func (c Config) OpenFilesNeeded() int64 {
 // descriptors of the log, the snapshots, the feed, the database or the peers.
 func (n *Node) budgetOpenFiles() error {
 	c := &n.cfg
-	have, need := c.World.OpenFiles, c.neededFiles(n.id.Shards)
+	have := c.World.OpenFiles
+	need := c.neededFiles(n.id.Shards)
 	if have == 0 || have >= need {
 		return nil
 	}

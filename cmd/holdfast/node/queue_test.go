@@ -50,7 +50,7 @@ func callUntil(t testing.TB, want, call, body string, headers ...string) (reply 
 			return err
 		}
 		switch {
-		case reply.State == want || reply.Code == want || want == "success" && resp.StatusCode < 300:
+		case reply.State == want || reply.Code == want || (want == "success" && resp.StatusCode < 300):
 			return nil
 		case reply.Code == "ticket_required":
 			t.Fatalf("%s: the ticket was rejected", call)
@@ -72,7 +72,11 @@ func withWaitingRoom(t *testing.T, identityKey string) func(*Config) {
 	); err != nil {
 		t.Fatal(err)
 	}
-	return func(c *Config) { c.WaitingRoom, c.Access.APIKeys, c.Access.JoinToken = "127.0.0.1:0", keys, token }
+	return func(c *Config) {
+		c.WaitingRoom = "127.0.0.1:0"
+		c.Access.APIKeys = keys
+		c.Access.JoinToken = token
+	}
 }
 
 // The node that issued the ticket also led the SKU's shard, so the sketch dies with it.
@@ -162,7 +166,10 @@ func TestIncompleteWaitingRoomIsLogged(t *testing.T) {
 	} {
 		var logged logtest.Journal
 		n := &Node{cfg: config(t.TempDir())}
-		n.cfg.WaitingRoom, n.cfg.Access.APIKeys, n.cfg.CheckoutURL, n.cfg.Logger = c.listener, c.keys, c.checkout, logged.Logger()
+		n.cfg.WaitingRoom = c.listener
+		n.cfg.Access.APIKeys = c.keys
+		n.cfg.CheckoutURL = c.checkout
+		n.cfg.Logger = logged.Logger()
 		err := n.loadCredentials()
 		if got := logged.String(); err != nil || (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
 			t.Errorf("%s: %v, logged %q", name, err, got)

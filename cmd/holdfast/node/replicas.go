@@ -49,7 +49,8 @@ func (n *Node) RemoveReplica(id uint32) error {
 // newMachine creates the state machine of a Raft group, at its start and again after each fault.
 // The group and the replica then call each other directly.
 func (n *Node) newMachine(group *raftgroup.Group) (raftgroup.Machine, error) {
-	c, id := &n.cfg, group.ID()
+	c := &n.cfg
+	id := group.ID()
 	if id == metaGroup {
 		return n.members.Machine(), nil
 	}
@@ -191,7 +192,8 @@ func (n *Node) report() (all []membership.ReplicaProgress) {
 	flushing := n.flushStatus()
 	sink := storage.SinkName(n.cfg.Sink)
 	for id, r := range n.gateway.Replicas() {
-		group, settings := n.groups.Group(id), r.Settings()
+		group := n.groups.Group(id)
+		settings := r.Settings()
 		if group == nil {
 			continue
 		}
@@ -201,16 +203,22 @@ func (n *Node) report() (all []membership.ReplicaProgress) {
 		}
 		p.HashIndex, p.Hash = r.MarkedHash()
 		shadow := r.ShadowUse()
-		p.ShadowSKUs, p.ShadowBytes = shadow.SKUs, shadow.Bytes
+		p.ShadowSKUs = shadow.SKUs
+		p.ShadowBytes = shadow.Bytes
 		if st, ok := flushing[id]; ok {
-			p.Flushed, p.LagOrders, p.LagMS, p.Seeding = st.Index, st.LagOrders, st.LagMS, !st.Complete
+			p.Flushed = st.Index
+			p.LagOrders = st.LagOrders
+			p.LagMS = st.LagMS
+			p.Seeding = !st.Complete
 			p.Postponed = st.Postponed
 			if st.Remote { // The leader reports on a shared sink.
-				p.Sink, p.Seeding = "", false
+				p.Sink = ""
+				p.Seeding = false
 			}
 		}
 		if err := group.Fault(); errors.Is(err, actors.ErrDiverged) || errors.Is(err, actors.ErrDamaged) {
-			p.Down, p.Diverged = "diverged: "+err.Error(), true
+			p.Down = "diverged: " + err.Error()
+			p.Diverged = true
 		} else if err != nil {
 			p.Down = err.Error()
 		}

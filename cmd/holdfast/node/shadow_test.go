@@ -45,7 +45,10 @@ func newShedFleet(t *testing.T) *shedFleet {
 	}
 	var third atomic.Pointer[Node]
 	f.fleet = fleetOf(t, 3, func(c *Config) {
-		c.Access, c.Shards, c.MaxPending, c.MemoryLimit = files.Access, 2, 256, shedMemoryLimit
+		c.Access = files.Access
+		c.Shards = 2
+		c.MaxPending = 256
+		c.MemoryLimit = shedMemoryLimit
 		id := c.NodeID
 		c.World.MemoryUsed = func() int64 {
 			if n := third.Load(); n != nil && id == "n3" {
@@ -214,7 +217,9 @@ func TestShadowBudget(t *testing.T) {
 		voter := membership.NodeReport{Reachable: true, Replicas: make([]membership.ReplicaReport, 3)}
 		voter.Memory = membership.Memory{Used: c.used, Limit: c.limit, Shadow: c.shadow, ShadowLimit: cfg.shadowLimit()}
 		voter.Memory.DeleteShadow = new(Node).trackShadowDeletion(voter.Memory, 1)
-		voter.Replicas[1].Shard, voter.Replicas[1].ShadowBytes, voter.Replicas[2].Shard = 1, 10, 2
+		voter.Replicas[1].Shard = 1
+		voter.Replicas[1].ShadowBytes = 10
+		voter.Replicas[2].Shard = 2
 		members := []meta.Member{{Node: "n1", Role: meta.Voter}, {Node: "lost", Role: meta.Voter}, {Node: "full", Role: meta.Learner}}
 		got, _ := shadowBudget(1, members, map[string]membership.NodeReport{"n1": voter, "full": {Reachable: true}})
 		if pressure := pressureOnRealOrders(voter.Memory); got.Bytes != c.bytes || got.DeleteAll != c.deletes || pressure != c.pressure {

@@ -30,7 +30,8 @@ type message struct {
 
 // page returns the message with the first n pending items.
 func (s *state) page(n int) message {
-	items, last := s.Pending[:n], s.Pending[n-1]
+	items := s.Pending[:n]
+	last := s.Pending[n-1]
 	next := cursorAfter(s.Chain, items)
 	m := message{items: n, body: make([]byte, 0, s.pageBytes(n))}
 	timestamp := time.UnixMilli(last.Time).UTC().Format(timeLayout)
@@ -42,7 +43,8 @@ func (s *state) page(n int) message {
 		if len(m.events) > 0 {
 			m.body = append(m.body, ',')
 		}
-		m.body, m.events = append(m.body, e.event...), append(m.events, e.ID)
+		m.body = append(m.body, e.event...)
+		m.events = append(m.events, e.ID)
 	}
 	m.body = append(m.body, pageTail...)
 	if len(m.events) == 0 {
@@ -61,7 +63,7 @@ func (s *state) single() message {
 
 // fit returns how many pending items fit into a page, but at least one.
 func (s *state) fit(maxItems, maxBytes int) int {
-	n, size := 0, 0
+	var n, size int
 	for n < min(maxItems, len(s.Pending)) && size < maxBytes {
 		size += len(s.Pending[n].event) + 1
 		n++
@@ -90,7 +92,8 @@ func eventBytes(items []item) (size int) {
 func cursorAfter(start string, items []item) string {
 	for i, e := range slices.Backward(items) {
 		if e.Next != "" {
-			start, items = e.Next, items[i+1:]
+			start = e.Next
+			items = items[i+1:]
 			break
 		}
 	}

@@ -38,7 +38,8 @@ import (
 const (
 	// DefaultPageEvents and DefaultPageBytes allow 40,000 events per second as long as one request
 	// takes less than 250 ms.
-	DefaultPageEvents, DefaultPageBytes = 10_000, 4 << 20
+	DefaultPageEvents = 10_000
+	DefaultPageBytes  = 4 << 20
 	// MaxPageBytes is the highest Config.MaxBytes. It bounds the memory and the state file.
 	MaxPageBytes = 16 << 20
 	// DefaultHeartbeat is far below the time for which a busy node keeps its events.
@@ -178,7 +179,10 @@ func (r *relay) step(ctx context.Context) error {
 
 func (r *relay) pageIsFull() bool {
 	pending := r.state.Pending
-	return r.Single && len(pending) > 0 || len(pending) >= r.MaxEvents || eventBytes(pending) >= r.size.bytes
+	if r.Single && len(pending) > 0 {
+		return true
+	}
+	return len(pending) >= r.MaxEvents || eventBytes(pending) >= r.size.bytes
 }
 
 func (r *relay) heartbeatIsDue() bool {
@@ -216,7 +220,8 @@ func (r *relay) publish() {
 // wait saves the state and pauses. An operator's request ends the pause early, and so does an event
 // if none was pending.
 func (r *relay) wait(ctx context.Context, pause time.Duration) error {
-	done, requests := time.After(pause), time.Tick(requestInterval)
+	done := time.After(pause)
+	requests := time.Tick(requestInterval)
 	var pages chan readResult
 	if r.state.firstEvent() < 0 {
 		pages = r.pages

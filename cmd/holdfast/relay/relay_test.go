@@ -185,7 +185,9 @@ func TestReceiversCursorContinuesInsideAPage(t *testing.T) {
 		if want := "0." + eventID(3); f.cursor != want {
 			t.Errorf("the receiver is at %s, want %s", f.cursor, want)
 		}
-		f.fs, f.cfg.Query.Cursor, f.behave = vfstest.NewFS(), f.cursor, accept
+		f.fs = vfstest.NewFS()
+		f.cfg.Query.Cursor = f.cursor
+		f.behave = accept
 		f.mustRun(time.Minute)
 		f.wantAllApplied()
 	})
@@ -408,7 +410,9 @@ func TestLogExplainsTheStartAndFailedReads(t *testing.T) {
 			if c.resume {
 				f.mustRun(time.Minute)
 			}
-			f.cfg.Query.Cursor, f.cfg.ExplicitCursor, f.problems = c.cursor, c.explicit, c.problems
+			f.cfg.Query.Cursor = c.cursor
+			f.cfg.ExplicitCursor = c.explicit
+			f.problems = c.problems
 			f.mustRun(time.Minute)
 			if !strings.Contains(f.log.String(), c.want) {
 				t.Errorf("%s: %q is missing in %s", c.name, c.want, &f.log)

@@ -12,7 +12,8 @@ import (
 const (
 	// The pause after a failure doubles from the first to the maximum, because a receiver can be
 	// down for hours.
-	firstSendPause, maxSendPause = time.Second, 5 * time.Minute
+	firstSendPause = time.Second
+	maxSendPause   = 5 * time.Minute
 	// dividePause precedes a smaller page. It is short, because finding one event among 10,000
 	// takes 14 divisions.
 	dividePause = 100 * time.Millisecond
@@ -129,7 +130,9 @@ func (r *relay) accepted(m *message) error {
 		return err
 	}
 	r.state.remove(m.items, r.Single)
-	r.failures, r.repeat, r.lastAccepted = failures{}, 0, time.Now()
+	r.failures = failures{}
+	r.repeat = 0
+	r.lastAccepted = time.Now()
 	r.metrics.events.Add(float64(len(m.events)))
 	return nil
 }
@@ -140,7 +143,8 @@ func (r *relay) accepted(m *message) error {
 // have committed a larger page whose response was lost, and then rejects every other page because
 // of its cursor. So the relay goes through all cuts, the largest first, until one is accepted.
 func (r *relay) planRetry(m *message, cause *cause) time.Duration {
-	cuts, f := r.state.Cuts, &r.failures
+	cuts := r.state.Cuts
+	f := &r.failures
 	f.add(m, cause)
 	if cause == causeTimeout {
 		r.size.shrink(len(m.body))

@@ -113,7 +113,8 @@ func (r *relay) skip(id string) error {
 		return err
 	}
 	r.state.dropEvent(i)
-	r.failures, r.repeat = failures{}, 0
+	r.failures = failures{}
+	r.repeat = 0
 	r.size.release()
 	r.Logger.Warn("event skipped; holdfast feed resend sends it again", "event", id, "file", file)
 	return r.save()

@@ -70,11 +70,13 @@ func (s *state) add(page *client.FeedPage) {
 	for i := range page.Events {
 		e := newItem(&page.Events[i])
 		if i == len(page.Events)-1 {
-			e.Next, e.More = page.NextCursor, page.More
+			e.Next = page.NextCursor
+			e.More = page.More
 		}
 		s.Pending = append(s.Pending, e)
 	}
-	s.Cursor, s.Chain = page.NextCursor, cmp.Or(s.Chain, page.Cursor)
+	s.Cursor = page.NextCursor
+	s.Chain = cmp.Or(s.Chain, page.Cursor)
 	s.unsaved = true
 }
 

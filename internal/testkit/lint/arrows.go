@@ -285,20 +285,24 @@ func escapes(f *goFile, spec *ast.ImportSpec) string {
 }
 
 func restrictionOf(dir string) (restriction, bool) {
-	best, known := restriction{}, false
+	best := restriction{}
+	known := false
 	for _, r := range restrictions {
 		if within(dir, r.dir) && len(r.dir) > len(best.dir) {
-			best, known = r, true
+			best = r
+			known = true
 		}
 	}
 	return best, known
 }
 
 func containmentOf(imported string) (containment, bool) {
-	best, known := containment{}, false
+	best := containment{}
+	known := false
 	for _, c := range contained {
 		if within(imported, c.imported) && len(c.imported) > len(best.imported) {
-			best, known = c, true
+			best = c
+			known = true
 		}
 	}
 	return best, known
@@ -336,7 +340,8 @@ func checkImports(t *Tree) []Finding {
 		var before *ast.ImportSpec
 		for _, spec := range f.ast.Imports {
 			if before != nil {
-				was, is := importGroup(importPath(before)), importGroup(importPath(spec))
+				was := importGroup(importPath(before))
+				is := importGroup(importPath(spec))
 				adjacent := f.endLine(before)+1 == f.line(spec)
 				switch {
 				case is < was:

@@ -63,7 +63,7 @@ func TestCheckRejectsInvalidQueries(t *testing.T) {
 		`rate(b_bytes[5m]) + nonsense0`: "no metric nonsense0",
 	} {
 		got := strings.Join(sample.Check(expr), "; ")
-		if want == "" && got != "" || !strings.Contains(got, want) {
+		if (want == "" && got != "") || !strings.Contains(got, want) {
 			t.Errorf("%s: %q, want %q", expr, got, want)
 		}
 	}

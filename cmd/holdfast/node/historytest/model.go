@@ -80,8 +80,9 @@ func (r *rules) place(s state, p *step) (state, bool) {
 		return s, a.unknown() || a.Code == "fenced"
 	default:
 		differs := o.user != p.user || o.qty != p.Qty
-		return s, a.unknown() || a.Code == "" && a.OrderID == o.id && !differs ||
-			a.Code == "idempotency_key_reused" && differs
+		replayed := a.Code == "" && a.OrderID == o.id && !differs
+		keyReused := a.Code == "idempotency_key_reused" && differs
+		return s, a.unknown() || replayed || keyReused
 	}
 	refusal := r.refusal(&s, p)
 	switch {
@@ -148,19 +149,23 @@ func (r *rules) use(s *state, user int, units int64) {
 
 // confirm sells a held order, or adds the payment to an order sold in mode on_order.
 func (r *rules) confirm(s state, p *step) (state, bool) {
-	a, o := &p.Result, s.orders.at(p.key)
+	a := &p.Result
+	o := s.orders.at(p.key)
 	switch {
 	case o.state == "" || o.state == Fenced:
 		return s, a.unknown() || a.Code == "order_not_found"
 	case o.state == "cancelled":
-		return s, a.unknown() || a.Code == "invalid_state" && a.State == o.state
+		refused := a.Code == "invalid_state" && a.State == o.state
+		return s, a.unknown() || refused
 	case o.payment == p.Payment && o.state == "confirmed":
 		return s, a.unknown() || matchesOrder(o, a)
 	case o.payment != "":
 		return s, a.unknown() || a.Code == "duplicate_payment"
 	}
 	held := o.state == "held"
-	o.state, o.payment, o.version = "confirmed", p.Payment, p.at
+	o.state = "confirmed"
+	o.payment = p.Payment
+	o.version = p.at
 	if !a.unknown() && !matchesOrder(o, a) {
 		return s, false
 	}
@@ -174,16 +179,19 @@ func (r *rules) confirm(s state, p *step) (state, bool) {
 }
 
 func (r *rules) cancel(s state, p *step) (state, bool) {
-	a, o := &p.Result, s.orders.at(p.key)
+	a := &p.Result
+	o := s.orders.at(p.key)
 	switch o.state {
 	case "", Fenced:
 		return s, a.unknown() || a.Code == "order_not_found"
 	case "cancelled":
 		return s, a.unknown() || matchesOrder(o, a)
 	case "confirmed":
-		return s, a.unknown() || a.Code == "invalid_state" && a.State == o.state
+		refused := a.Code == "invalid_state" && a.State == o.state
+		return s, a.unknown() || refused
 	}
-	o.state, o.version = "cancelled", p.at
+	o.state = "cancelled"
+	o.version = p.at
 	if !a.unknown() && !matchesOrder(o, a) {
 		return s, false
 	}
@@ -262,10 +270,13 @@ func (m changeIndexes) read(s *state, index uint64) bool {
 	switch {
 	case index == 0:
 		return true
-	case index < s.index || !s.inexact && index != s.index || s.moved != m.upTo(index):
+	case index < s.index,
+		!s.inexact && index != s.index,
+		s.moved != m.upTo(index):
 		return false
 	}
-	s.index, s.inexact = index, false
+	s.index = index
+	s.inexact = false
 	return true
 }
 

@@ -76,7 +76,8 @@ func (o *raftObserver) entryHook(node string, replica uint64) func(raftgroup.Log
 		if _, skipped := o.entries[e.Index-1]; skipped && e.Index > last+1 && (last > 0 || !o.replicas[replica]) {
 			o.installs++
 		}
-		last, o.replicas[replica] = e.Index, true
+		last = e.Index
+		o.replicas[replica] = true
 		if first, ok := o.entries[e.Index]; !ok {
 			o.entries[e.Index] = committed{e.Index, e.Term, bytes.Clone(e.Data), time.Since(o.started)}
 		} else if first.term != e.Term || !bytes.Equal(first.data, e.Data) {
@@ -107,7 +108,9 @@ func (s *sim) watchTerms(ctx context.Context) {
 	for sleep(ctx, 50*time.Millisecond) {
 		for _, m := range s.all() {
 			for shard := range uint32(dataShard + 1) {
-				if p, g := m.process.Load(), m.group(shard); g != nil {
+				p := m.process.Load()
+				g := m.group(shard)
+				if g != nil {
 					// a killed process persists no term
 					if term := g.Term(); m.process.Load() == p {
 						s.raft.checkTerm(replicaID{shard, g.Number()}, term)
@@ -157,8 +160,11 @@ func keyOf(request any) (commandKey, bool) {
 
 // run applies the entries up to an index.
 func (r *replay) run(log []committed, upTo uint64) {
-	r.book, r.tables, r.stats = ledger.NewBook(), newTables(), newStats()
-	r.effects, r.termStart = map[commandKey]uint64{}, map[uint64]stock.Time{}
+	r.book = ledger.NewBook()
+	r.tables = newTables()
+	r.stats = newStats()
+	r.effects = map[commandKey]uint64{}
+	r.termStart = map[uint64]stock.Time{}
 	r.catalogue = catalogueHistory{decided: map[commandKey]uint32{}, erased: map[stock.OrderID]uint64{}}
 	r.allocation = newAllocationHistory()
 	r.book.RecordEvents()
@@ -223,8 +229,10 @@ func (r *replay) checkCommand(index uint64, c ledger.Command, out stock.Outcome)
 }
 
 func (r *replay) checkCounters(index uint64, s stock.SKU) {
-	if s.Broken || s.Stock != s.Available+s.Held+s.Sold || min(s.Available, s.Held, s.Sold, s.Shortfall) < 0 ||
-		s.Shortfall > 0 && s.Available > 0 {
+	unbalanced := s.Stock != s.Available+s.Held+s.Sold
+	negative := min(s.Available, s.Held, s.Sold, s.Shortfall) < 0
+	availableDespiteShortfall := s.Shortfall > 0 && s.Available > 0
+	if s.Broken || unbalanced || negative || availableDespiteShortfall {
 		r.fail("entry %d: inconsistent counters: %+v", index, s)
 	}
 	if s.Available == 0 && !isItem(s.SKU) {
@@ -234,7 +242,9 @@ func (r *replay) checkCounters(index uint64, s stock.SKU) {
 }
 
 func (r *replay) checkTransition(e committed, clock stock.Time, o stock.Order) {
-	switch from, to := r.orders[o.ID].State, o.State; {
+	from := r.orders[o.ID].State
+	to := o.State
+	switch {
 	case from == to, from == stock.StateConfirmed && to == stock.StateReturned:
 	case from == stock.StateExpired && o.PaidLate() && o.ConfirmedAt < o.ExpiresAt.Add(r.skus[o.SKU].LatePaymentMS):
 		r.stats.counts["paid_late"]++
@@ -300,7 +310,8 @@ func (r *replay) checkSale(products []product, calls []call) {
 	refunds := slices.DeleteFunc(slices.Collect(maps.Values(r.refunds)), func(f stock.Refund) bool {
 		return omitted(r.orders[f.Order])
 	})
-	source.Orders, source.Refunds = sale.List(records), sale.RefundsOf(refunds)
+	source.Orders = sale.List(records)
+	source.Refunds = sale.RefundsOf(refunds)
 	if verdict, err := log.Check(source); err != nil || verdict.Err() != nil {
 		r.fail("%v", errors.Join(err, verdict.Err()))
 	}
@@ -309,7 +320,8 @@ func (r *replay) checkSale(products []product, calls []call) {
 func logReplies(log *sale.Log, calls []call) {
 	placed := make(map[stock.OrderID]sale.Order)
 	for i, c := range calls {
-		reply, reason := sale.ReplyOf(&c.out), ""
+		reply := sale.ReplyOf(&c.out)
+		reason := ""
 		if f := c.out.Refund; f != nil {
 			reason = f.Reason.String()
 		}
@@ -429,7 +441,8 @@ func checkLinearizable(fail failFunc, products []product, calls []call) {
 	histories := make(map[string][]historytest.Op)
 	for _, c := range calls {
 		unknown := c.Result.Code == historytest.Unknown
-		if c.Kind == "" || statusOf(c.out) == sale.Failed || unknown && c.Kind.IsRead() {
+		unansweredRead := unknown && c.Kind.IsRead()
+		if c.Kind == "" || statusOf(c.out) == sale.Failed || unansweredRead {
 			continue
 		}
 		if unknown {

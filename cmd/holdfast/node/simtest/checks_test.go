@@ -115,7 +115,9 @@ func TestChecksFindWrongHistories(t *testing.T) {
 	}{
 		"an acknowledged order that was lost": {func(k *saleFixture) {
 			o := *k.orders["paid"]
-			o.ID.Counter, o.Key, o.User = 99, "lost", "lost"
+			o.ID.Counter = 99
+			o.Key = "lost"
+			o.User = "lost"
 			k.place("lost", stock.Outcome{Code: stock.OK, Order: &o})
 		}, "is missing"},
 		"an acknowledged payment that was lost": {func(k *saleFixture) {

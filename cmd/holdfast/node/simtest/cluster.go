@@ -186,7 +186,8 @@ func (s *sim) awaitStable() bool {
 
 // instability returns why the cluster is not stable, or "".
 func (s *sim) instability() string {
-	members, newest := s.all(), s.table()
+	members := s.all()
+	newest := s.table()
 	for _, m := range members {
 		switch t := m.table(); {
 		case t == nil || newest == nil:
@@ -246,12 +247,19 @@ func (s *sim) addMember() *member {
 	m.clock.Set(m.skew)
 	address := func(base int) string { return fmt.Sprint("127.0.0.1:", base+s.lastNode) }
 	c := &m.cfg
-	c.NodeID, c.DataDir, c.Join = m.id, filepath.Join(s.dir, m.id), s.peers()
-	c.HTTP, c.Admin, c.Peer = address(8000), address(9000), address(7000)
-	c.Shards, c.Retention, c.HashEvery = 1, 150*time.Second, 5*time.Second
+	c.NodeID = m.id
+	c.DataDir = filepath.Join(s.dir, m.id)
+	c.Join = s.peers()
+	c.HTTP = address(8000)
+	c.Admin = address(9000)
+	c.Peer = address(7000)
+	c.Shards = 1
+	c.Retention = 150 * time.Second
+	c.HashEvery = 5 * time.Second
 	c.FeedAge = 365 * 24 * time.Hour // longer than any jump of a clock
 	c.Sink = "postgres://holdfast@127.0.0.1:5432/simulated"
-	c.SnapshotBytes, c.WALSegmentBytes = 8<<10<<s.rng.IntN(4), 256<<10
+	c.SnapshotBytes = 8 << 10 << s.rng.IntN(4)
+	c.WALSegmentBytes = 256 << 10
 	c.Logger = slog.New(slog.NewTextHandler(m, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	c.World = node.World{
 		Listen: func(address string) (net.Listener, error) { return s.net.listen(m.id, address) },
@@ -298,7 +306,9 @@ func (m *member) startLocked() {
 	p := &process{cancel: cancel, opened: make(chan struct{})}
 	m.process.Store(p)
 	cfg := m.cfg
-	cfg.LogFS, cfg.World.SnapshotFS, cfg.World.FeedFS = m.disk, m.disk, m.disk
+	cfg.LogFS = m.disk
+	cfg.World.SnapshotFS = m.disk
+	cfg.World.FeedFS = m.disk
 	m.sim.running.Go(func() { m.supervise(ctx, p, cfg) })
 }
 

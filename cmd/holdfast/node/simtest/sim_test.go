@@ -166,7 +166,9 @@ func TestRollingUpgradeAndRollback(t *testing.T) {
 	old := func(m *member) {
 		number := len(m.sim.members)
 		m.cfg.World.Level = before
-		m.cfg.MaxParked, m.cfg.MaxPending, m.cfg.ApplyBacklog = 10*(number+1), 200*(number+1), 8<<number
+		m.cfg.MaxParked = 10 * (number + 1)
+		m.cfg.MaxPending = 200 * (number + 1)
+		m.cfg.ApplyBacklog = 8 << number
 		m.cfg.SnapshotBytes = 4 << 10 << number
 		pass := m.cfg.World.Entries
 		m.cfg.World.Entries = func(shard uint32, replica uint64) func(raftgroup.LogEntry) raftgroup.LogEntry {

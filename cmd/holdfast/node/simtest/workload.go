@@ -58,7 +58,8 @@ func (s *sim) openRound(ctx context.Context, round int) {
 	for i := range products {
 		p := &products[i]
 		if !p.modeled {
-			p.MaxHoldMS, p.LatePaymentMS = 2*p.HoldTTLMS, 10_000
+			p.MaxHoldMS = 2 * p.HoldTTLMS
+			p.LatePaymentMS = 10_000
 		}
 		if !c.create(ctx, p.Spec) {
 			return
@@ -137,12 +138,15 @@ func (c *client) doAt(m *member, n *node.Node, sku string, r any) stock.Outcome 
 	ctx, cancel := within(cmp.Or(c.timeout, shortest+millis(c.rng, 0, 400)<<c.rng.IntN(4)))
 	defer cancel()
 	op := opOf(r)
-	op.SKU, op.Caller, op.Call = sku, c.id, int64(c.sim.elapsed())
+	op.SKU = sku
+	op.Caller = c.id
+	op.Call = int64(c.sim.elapsed())
 	out := c.send(ctx, n.Inside().Carts, r)
 	if m.node() != n { // a killed process cannot reply
 		out = stock.Outcome{Code: stock.OutcomeUnknown}
 	}
-	op.Return, op.Result = int64(c.sim.elapsed()), resultOf(out)
+	op.Return = int64(c.sim.elapsed())
+	op.Result = resultOf(out)
 	if c.sim.clockFaulted.Load() {
 		// A node uses clocks to distinguish its own retry from a client's duplicate.
 		op.Result.Replayed = false
@@ -187,7 +191,10 @@ func opOf(r any) historytest.Op {
 func statusOf(out stock.Outcome) sale.Status { return sale.ReplyOf(&out).Status }
 
 func resultOf(out stock.Outcome) historytest.Result {
-	switch status, s, o := statusOf(out), out.SKU, out.Order; {
+	status := statusOf(out)
+	s := out.SKU
+	o := out.Order
+	switch {
 	case status == sale.Fenced:
 		return historytest.Result{State: historytest.Fenced}
 	case status == sale.Unknown:
@@ -203,7 +210,9 @@ func resultOf(out stock.Outcome) historytest.Result {
 	}
 	r := historytest.Result{Code: out.Code.String()}
 	if d := out.Detail; d != nil {
-		r.Available, r.Held, r.Used = d.Available, d.Held, d.Used
+		r.Available = d.Available
+		r.Held = d.Held
+		r.Used = d.Used
 		if d.State != 0 {
 			r.State = d.State.String()
 		}
@@ -252,7 +261,8 @@ func (c *client) decide(sku string, r ledger.Request) (out stock.Outcome) {
 // buy sends random buyer requests until ctx ends, with the given mean pause.
 func (c *client) buy(ctx context.Context, pause time.Duration) {
 	for c.think(ctx, pause) {
-		p, percent := c.pickProduct(), c.rng.IntN(100)
+		p := c.pickProduct()
+		percent := c.rng.IntN(100)
 		if percent < 50 || len(c.orders[p.SKU]) == 0 {
 			c.place(ctx, p.SKU)
 			continue
@@ -294,7 +304,9 @@ func (c *client) payOrExtend(ctx context.Context, p product, id stock.OrderID) {
 }
 
 func (c *client) place(ctx context.Context, sku string) {
-	key, user, qty := c.newKey(), fmt.Sprint("u", c.rng.IntN(8)), 1+c.rng.Int64N(4)/3
+	key := c.newKey()
+	user := fmt.Sprint("u", c.rng.IntN(8))
+	qty := 1 + c.rng.Int64N(4)/3
 	c.keys[sku] = append(c.keys[sku], key)
 	c.submit(ctx, ledger.Place{Meta: ledger.Meta{Key: key}, SKU: sku, User: user, Qty: qty})
 }
@@ -316,7 +328,9 @@ func (c *client) submit(ctx context.Context, order ledger.Place) {
 // operate freezes, updates and adjusts the SKUs that are not modeled, until ctx ends.
 func (c *client) operate(ctx context.Context) {
 	for sleep(ctx, millis(c.rng, 200, 2200)) {
-		p, limit, delta := c.pickProduct(), c.rng.Int64N(6), c.rng.Int64N(7)-3
+		p := c.pickProduct()
+		limit := c.rng.Int64N(6)
+		delta := c.rng.Int64N(7) - 3
 		switch choice := c.rng.IntN(4); {
 		case p.modeled:
 		case choice == 0:
@@ -352,7 +366,9 @@ func (c *client) resolveUnknown() {
 			}
 			fenced := c.decide(p.SKU, &ledger.Fence{Meta: ledger.Meta{Key: key}, SKU: p.SKU})
 			read := c.decide(p.SKU, &ledger.GetOutcome{SKU: p.SKU, Key: key})
-			if a, b := sale.ReplyOf(&fenced), sale.ReplyOf(&read); a != b {
+			a := sale.ReplyOf(&fenced)
+			b := sale.ReplyOf(&read)
+			if a != b {
 				c.sim.fail("key %s of %s: the fence returned %+v, the read %+v", key, p.SKU, a, b)
 			}
 		}
