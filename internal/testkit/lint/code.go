@@ -113,40 +113,6 @@ func checkAtomics(t *Tree) []Finding {
 	return found
 }
 
-// checkOneEffect allows only declarations in the header of an if or a switch. An assignment or a
-// call there always runs, but a reader takes it for a part of the condition.
-func checkOneEffect(t *Tree) []Finding {
-	var found []Finding
-	for _, f := range t.files {
-		ast.Inspect(f.ast, func(n ast.Node) bool {
-			if init := headerOf(n); init != nil && !declares(init) {
-				text := "the header changes state; put that statement on its own line"
-				found = append(found, Finding{Path: f.path, Line: f.line(init), Text: text})
-			}
-			return true
-		})
-	}
-	return found
-}
-
-// headerOf returns the statement before the condition of an if or a switch, or nil.
-func headerOf(n ast.Node) ast.Stmt {
-	switch n := n.(type) {
-	case *ast.IfStmt:
-		return n.Init
-	case *ast.SwitchStmt:
-		return n.Init
-	case *ast.TypeSwitchStmt:
-		return n.Init
-	}
-	return nil
-}
-
-func declares(s ast.Stmt) bool {
-	assignment, ok := s.(*ast.AssignStmt)
-	return ok && assignment.Tok == token.DEFINE
-}
-
 // uses returns the selectors on an imported package in a file, under whatever name it is imported.
 func uses(f *goFile, imported string) []*ast.SelectorExpr {
 	local := localName(f, imported)

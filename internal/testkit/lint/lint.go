@@ -48,6 +48,8 @@ var rules = []rule{
 	{"sleep", checkSleep},
 	{"atomics", checkAtomics},
 	{"one-effect", checkOneEffect},
+	{"tuples", checkTuples},
+	{"mixed-operators", checkMixedOperators},
 	{"command-table", checkCommandTable},
 	{"text", checkText},
 	{"comment-width", checkCommentWidth},
