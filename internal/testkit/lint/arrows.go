@@ -41,7 +41,7 @@ const (
 	relay = "cmd/holdfast/relay"
 )
 
-// covers reports whether a directory in a table stands for the package in dir.
+// covers reports whether a directory in a table includes the package in dir.
 func covers(listed, dir string) bool {
 	between := func(s string) bool { return within(dir, s) && !within(listed, s) }
 	return within(dir, listed) && !slices.ContainsFunc(separate, between)
@@ -74,7 +74,7 @@ type restriction struct {
 // without a row may import all of its own and lower folders.
 var restrictions = []restriction{
 	{"stock", []string{"stock"}},
-	{"stock/pricing", nil},
+	{"stock/pricing", []string{"stock"}},
 	{"wal", []string{"wal"}}, // The log stores opaque entries.
 	{"storage", []string{"stock", "storage"}},
 	{"storage/feed", []string{"stock"}},
@@ -96,7 +96,7 @@ var restrictions = []restriction{
 		"client", "stock", "stock/pricing", "storage/feed", "cluster/cart", "cluster/feedreader", "cluster/meta",
 		"api", "api/monitor/audit", "api/monitor/explain", "api/monitor/watch",
 	}},
-	{"api/transport", []string{"api/transport"}}, // Connections do not depend on routes or orders.
+	{"api/transport", []string{"api/transport"}}, // It has no routes or orders.
 
 	{"bench/sale", []string{"client", "stock"}}, // The audit ranks a draw as a buyer would.
 	{"bench/load", nil},

@@ -14,7 +14,7 @@ var topLevel = slices.Concat(folders, []string{"deploy", "docs"})
 var sourceExtensions = []string{".go", ".md", ".sh", ".js", ".mjs", ".ts", ".py"}
 
 // checkTopLevel keeps the folders of the design from being lost among others. It ignores hidden
-// folders, and those that Load skips.
+// folders, and build output; see skipDir.
 func checkTopLevel(t *Tree) []Finding {
 	present := map[string]bool{}
 	for p := range t.paths {
