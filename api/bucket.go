@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// fairBucket is a leaky bucket that divides its rate equally among the key names that use it. A key name that is alone has the whole rate.
+// fairBucket is a leaky bucket that divides its rate equally among the key names that use it. A key
+// name that is alone has the whole rate.
 //
 // Each request adds one to the level of its key name. The levels drain in turn, like queues that
 // are served round-robin. A request is admitted if few enough requests would drain before it. A

@@ -19,8 +19,8 @@ import (
 	"holdfast/storage/feed"
 )
 
-// Feed reads the change feed of the whole cluster. A node uses *feedreader.Reader, which documents the
-// methods; tests use *apitest.Feed.
+// Feed reads the change feed of the whole cluster. A node uses *feedreader.Reader, which documents
+// the methods; tests use *apitest.Feed.
 type Feed interface {
 	Read(ctx context.Context, q feedreader.Query, visit feedreader.Visitor) (feedreader.Page, error)
 	Wait(ctx context.Context, page *feedreader.Page)

@@ -291,7 +291,8 @@ func fullProblem(code stock.Code) (p *problem, fields []string) {
 
 var memberName = regexp.MustCompile(`,"(\w+)":`)
 
-// Every error code has a complete problem type, and the reference in docs/reference/api.md is up to date.
+// Every error code has a complete problem type, and the reference in docs/reference/api.md is up to
+// date.
 func TestDocsOfCodes(t *testing.T) {
 	var rows [][]string
 	for code := range numCodes {

@@ -1,5 +1,6 @@
-// This file separates rehearsals from real sales (docs/operating/security.md). Authentication selects one of
-// two scopes, and handlers reach the Core, the queues and the counters only through it.
+// This file separates rehearsals from real sales (docs/operating/security.md). Authentication
+// selects one of two scopes, and handlers reach the Core, the queues and the counters only through
+// it.
 //
 // Invariants:
 //

@@ -142,7 +142,8 @@ func entryLimits(shard uint32) (bytes, entries int) {
 	return maxEntryBytes, maxAppendEntries
 }
 
-// raftConfig returns the library options. docs/design/libraries.md explains the pitfalls behind them.
+// raftConfig returns the library options. docs/design/libraries.md explains the pitfalls behind
+// them.
 func raftConfig(c *Config, shard uint32, id raft.ServerID, logger hclog.Logger, notify chan<- bool) *raft.Config {
 	rc := raft.DefaultConfig()
 	rc.LocalID = id

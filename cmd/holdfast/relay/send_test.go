@@ -112,8 +112,9 @@ func misbehaviors() map[string]misbehavior {
 	}
 }
 
-// The relay either makes progress, or logs why not. In the end, the receiver of docs/guides/webhooks.md
-// has applied each event exactly once, and in order except for a skipped event.
+// The relay either makes progress, or logs why not. In the end, the receiver of
+// docs/guides/webhooks.md has applied each event exactly once, and in order except for a skipped
+// event.
 func TestMisbehavingReceivers(t *testing.T) {
 	t.Parallel()
 	const patience = 6 * time.Minute
