@@ -96,7 +96,8 @@ var restrictions = []restriction{
 		"client", "stock", "stock/pricing", "storage/feed", "cluster/cart", "cluster/feedreader", "cluster/meta",
 		"api", "api/monitor/audit", "api/monitor/explain", "api/monitor/watch",
 	}},
-	{"api/transport", []string{"api/transport"}}, // It has no routes or orders.
+	// Connections do not depend on routes or orders.
+	{"api/transport", []string{"api/transport"}},
 
 	{"bench/sale", []string{"client", "stock"}}, // The audit ranks a draw as a buyer would.
 	{"bench/load", nil},
