@@ -89,7 +89,8 @@ var restrictions = []restriction{
 	{"cluster/forward", []string{"stock", "cluster"}},
 	{"cluster/feedreader", []string{"stock", "cluster/peer", "storage/feed"}},
 
-	{"actors", []string{"stock", "storage/feed", "actors"}}, // Raft is behind the interface actors.Log.
+	// Raft is behind the interface actors.Log.
+	{"actors", []string{"stock", "storage/feed", "actors"}},
 	{"api/monitor", []string{"stock", "cluster", "storage/feed", "actors", "api/monitor"}},
 	// The API takes only types from below. The node passes in the implementations.
 	{"api", []string{
