@@ -97,6 +97,9 @@ func (o *orderBody) scan(s *scanner, names []string) *problem {
 		if !seen.has(i) && (needsSKU || name == "user" || name == "key") {
 			return fieldProblem(missingField, name, "")
 		}
+		if o.lines != nil && seen.has(i) && slices.Contains(lineFields, name) {
+			return invalid("lines", "cannot be combined with "+name+"; move it into a line")
+		}
 		if o.lines != nil && seen.has(i) {
 			if e := optionFeatures[name].Conflict(stock.FeatureLines); e != nil {
 				return invalid(e.Field, e.Reason)
