@@ -1,6 +1,6 @@
 // This file has the table of features that exclude or require each other. It covers the settings of
 // a SKU, and what an order can request of a SKU. Ranges, and comparisons of two values such as
-// opens_at < closes_at, are in the table of settings in spec.go.
+// opens_at < closes_at, are checked beside each setting; start at spec.go.
 
 package stock
 
@@ -27,18 +27,20 @@ const (
 	FeatureWaves
 	FeatureDeleteAfter
 
-	// The features that come from orders and from other SKUs.
+	// The features that come from requests and from other SKUs.
 
 	FeatureOwnHold     // an order with hold_ttl_ms
 	FeatureScore       // an order with score
 	FeatureWave        // an order with wave
 	FeatureWaitlist    // an order with waitlist
-	FeatureEntry       // an order that could become an entry
+	FeatureEntry       // an order that could become an entry of a draw or a waitlist
 	FeatureLines       // an order with lines
 	FeatureSeveralSKUs // an order with several SKUs
 	FeatureRise        // a change that raises an order's quantity
 	FeatureEntrants    // a change of a SKU that is ranked or has entries
 	FeatureAsPool      // a SKU that is the pool of another
+	FeatureShadow      // a SKU that a shadow key has created
+	FeatureShadowTTL   // a request with shadow_ttl_ms
 
 	ranks        = FeatureRaffle | FeatureByScore
 	ranksOrWaves = ranks | FeatureWaves
@@ -197,6 +199,10 @@ var exclusions = []Exclusion{
 	{
 		Feature: FeatureEntrants, Excludes: FeatureQueue, Why: whyOneOrder,
 		Field: "queue", Reason: "cannot be turned on for a SKU that is ranked or has entries",
+	},
+	{
+		Feature: FeatureShadowTTL, Requires: FeatureShadow, Why: "It deletes the SKU even while that sells.",
+		Field: "shadow_ttl_ms", Reason: "is only for shadow SKUs; omit it, or use a shadow key",
 	},
 	{
 		Feature: FeatureAsPool, Excludes: FeaturePools, Why: "An order takes units only from the pools that its SKUs name.",

@@ -18,7 +18,7 @@ var featureNames = map[Features]string{
 	FeatureWaitlist: "an order's `waitlist`", FeatureLines: "an order's `lines`",
 	FeatureEntry: "an order that could become an entry", FeatureSeveralSKUs: "an order with several SKUs",
 	FeatureRise: "raising an order's `qty`", FeatureEntrants: "a SKU that is ranked or has entries",
-	FeatureAsPool: "a SKU that is a pool",
+	FeatureAsPool: "a SKU that is a pool", FeatureShadow: "a shadow key", FeatureShadowTTL: "`shadow_ttl_ms`",
 }
 
 func namesOf(t *testing.T, set Features) string {

@@ -11,6 +11,9 @@
 // units, it calls [Balance.Takeable], and it never compares the counters itself. So that method
 // defines how far a SKU sells, and [Balance.Check] detects a rule that has skipped it.
 //
+// The API, the feed and the database rely on Available never being negative. So units that may be
+// sold before they exist, such as backorders, belong into a Balance beside that of the real stock.
+//
 // A Balance has no orders, users or settings. Package ledger has those, and gives each SKU one
 // Balance; see stock/ledger/units.go.
 package balance
@@ -73,7 +76,7 @@ func (b *Balance) Counters() Counters { return b.c }
 // Stock returns the available, held and sold units.
 func (b *Balance) Stock() int64 { return b.c.Stock }
 
-// Available returns the units that no order has, for reports. A rule calls Takeable instead.
+// Available returns the units that no order has. A rule that takes units calls Takeable instead.
 func (b *Balance) Available() int64 { return b.c.Available }
 
 // Held returns the units that wait for a payment, or for the commit of a cart.
@@ -127,7 +130,7 @@ func (b *Balance) Move(units int64, from, to Account) {
 	}
 }
 
-// restock makes units available. They first lower the shortfall and leave the stock, because the
+// restock makes units available. They first lower both the shortfall and the stock, because the
 // last count has shown that they do not exist.
 func (b *Balance) restock(units int64) {
 	missing := min(units, b.c.Shortfall)

@@ -406,9 +406,9 @@ func (l *Ledger) releasePrepared(r *record) {
 	l.recordReleased(r.Units)
 }
 
-// fitsWithoutPrepared calls fits with what a demand would gain if ever more of the recently
-// prepared units of other orders were released, until it returns true. The values are negative. An
-// iterator would move the demand of every order to the heap.
+// fitsWithoutPrepared reports whether a demand would fit if recent transactions of other orders
+// aborted. It adds up their records, newest first, and passes each sum to fits as negative capacity
+// in flight. An iterator instead of the callback would move every order's demand to the heap.
 func (l *Ledger) fitsWithoutPrepared(d *demand, now stock.Time, fits func(gain inFlight) bool) bool {
 	var gain inFlight
 	units := -l.balance.Shortfall()

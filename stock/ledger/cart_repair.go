@@ -115,7 +115,8 @@ func (l *Ledger) undoSale(counter uint64, r *row, to stock.State) {
 	units := r.returnable()
 	k := r.loadCart()
 	l.edit(counter, r)
-	l.move(r.holder(), units, stageSold, stageOf(to))
+	// The user has given nothing back, and so keeps the place in the queue.
+	l.move(holder{user: r.user, wave: r.entry.wave}, units, stageSold, stageOf(to))
 	l.balance.VoidSale(r.qty)
 	k.discarded = 0
 	for i := range k.Parts {

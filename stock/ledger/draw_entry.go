@@ -175,11 +175,16 @@ func (l *Ledger) Entries() int64 {
 // closed reports whether the sale has ended at a time.
 func (l *Ledger) closed(now stock.Time) bool { return l.spec.ClosesAt != 0 && now >= l.spec.ClosesAt }
 
-// checkOptions is the part of checkSale for ranks, waves and the waitlist.
+// checkOptions is the part of checkSale for lines, ranks, waves and the waitlist.
 func (l *Ledger) checkOptions(d *demand, now stock.Time) stock.Outcome {
 	o := d.options.orZero()
-	if l.spec.Allocates() && (d.line || o.Line) {
+	if d.line {
 		return l.checkLine(d)
+	}
+	if o.Line {
+		if out := l.checkLine(d); out.Code != 0 {
+			return out
+		}
 	}
 	features := l.spec.Features()
 	if e := features.Conflict(stock.FeatureScore.If(o.Score != 0) | stock.FeatureWave.If(o.Wave != "")); e != nil {
@@ -207,7 +212,7 @@ func (l *Ledger) checkOptions(d *demand, now stock.Time) stock.Outcome {
 	return stock.Outcome{}
 }
 
-// checkLine is checkOptions for a step of a cart on a SKU with ranks or waves.
+// checkLine is checkOptions for a line. A line that takes no units is always allowed.
 func (l *Ledger) checkLine(d *demand) stock.Outcome {
 	wanted := stock.FeatureLines
 	if d.rise {

@@ -198,7 +198,7 @@ func (l *Ledger) checkSale(d *demand, now stock.Time) stock.Outcome {
 	case l.closed(now):
 		return refuseWith(stock.Ended, stock.Detail{ClosesAt: l.spec.ClosesAt})
 	}
-	if d.options != nil || l.allocation != nil {
+	if d.options != nil || l.allocation != nil || d.line {
 		if out := l.checkOptions(d, now); out.Code != 0 {
 			return out
 		}

@@ -32,8 +32,8 @@ func IsShadowRequest(r Request) bool {
 // checkKind refuses settings that do not fit the SKU's kind. It is not part of Spec.Check, because
 // clients call that with public names.
 func checkKind(s *stock.Spec) stock.Outcome {
-	if s.ShadowTTLMS != 0 && !stock.IsShadow(s.SKU) {
-		return refuseShadowTTL()
+	if e := shadowTTLConflict(s.SKU, s.ShadowTTLMS != 0); e != nil {
+		return e.Refusal()
 	}
 	for _, pool := range s.Pools.Names() {
 		if stock.IsShadow(pool) != stock.IsShadow(s.SKU) {
@@ -43,8 +43,9 @@ func checkKind(s *stock.Spec) stock.Outcome {
 	return stock.Outcome{}
 }
 
-func refuseShadowTTL() stock.Outcome {
-	return invalid("shadow_ttl_ms", "is only for shadow SKUs; omit it, or use a shadow key")
+// shadowTTLConflict returns the exclusion that a request for a SKU breaks, or nil.
+func shadowTTLConflict(sku string, hasTTL bool) *stock.Exclusion {
+	return stock.FeatureShadow.If(stock.IsShadow(sku)).Conflict(stock.FeatureShadowTTL.If(hasTTL))
 }
 
 // events returns the buffer for the ledger's events, or nil if it creates none.

@@ -90,9 +90,9 @@ type upsertPlan struct {
 // it, so they cannot disagree.
 func (c *Upsert) plan(l *Ledger, now stock.Time) upsertPlan {
 	next, fixed := c.Patch.Update(l.spec)
-	switch {
-	case c.Patch.ShadowTTLMS != nil && !l.Shadow():
-		return upsertPlan{out: refuseShadowTTL()}
+	switch excluded := shadowTTLConflict(l.spec.SKU, c.Patch.ShadowTTLMS != nil); {
+	case excluded != nil:
+		return upsertPlan{out: excluded.Refusal()}
 	case l.broken:
 		return upsertPlan{out: refuse(stock.Frozen)}
 	case fixed != nil:

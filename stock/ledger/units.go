@@ -4,12 +4,14 @@
 // A ledger has one balance, Ledger.balance. Besides move, it has these users:
 //
 //   - Rules call checkStock or Balance.Takeable before they take units.
-//   - Adjust, Upsert and Withhold change the stock itself. They move no order's units.
-//   - View, Availability and the events report it. The queue paces its users by it.
+//   - Adjust, Upsert and Withhold change the stock itself, and a Repair voids a sale.
+//   - The queue paces its users by it, and admission sizes its limits by it.
+//   - View, Availability and the events report it.
 //   - checkInvariants checks it, and ledgerHead stores it for snapshots and the state hash.
 //
-// To give a SKU several balances, let the holder select one, as it selects a wave, and pass the
-// same choice to checkStock. Package balance needs no change for that.
+// A second balance of a SKU would go beside that field, and package balance would not change. The
+// holder would select the balance for move, as it selects a wave. The first two kinds of users
+// above need the same choice, the third needs the sum, and the last two need all balances.
 
 package ledger
 
@@ -69,7 +71,7 @@ func stageOf(s stock.State) stage {
 }
 
 // recordStage returns the stage of the units in a transaction's record. In mode on_payment, a
-// higher quantity reserves as little as the order itself.
+// transaction reserves nothing, because only the payment takes units.
 func (l *Ledger) recordStage() stage {
 	if l.spec.Mode == stock.ModeHold {
 		return stagePrepared
@@ -80,9 +82,9 @@ func (l *Ledger) recordStage() stage {
 // holder is the order whose units move. Prepared units have only a user.
 type holder struct {
 	user uint32
-	// wave is as in rowEntry.
+	// wave is the position in Spec.Waves plus 1, or 0.
 	wave uint8
-	// placedAt is the log index of the order's placement.
+	// placedAt is the log index of the order's placement. If it is 0, the move uses up no ticket.
 	placedAt uint64
 }
 
