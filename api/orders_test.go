@@ -1,7 +1,6 @@
 package api
 
 import (
-	"context"
 	"fmt"
 	"path/filepath"
 	"reflect"
@@ -10,7 +9,6 @@ import (
 	"time"
 
 	"holdfast/api/monitor/audit"
-	"holdfast/stock"
 	"holdfast/stock/ledger"
 )
 
