@@ -24,7 +24,8 @@ func one(path, text string) map[string]string { return map[string]string{path: t
 // Every rule needs a passing and a failing sample.
 func TestRules(t *testing.T) {
 	seen := map[string][2]int{}
-	for _, s := range slices.Concat(layoutSamples(), importSamples(), groupSamples(), shapeSamples(), bannedSamples(), pageSamples(), proseSamples(), commandSamples()) {
+	for _, s := range slices.Concat(layoutSamples(), importSamples(), groupSamples(), shapeSamples(), bannedSamples(),
+		statementSamples(), pageSamples(), proseSamples(), commandSamples()) {
 		counts := seen[s.rule]
 		if len(s.want) > 0 {
 			counts[0]++
@@ -365,5 +366,26 @@ func commandSamples() []sample {
 		{"command-table", "one assertion", function("actors/a.go", "actors", "_ = c.(*ledger.Pay)"), nil},
 		{"command-table", "the oracle", function("stock/stocktest/a.go", "stocktest", typeSwitch), nil},
 		{"command-table", "another package's type", function("api/a.go", "api", "switch c.(type) {\ncase *Pay:\n}"), nil},
+	}
+}
+
+func statementSamples() []sample {
+	// The first statement is on line 4.
+	body := func(statements ...string) string {
+		return "package wal\n\nfunc f() {\n" + strings.Join(statements, "\n") + "\n}\n"
+	}
+	return []sample{
+		{"tuples", "assignments and declarations",
+			one("wal/a.go", body("a, b, c = 1, 2, 3", "d, e, f, g := 1, 2, 3, 4", "const h, i, j = 1, 2, 3")),
+			[]string{"wal/a.go:4: 3 values", "wal/a.go:5: 4 values", "wal/a.go:6: 3 values"}},
+		{"tuples", "a loop header in a test", one("wal/a_test.go", body("for a, b, c := 1, 2, 3; ; {}")),
+			[]string{"wal/a_test.go:4: 3 values"}},
+		{"tuples", "a swap, a call and zero values", one("wal/a.go", body("a, b = b, a", "c, d, e := g()", "var h, i, j int")), nil},
+
+		{"mixed-operators", "on either side", one("wal/a.go", body("x = a && b || c", "x = a || b && c", "x = a && b || c && d")),
+			[]string{"wal/a.go:4: mixed", "wal/a.go:5: mixed", "wal/a.go:6: mixed"}},
+		{"mixed-operators", "nested in a test", one("wal/a_test.go", body("x = a && (b || c && d)")), []string{"wal/a_test.go:4: mixed"}},
+		{"mixed-operators", "parentheses, or one operator",
+			one("wal/a.go", body("x = a || (b && c)", "x = (a || b) && c", "x = a || b || g(c && d)")), nil},
 	}
 }
