@@ -38,6 +38,8 @@ var restore = []mutant{
 		"stock/ledger", "&& s.row.returned == 0 && !l.Deleted()", "&& !l.Deleted()", "cluster/backup", "TestRestoreCarts"},
 	{"repair-forgets-refund", "the payment of a cancelled order is never refunded",
 		"stock/ledger", "l.advanceRefund(p.records[0], stock.EventRefundDue) } }", "} }", "cluster/backup", "TestRestoreCarts"},
+	{"repair-uses-up-ticket", "a buyer whose order a restore cancels must queue again",
+		"stock/ledger", "holder{user: r.user, wave: r.entry.wave},", "r.holder(),", "stock/ledger", "TestOnlyTheUserCanUseUp"},
 	{"repair-keeps-sold-total", "a sale that is paid again counts twice in sold_total",
 		"stock/ledger", "l.balance.VoidSale(r.qty)", "", "cluster/backup", "TestRestoreCarts"},
 	{"restore-writes-no-repairs", "the lines of a restored order disagree",
