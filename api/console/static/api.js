@@ -3,6 +3,7 @@
 const requestTimeoutMs = 10000; // exceeds the API's default timeout
 
 // The key lasts as long as the tab.
+// A cookie would need shared sessions and CSRF protection.
 export const storedKey = () => sessionStorage.getItem('key');
 export const storeKey = (key) => (key ? sessionStorage.setItem('key', key) : sessionStorage.removeItem('key'));
 
