@@ -1,5 +1,6 @@
-// Command godriver connects the Go client to the conformance suite. docs/design/conformance.md describes
-// the protocol. This file reads calls and prints results, and calls.go maps calls to the client.
+// Command godriver connects the Go client to the conformance suite. docs/design/conformance.md
+// describes the protocol. This file reads calls and prints results, and calls.go maps calls to the
+// client.
 package main
 
 import (
