@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"holdfast/cluster/meta"
+	"holdfast/internal/testkit/longtest"
 	"holdfast/stock"
 )
 
@@ -261,6 +262,7 @@ func TestFailingOptionalStepIsSkippedAfterRetries(t *testing.T) {
 
 // The transfer succeeds, but leadership returns at once, as it does from a node with a wrong clock.
 func TestIneffectiveOptionalStepEndsAtDeadline(t *testing.T) {
+	longtest.SkipOutsideGate(t, "simulates a long wait")
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newThreeNodes(t, 2)
@@ -279,6 +281,7 @@ func TestIneffectiveOptionalStepEndsAtDeadline(t *testing.T) {
 }
 
 func TestFailingRequiredStepIsShownOnEveryNodeAndRetried(t *testing.T) {
+	longtest.SkipOutsideGate(t, "simulates a long wait")
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newThreeNodes(t, 2)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"holdfast/cmd/holdfast/node"
+	"holdfast/internal/testkit/longtest"
 	"holdfast/internal/testkit/waittest"
 )
 
@@ -116,6 +117,7 @@ func TestClusterPromote(t *testing.T) {
 
 // Two promoted standby nodes would be two clusters that sell the same stock.
 func TestClusterPromoteRefusesASecondStandby(t *testing.T) {
+	longtest.SkipOutsideGate(t, "starts several nodes in real time")
 	t.Chdir(t.TempDir())
 	primary := siteNode(t, "primary", "n1", "east")
 	wantExit(t, 0, "sku create cap --stock 70 --timeout 50s --admin-addr "+primary.Addrs().Admin, "")

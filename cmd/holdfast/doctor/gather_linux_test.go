@@ -18,6 +18,7 @@ import (
 	"holdfast/bench/fleet/child"
 	"holdfast/cluster/peer"
 	"holdfast/cmd/holdfast/node"
+	"holdfast/internal/testkit/longtest"
 	"holdfast/storage"
 	"holdfast/wal"
 )
@@ -32,7 +33,6 @@ func onDir(dir string) *node.Config {
 	c.Peer = "127.0.0.1:0"
 	c.DiskStallExit = time.Minute // tolerates a busy disk
 	c.WALSegmentBytes = 2 << 20
-	c.DrainGrace = 0
 	return &c
 }
 
@@ -172,6 +172,7 @@ func TestPeerCertificateExpiryIsRead(t *testing.T) {
 }
 
 func TestSQLiteIsCheckedWithoutChanges(t *testing.T) {
+	longtest.SkipOutsideGate(t, "creates a node for each case")
 	other, err := os.ReadFile(filepath.Join(makeNode(t), "orders.db"))
 	if err != nil {
 		t.Fatal(err)

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"holdfast/client"
+	"holdfast/internal/testkit/longtest"
 	"holdfast/internal/testkit/programtest"
 	"holdfast/internal/testkit/waittest"
 )
@@ -113,6 +114,7 @@ func TestWatchdogEndsWithASignal(t *testing.T) {
 
 // A failed start is reported to systemd. An unusable socket only causes one warning.
 func TestSystemdNotificationFailures(t *testing.T) {
+	longtest.SkipOutsideGate(t, "starts a node for each case")
 	messages, _ := fakeSystemd(t, filepath.Join(t.TempDir(), "notify"))
 	busy, err := net.Listen("tcp", anyPort)
 	if err != nil {

@@ -38,6 +38,7 @@ const (
 // After each SIGKILL under load, every unknown outcome can be resolved by its key, and SQLite
 // converges to exactly the acknowledged orders. The scarce SKU sells exactly its stock.
 func TestKilledUnderLoad(t *testing.T) {
+	longtest.SkipOutsideGate(t, "TestLeadersKilledUnderLoad kills nodes too")
 	t.Parallel()
 	r := newKillRun(t, "")
 	for r.nextRound() {

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast/internal/testkit/longtest"
 	"holdfast/internal/testkit/waittest"
 )
 
@@ -160,6 +161,7 @@ func TestInvalidLogFlagsAreRejected(t *testing.T) {
 }
 
 func TestNodeServesWithoutALogReader(t *testing.T) {
+	longtest.SkipOutsideGate(t, "starts a node for each case")
 	for name, prepare := range map[string]func(t *testing.T, r, w *os.File){
 		"closed": func(t *testing.T, r, _ *os.File) { _ = r.Close() },
 		"full":   func(t *testing.T, _, w *os.File) { fillPipe(t, w) },

@@ -17,6 +17,7 @@ import (
 
 	"holdfast/client"
 	"holdfast/internal/testkit/badinputtest"
+	"holdfast/internal/testkit/longtest"
 	"holdfast/internal/testkit/programtest"
 	"holdfast/internal/testkit/racetest"
 	"holdfast/wal"
@@ -153,6 +154,7 @@ func identityText(format int, node string) string {
 // Damage on disk fails the start with an exit code, a location and advice. A torn tail is
 // truncated.
 func TestBadInputOnDisk(t *testing.T) {
+	longtest.SkipOutsideGate(t, "starts a node for each case")
 	racetest.Skip(t, "nodes that refuse to start, and do not get far")
 	t.Parallel()
 	cases := map[string]func(t *testing.T) *damaged{

@@ -140,6 +140,7 @@ func TestKilledLeader(t *testing.T) {
 
 // A node without a replica fetches availability from peers. Only the leader can report "not found".
 func TestAvailabilityWithoutAReplica(t *testing.T) {
+	longtest.SkipOutsideGate(t, realCluster)
 	t.Parallel()
 	f := fleetOf(t, 4, nil)
 	far := ""

@@ -16,6 +16,7 @@ import (
 
 	"holdfast/api"
 	"holdfast/internal/testkit/logtest"
+	"holdfast/internal/testkit/longtest"
 )
 
 // Parts of the settings of a SKU. The tests do not depend on the clock: the draw of farRaffle never
@@ -309,6 +310,7 @@ func (o *boxOffice) latePayments() {
 
 // Followers refuse the orders of a sold-out SKU by themselves, but must forward a possible entry.
 func TestEveryNodeAcceptsEntriesWithoutStock(t *testing.T) {
+	longtest.SkipOutsideGate(t, realCluster)
 	t.Parallel()
 	f := fleetOf(t, 3, nil)
 	o := &boxOffice{t: t, n: f.node("n1")}

@@ -116,6 +116,7 @@ func TestSameListFormsOneCluster(t *testing.T) {
 // A founder that lost its disk creates no second cluster, with or without --join, even after its
 // removal. The error explains how to replace the node.
 func TestLostDiskCreatesNoCluster(t *testing.T) {
+	longtest.SkipOutsideGate(t, realCluster)
 	t.Parallel()
 	f := fleetOf(t, 3, func(c *Config) { c.Shards = 1 })
 	f.settle()
@@ -151,6 +152,7 @@ func TestLostDiskCreatesNoCluster(t *testing.T) {
 // --join list, or after SetAddresses, they find each other, and the cluster's table gets the new
 // addresses.
 func TestAllNodesMove(t *testing.T) {
+	longtest.SkipOutsideGate(t, realCluster)
 	t.Parallel()
 	f := fleetOf(t, 3, func(c *Config) { c.Shards = 1 })
 	f.settle()

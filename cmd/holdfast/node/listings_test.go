@@ -7,11 +7,13 @@ import (
 	"testing"
 
 	"holdfast/client"
+	"holdfast/internal/testkit/longtest"
 	"holdfast/internal/testkit/waittest"
 )
 
 // Every node returns the same lists, whichever node leads a shard. Half of the SKUs are hot.
 func TestListsOnEveryNode(t *testing.T) {
+	longtest.SkipOutsideGate(t, realCluster)
 	t.Parallel()
 	f, ctx := fleetOf(t, 3, func(c *Config) { c.Shards = 3 }), t.Context()
 	c := f.client("n1").Retrying(client.RetryPolicy{})

@@ -90,6 +90,7 @@ func (f *fleet) within(most int, what string, counts map[string]int) {
 
 // Leadership of every shard visits every node under load, and no order fails.
 func TestPlannedTransfersFailNoOrder(t *testing.T) {
+	longtest.SkipOutsideGate(t, realCluster)
 	t.Parallel()
 	f := fleetOf(t, 3, nil)
 	c := f.buyers(8, 8, false, "n1", "n2", "n3")

@@ -130,6 +130,7 @@ func TestSitePromotionFreezesEverySKU(t *testing.T) {
 }
 
 func TestSitePromotionWithholdsAMargin(t *testing.T) {
+	longtest.SkipOutsideGate(t, realCluster)
 	t.Parallel()
 	f := withStandby(t)
 	o := &boxOffice{t: t, n: f.node("n1")}

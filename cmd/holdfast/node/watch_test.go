@@ -183,6 +183,7 @@ func TestWatchOnANodeWithoutAReplica(t *testing.T) {
 }
 
 func TestAuditLogsOfAllNodesAreMerged(t *testing.T) {
+	longtest.SkipOutsideGate(t, realCluster)
 	t.Parallel()
 	f := fleetOf(t, 2, func(c *Config) {
 		c.Shards = 1

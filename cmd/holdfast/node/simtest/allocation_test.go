@@ -98,6 +98,7 @@ func (w *drawWatch) apply(e raftgroup.LogEntry) (phase string) {
 // The leader dies during the entry period, the ranking, the grants and the losses. The checks of
 // every run then require one ranking, and one end for each entry.
 func TestAllocationFailover(t *testing.T) {
+	longtest.SkipOutsideGate(t, "simulates several sales")
 	t.Parallel()
 	for seed := *from; seed < *from+uint64(cmp.Or(*seeds, longtest.Or(12, 4))); seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

@@ -16,6 +16,7 @@ import (
 // Two late payments compete for one unit, and the leader dies between them, often while the first
 // is in flight. One buys the unit, and the other is due for a refund even after a restock.
 func TestLatePayments(t *testing.T) {
+	longtest.SkipOutsideGate(t, "simulates several sales")
 	var firstWon, secondWon atomic.Int64
 	count := uint64(cmp.Or(*seeds, longtest.Or(20, 6)))
 	t.Run("seeds", func(t *testing.T) {
