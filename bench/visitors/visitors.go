@@ -1,4 +1,4 @@
-// Package visitors simulates the users of a waiting room. The benchmark and the demo both use it.
+// Package visitors simulates the users of a waiting room, for the scenario queue.
 //
 // [Crowd.Run] creates a SKU with a queue, and all visitors join before it opens. Some visitors then
 // leave. The others behave like browsers with the waiting page: they poll when poll_after_ms is

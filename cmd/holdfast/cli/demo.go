@@ -12,7 +12,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast/bench/visitors"
 	"holdfast/cmd/holdfast/demo"
 )
 
@@ -20,7 +19,7 @@ func (a *app) demoCommand() *cobra.Command {
 	cfg := demo.Config{Log: a.Err, Columns: columns(a.Err)}
 	cmd := &cobra.Command{
 		Use: "demo", Short: "Run a sale on three nodes, kill the leader, and verify the result", Args: exactly(),
-		Example: "  holdfast demo\n  holdfast demo --queue --buyers 100000\n  holdfast demo --raffle",
+		Example: "  holdfast demo\n  holdfast demo --units 5000 --buyers 100000",
 		Long: `Start a temporary cluster and sell 1,000 units to 20,000 buyers over HTTP. Buyers double-click,
 order carts, cancel and abandon their holds. Midway, the leader is killed with SIGKILL and later
 restarted.
@@ -28,14 +27,11 @@ restarted.
 The demo then compares the buyers' replies with each node's log, SQLite database and change feed,
 and exits with code 98 if they disagree.
 
-With --raffle, the buyers enter a draw instead, and the leader is killed while it ranks them. The
-demo then also verifies the winners against the commitment that was published before the entries.
-
 On a terminal, the demo prints the addresses of a shop page and of the web console, and opens the
 sale on Enter or after 20 seconds. Holds then last 15 seconds by default, and the cluster keeps
 serving until Ctrl-C.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if isTerminal(a.Out) && isTerminal(a.In) && !cfg.Queue {
+			if isTerminal(a.Out) && isTerminal(a.In) {
 				cfg.Browser = a.browserDemo()
 				if !cmd.Flags().Changed("hold-ttl") {
 					cfg.HoldTTL = browserHoldTTL
@@ -51,8 +47,6 @@ serving until Ctrl-C.`,
 	f.IntVar(&cfg.Callers, "callers", 64, "number of concurrent orders")
 	f.DurationVar(&cfg.HoldTTL, "hold-ttl", 2*time.Second, "time until an unpaid order expires")
 	f.Uint64Var(&cfg.Seed, "seed", 1, "random seed for the buyers' behavior")
-	f.BoolVar(&cfg.Queue, "queue", false, "send the buyers through a waiting room; there is no shop page")
-	f.BoolVar(&cfg.Raffle, "raffle", false, "allocate the units by a draw, and kill the leader during it")
 	f.BoolVar(&cfg.Verbose, "verbose", false, "show the nodes' logs")
 	return cmd
 }
@@ -65,10 +59,6 @@ func (a *app) demo(ctx context.Context, cfg demo.Config) (err error) {
 		return usagef("--hold-ttl must be at least 1ms")
 	case cfg.Units < 1 || cfg.Callers < 1 || int64(cfg.Buyers) < 3*cfg.Units:
 		return usagef("--units and --callers must be at least 1, and --buyers at least three times --units")
-	case cfg.Queue && cfg.Raffle:
-		return usagef("--queue and --raffle cannot be combined, because a raffle needs no waiting room")
-	case cfg.Queue && int64(cfg.Buyers) < visitors.MinPerUnit*cfg.Units:
-		return usagef("with --queue, --buyers must be at least %d times --units", visitors.MinPerUnit)
 	}
 	cfg.Program, err = os.Executable()
 	if err != nil {

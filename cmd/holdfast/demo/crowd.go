@@ -11,7 +11,6 @@ import (
 
 	"holdfast/bench/load"
 	"holdfast/bench/sale"
-	"holdfast/bench/visitors"
 	"holdfast/client"
 )
 
@@ -33,7 +32,6 @@ type Counts struct {
 
 type buyer struct {
 	name         string
-	ticket       string // empty without a queue
 	visits       int
 	hadHold      bool          // an expired hold may count toward the limit until it is released
 	doubleClicks bool          // sends each order twice, concurrently
@@ -46,7 +44,7 @@ type buyer struct {
 
 func newBuyer(cfg *Config, n int) buyer {
 	r := rand.New(rand.NewPCG(cfg.Seed, uint64(n)))
-	b := buyer{name: visitors.User(n), doubleClicks: r.IntN(10) == 0, greedy: r.IntN(10) == 0}
+	b := buyer{name: fmt.Sprintf("buyer-%05d", n), doubleClicks: r.IntN(10) == 0, greedy: r.IntN(10) == 0}
 	b.think = time.Duration(r.Int64N(int64(min(cfg.HoldTTL/3, time.Second))))
 	switch percent := r.IntN(100); {
 	case percent < 40:
@@ -81,7 +79,7 @@ type crowd struct {
 
 func newCrowd(cfg *Config, c *client.Client) *crowd {
 	log := sale.NewLog(1)
-	log.AddSKUs(sale.SKU{Name: sku, Stock: cfg.Units, LimitPerUser: limitPerUser, Entries: cfg.Raffle},
+	log.AddSKUs(sale.SKU{Name: sku, Stock: cfg.Units, LimitPerUser: limitPerUser},
 		sale.SKU{Name: accessory, Stock: accessoryStock, Accessory: true})
 	log.RequireExpiry(sku) // run returns only when nothing is held
 	return &crowd{cfg: cfg, client: c, log: log}
@@ -137,7 +135,7 @@ func (c *crowd) admit(ctx context.Context, n int) int {
 	return len(buyers)
 }
 
-func (c *crowd) visit(ctx context.Context, b buyer) (accepted bool) {
+func (c *crowd) visit(ctx context.Context, b buyer) {
 	b.visits++
 	if b.visits == 1 {
 		c.count(&c.counts.Buyers)
@@ -149,10 +147,9 @@ func (c *crowd) visit(ctx context.Context, b buyer) (accepted bool) {
 	reply := c.click(ctx, b, o)
 	if reply.Status == sale.Accepted {
 		c.holders.Go(func() { c.checkOut(ctx, b, o, reply.ID) })
-	} else if !c.cfg.Queue { // A waiting room's visitors return by themselves.
+	} else {
 		c.wait(b)
 	}
-	return reply.Status == sale.Accepted
 }
 
 // click places an order, twice if the buyer double-clicks, and records the replies.
@@ -160,9 +157,9 @@ func (c *crowd) click(ctx context.Context, b buyer, o sale.Order) sale.Reply {
 	var second sale.Reply
 	var click sync.WaitGroup
 	if b.doubleClicks {
-		click.Go(func() { second = c.place(ctx, o, b.ticket) })
+		click.Go(func() { second = c.place(ctx, o) })
 	}
-	reply := c.place(ctx, o, b.ticket)
+	reply := c.place(ctx, o)
 	click.Wait()
 	if b.doubleClicks {
 		// One click may be refused just before the other is accepted, because refusals are not
@@ -188,11 +185,11 @@ func cartOf(o sale.Order) sale.Cart {
 // isCart reports whether o is the result of sale.Cart.Order.
 func isCart(o sale.Order) bool { return o.Qty == 0 }
 
-func (c *crowd) place(ctx context.Context, o sale.Order, ticket string) sale.Reply {
-	request := client.NewOrder{SKU: sku, User: o.User, Ticket: ticket, Waitlist: c.cfg.Raffle}
+func (c *crowd) place(ctx context.Context, o sale.Order) sale.Reply {
+	request := client.NewOrder{SKU: sku, User: o.User}
 	want := []client.Line{{SKU: sku, Qty: 1}}
 	if isCart(o) {
-		request = client.NewOrder{User: o.User, Lines: []client.NewLine{{SKU: sku, Ticket: ticket}, {SKU: accessory}}}
+		request = client.NewOrder{User: o.User, Lines: []client.NewLine{{SKU: sku}, {SKU: accessory}}}
 		want = append(want, client.Line{SKU: accessory, Qty: 1})
 	}
 	p, err := c.client.PlaceOrder(ctx, o.Key, request)
@@ -203,8 +200,6 @@ func (c *crowd) place(ctx context.Context, o sale.Order, ticket string) sale.Rep
 		c.count(&c.counts.OverLimit)
 		fallthrough
 	case code == "sold_out", code == "sold_out_pending", code == "insufficient_stock",
-		c.cfg.Queue && code == "rate_limited",                         // a double click
-		c.cfg.Queue && code == "ticket_used",                          // after an expired hold
 		c.cfg.Browser != nil && (code == "frozen" || code == "ended"): // by a visitor
 		c.count(&c.counts.Refused)
 		return sale.Reply{Status: sale.Refused, Reason: code}
@@ -236,7 +231,7 @@ func (c *crowd) checkOut(ctx context.Context, b buyer, o sale.Order, id string) 
 	if b.greedy {
 		// This is accepted only if the first hold has already expired.
 		extra := sale.Order{Key: o.Key + "-extra", SKU: sku, User: o.User, Qty: 1}
-		c.record(extra, c.place(ctx, extra, b.ticket))
+		c.record(extra, c.place(ctx, extra))
 	}
 	load.Sleep(ctx, b.think)
 	for i, step := range b.steps {

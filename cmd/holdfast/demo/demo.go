@@ -8,8 +8,6 @@
 // Some buyers order a cart with a second SKU, which must be sold whole or not at all.
 //
 // With Config.Browser, the sale runs at human speed (browser.go) and has a shop page (shop.go).
-// With Config.Queue, the buyers pass through a waiting room (queue.go). With Config.Raffle, they
-// enter a draw (raffle.go).
 //
 // Every step waits for an event instead of a fixed time, so a slow machine only takes longer.
 package demo
@@ -21,12 +19,10 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"slices"
 	"sync"
 	"time"
 
 	"holdfast/bench/load"
-	"holdfast/bench/visitors"
 	"holdfast/client"
 )
 
@@ -58,19 +54,16 @@ type Config struct {
 	Log     io.Writer // progress
 	Columns int       // terminal width of Log, or 0
 	Verbose bool      // copy the nodes' logs to Log
-	Queue   bool      // excludes Browser
-	Raffle  bool      // excludes Queue
 	Browser *Browser  // may be nil
 }
 
 // Result is the outcome of a demo.
 type Result struct {
-	Pass     bool             `json:"pass"`
-	Rows     []Row            `json:"checks"`
-	Findings []string         `json:"faults,omitempty"`
-	Nodes    int              `json:"nodes"`
-	Counts   Counts           `json:"tally"`
-	Queue    *visitors.Report `json:"queue,omitempty"`
+	Pass     bool     `json:"pass"`
+	Rows     []Row    `json:"checks"`
+	Findings []string `json:"faults,omitempty"`
+	Nodes    int      `json:"nodes"`
+	Counts   Counts   `json:"tally"`
 
 	Retried int64 `json:"retried"` // requests resent after a lost response
 	// unknown outcomes not caused by a connection to the killed node
@@ -97,7 +90,6 @@ type Demo struct {
 	balancer *balancer
 	client   *client.Client
 	crowd    *crowd
-	raffle   *raffle    // nil without Config.Raffle
 	shop     *shop      // nil without Config.Browser
 	killing  sync.Mutex // held from the choice of a leader until its restart
 }
@@ -174,9 +166,6 @@ func (d *Demo) sellAndVerify(ctx context.Context) (err error) {
 		return err
 	}
 	e := evidence{units: d.cfg.Units, replies: d.crowd.log}
-	if d.raffle != nil {
-		e.draw = &d.raffle.proof
-	}
 	if d.Nodes > 1 {
 		e.shards, err = awaitHashes(ctx, d.client, d.Nodes, last.Shard, last.AsOfIndex)
 		if err != nil {
@@ -185,7 +174,7 @@ func (d *Demo) sellAndVerify(ctx context.Context) (err error) {
 	}
 	feeds := make([]*Feed, d.Nodes)
 	for i, n := range d.cluster.nodes {
-		feeds[i], err = readFeed(ctx, n, d.cfg.Raffle, last, lastAccessory)
+		feeds[i], err = readFeed(ctx, n, last, lastAccessory)
 		if err != nil {
 			return err
 		}
@@ -231,21 +220,13 @@ func (d *Demo) sell(ctx context.Context) error {
 	spec := client.SKUSpec{SKU: sku, Stock: cfg.Units, HoldTTLMS: cfg.HoldTTL.Milliseconds(), LimitPerUser: limitPerUser, Hot: true}
 	spec.LatePaymentMS = timeLimit.Milliseconds()
 	d.crowd = newCrowd(cfg, d.client)
-	if cfg.Raffle {
-		d.raffle = newRaffle(d, &spec)
-	}
-	if !cfg.Queue { // The visitors create a SKU with a queue.
-		if _, err := d.client.CreateSKU(ctx, spec); err != nil {
-			return fmt.Errorf("create %s: %w", sku, err)
-		}
+	if _, err := d.client.CreateSKU(ctx, spec); err != nil {
+		return fmt.Errorf("create %s: %w", sku, err)
 	}
 	if _, err := d.client.CreateSKU(ctx, client.SKUSpec{SKU: accessory, Stock: accessoryStock, HoldTTLMS: timeLimit.Milliseconds()}); err != nil {
 		return fmt.Errorf("create %s: %w", accessory, err)
 	}
-	offer := "selling %s units to %s buyers, one each, some with socks; unpaid holds expire after %s"
-	if cfg.Raffle {
-		offer = "raffling %s units among %s buyers, one each; a winner has %s to pay"
-	}
+	const offer = "selling %s units to %s buyers, one each, some with socks; unpaid holds expire after %s"
 	d.console.printf(offer, number(cfg.Units), number(int64(cfg.Buyers)), cfg.HoldTTL)
 
 	var killedAt time.Time
@@ -266,38 +247,17 @@ func (d *Demo) sell(ctx context.Context) error {
 			d.cluster.abortOn(d.restart(ctx, leader, killedAt))
 		})
 	}
-	run, status := d.crowd.run, d.crowd.status
-	switch {
-	case cfg.Raffle:
-		run, status = d.raffle.run, d.raffle.status
-		d.crowd.midSale = func() {} // The leader dies during the draw instead.
-	case d.shop != nil:
+	run := d.crowd.run
+	if d.shop != nil {
 		run = d.shop.runSale
-	case cfg.Queue:
-		q := newQueueCrowd(d.crowd, spec)
-		run, status, d.Queue = q.run, q.status, &q.report
 	}
-	defer d.console.follow(status)()
+	defer d.console.follow(d.crowd.status)()
 	err := run(ctx)
 	failover.Wait()
 
 	d.Counts, d.GapMS = d.crowd.counts, longestGap(d.crowd.acceptedAt, killedAt).Milliseconds()
 	d.Counts.Requests, d.Unknown, d.Retried = d.balancer.answered.Load(), d.balancer.unknown.Load(), d.balancer.retries.Load()
 	return err
-}
-
-// leader returns the node that leads the SKU.
-func (d *Demo) leader(ctx context.Context) (leader *process, err error) {
-	err = await(ctx, "the leader", func() error {
-		s, err := d.client.SKU(ctx, sku)
-		i := slices.IndexFunc(d.cluster.nodes, func(p *process) bool { return p.name == s.Leader })
-		if err != nil || i < 0 {
-			return cmp.Or(err, errors.New("none elected"))
-		}
-		leader = d.cluster.nodes[i]
-		return nil
-	})
-	return leader, err
 }
 
 // restart waits for a new leader, if there can be one, and then restarts the killed node.

@@ -124,16 +124,13 @@ func (f *Feed) Source(name string) sale.Source {
 }
 
 // readFeed reads the events of the SKUs through one node, up to the given states.
-func readFeed(ctx context.Context, p *process, raffle bool, ends ...client.SKU) (*Feed, error) {
+func readFeed(ctx context.Context, p *process, ends ...client.SKU) (*Feed, error) {
 	c, err := client.New(client.Config{AdminAddr: p.admin, Timeout: retryPolicy.AttemptTimeout})
 	if err != nil {
 		return nil, err
 	}
 	defer c.Close()
 	f := NewCartFeed(nil)
-	if raffle {
-		f.rules = sale.NewReplay()
-	}
 	for _, end := range ends {
 		if err := f.follow(ctx, c, end); err != nil {
 			return nil, fmt.Errorf("read the change feed of %s: %w", p.name, err)

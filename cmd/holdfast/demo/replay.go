@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
-	"time"
 
 	"holdfast/bench/sale"
 	"holdfast/cluster/raftgroup"
@@ -191,16 +190,6 @@ func (r *Replayed) hashAt(shard uint32, index uint64) string {
 		}
 	}
 	return ""
-}
-
-// winsSince returns the number of entries that have won at or after a time.
-func (r *Replayed) winsSince(t time.Time) (wins int64) {
-	for _, o := range r.orders {
-		if o.Entry != nil && o.Entry.WonAt >= stock.TimeOf(t) {
-			wins++
-		}
-	}
-	return wins
 }
 
 // peakPerUser returns the most units that one user had at the same time.

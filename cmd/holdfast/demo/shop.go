@@ -71,7 +71,6 @@ func newShop(d *Demo) (_ *shop, err error) {
 	mux.Handle("GET /api/status", s.handle(s.status))
 	mux.Handle("POST /api/open", s.handle(func(visit) (any, error) { s.open(); return true, nil }))
 	mux.Handle("POST /api/kill", s.handle(s.kill))
-	mux.Handle("POST /api/entry", s.handle(s.entry))
 	mux.Handle("POST /api/buy", s.handle(s.order(0)))
 	mux.Handle("POST /api/pay", s.handle(s.order(sale.Pay)))
 	mux.Handle("POST /api/cancel", s.handle(s.order(sale.Cancel)))
@@ -108,10 +107,6 @@ func (d *Demo) verdict() *verdict {
 	if d.Changed {
 		return &verdict{Text: "The stock or the closing time was changed during the sale."}
 	}
-	if d.cfg.Raffle {
-		return &verdict{d.Pass, fmt.Sprintf("%s units were drawn among %s entries. The winners follow from the published seed.",
-			number(d.Counts.Paid), number(d.Counts.Placed))}
-	}
 	return &verdict{d.Pass, fmt.Sprintf("%s units sold to %s buyers. Every order, yours too, matches each node's log and database.",
 		number(d.Counts.Paid), number(d.Counts.Buyers))}
 }
@@ -141,7 +136,6 @@ func (s *shop) handle(respond func(visit) (any, error)) http.HandlerFunc {
 
 func (s *shop) status(visit) (any, error) {
 	status := map[string]any{"buyers": s.demo.cfg.Buyers, "console": s.consoleURL, "serving": s.running != nil, "verdict": s.verdict}
-	status["raffle"] = s.demo.cfg.Raffle
 	if s.running != nil {
 		c, err := shopClient(s.balancer)
 		if err != nil {
@@ -154,7 +148,7 @@ func (s *shop) status(visit) (any, error) {
 			status["sku"] = availability
 		}
 		if state, err := c.SKU(ctx, sku); err == nil {
-			status["leader"], status["commitment"], status["draw_at"] = state.Leader, state.Commitment, state.DrawAt
+			status["leader"] = state.Leader
 		}
 	}
 	var nodes []map[string]any
@@ -163,20 +157,6 @@ func (s *shop) status(visit) (any, error) {
 	}
 	status["nodes"] = nodes
 	return status, nil
-}
-
-// entry returns a visitor's order, so that the page can show whether it has won.
-func (s *shop) entry(v visit) (any, error) {
-	if s.running == nil {
-		return nil, errNodesStopped
-	}
-	c, err := shopClient(s.balancer)
-	if err != nil {
-		return nil, err
-	}
-	ctx, cancel := context.WithTimeout(s.running, statusTimeout)
-	defer cancel()
-	return c.Order(ctx, v.ID)
 }
 
 func shopClient(transport http.RoundTripper) (*client.Client, error) {
@@ -222,7 +202,7 @@ func (s *shop) execute(c *client.Client, u sale.Update) (order client.Order, err
 	case sale.Cancel:
 		order, err = c.Cancel(s.running, u.ID, "changed my mind")
 	default:
-		placed, err := c.PlaceOrder(s.running, u.Order.Key, client.NewOrder{SKU: sku, User: u.Order.User, Waitlist: s.demo.cfg.Raffle})
+		placed, err := c.PlaceOrder(s.running, u.Order.Key, client.NewOrder{SKU: sku, User: u.Order.User})
 		if err == nil && s.verdict == nil {
 			crowd.record(u.Order, sale.Reply{Status: sale.Accepted, ID: placed.ID})
 		}

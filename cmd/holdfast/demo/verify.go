@@ -27,7 +27,6 @@ type evidence struct {
 	replies *sale.Log
 	nodes   []nodeFiles
 	shards  []meta.ShardStatus // as the running replicas reported them; nil for one node
-	draw    *drawProof         // nil unless the sale was a raffle
 }
 
 // verify fills in Rows, Findings and Pass. A row also fails if the sale never exercised it.
@@ -68,41 +67,27 @@ func (r *Result) verify(e *evidence) error {
 			func(s sale.Summary) int64 { return s.Unexpected }),
 		row("duplicates after "+number(r.Counts.DoubleClicks)+" double clicks", 0, v.Contradictions == 0,
 			func(s sale.Summary) int64 { return s.Duplicates }),
-		e.unlessRaffle(row("partial orders, of "+number(v.Clients.Carts)+" carts", 0, v.Clients.Carts > 0,
-			func(s sale.Summary) int64 { return s.Partial })),
+		row("partial orders, of "+number(v.Clients.Carts)+" carts", 0, v.Clients.Carts > 0,
+			func(s sale.Summary) int64 { return s.Partial }),
 		row("most units per buyer", limitPerUser, true,
 			func(s sale.Summary) int64 { return s.MaxPerUser }),
-		e.unlessRaffle(row("units released and resold", v.Clients.Orders-e.units, released(v.Clients) > 0, released)),
+		row("units released and resold", v.Clients.Orders-e.units, released(v.Clients) > 0, released),
 		row("payments, "+number(r.Counts.Webhooks)+" reported twice", r.Counts.Paid, v.Violations.Lost == 0, sold),
 		row("refunds due, late or paid twice", v.Clients.Refunds, v.Clients.Refunds > 0 && v.Violations.Lost == 0,
 			func(s sale.Summary) int64 { return s.Refunds }),
-		e.unlessRaffle(clientRow("lost responses left unresolved", number(v.Unresolved)+" of "+number(r.Retried),
-			v.Unresolved == 0 && r.Retried > 0 && r.Killed != "")),
+		clientRow("lost responses left unresolved", number(v.Unresolved)+" of "+number(r.Retried),
+			v.Unresolved == 0 && r.Retried > 0 && r.Killed != ""),
 	}
 	if len(e.nodes) > 1 {
 		r.Rows = append(r.Rows,
 			clientRow("unknown outcomes on surviving nodes", number(r.Unknown)+" of "+number(r.Counts.Requests),
 				r.Unknown == 0 && r.Counts.Requests > 0),
-			e.unlessRaffle(clientRow("failover pause, "+r.Killed+" to "+r.Successor, number(r.GapMS)+" ms",
-				r.GapMS > 0 && r.Successor != "" && r.Successor != r.Killed)),
+			clientRow("failover pause, "+r.Killed+" to "+r.Successor, number(r.GapMS)+" ms",
+				r.GapMS > 0 && r.Successor != "" && r.Successor != r.Killed),
 			r.hashRow(e))
 	}
-	if r.Queue != nil {
-		r.Rows = append(r.Rows, queueRows(r.Queue)...)
-	}
-	drawRows, err := r.drawRows(e)
-	r.Rows = slices.DeleteFunc(append(r.Rows, drawRows...), func(row Row) bool { return row == Row{} })
 	r.Pass = !slices.ContainsFunc(r.Rows, func(row Row) bool { return !row.Pass })
-	return err
-}
-
-// unlessRaffle returns an empty row for a raffle, which has no carts, resells nothing, and loses
-// its leader while no buyer sends a request.
-func (e *evidence) unlessRaffle(row Row) Row {
-	if e.draw != nil {
-		return Row{}
-	}
-	return row
+	return nil
 }
 
 func clientRow(check, value string, pass bool) Row { return Row{check, value, "-", "-", "-", pass} }

@@ -85,43 +85,6 @@ func TestDemo(t *testing.T) {
 	}
 }
 
-// runDemo returns the result of a demo that must succeed and leave nothing behind.
-func runDemo(t *testing.T, args ...string) (r demo.Result) {
-	t.Helper()
-	dir := t.TempDir()
-	cmd := demoCommand(waittest.Context(t), t, dir, append(args, "-o", "json")...)
-	var log bytes.Buffer
-	cmd.Stderr = &log
-	out, err := cmd.Output()
-	err = errors.Join(err, json.Unmarshal(out, &r))
-	if err != nil {
-		t.Fatalf("%v\n%s\n%s", err, &log, out)
-	}
-	nothingLeft(t, dir)
-	return r
-}
-
-func TestQueueDemo(t *testing.T) {
-	longtest.Skip(t, "buyers wait for the opening and for expired holds")
-	t.Parallel()
-	r := runDemo(t, "--queue", "--units", "30", "--buyers", "600")
-	if !r.Pass || len(r.Rows) != 17 || r.Queue.Joined != 600 || r.Counts.Paid != 30 {
-		t.Errorf("%+v, %+v", r, r.Queue)
-	}
-}
-
-func TestRaffleDemo(t *testing.T) {
-	longtest.Skip(t, "buyers wait for the draw, an election and expired holds")
-	t.Parallel()
-	r := runDemo(t, "--raffle", "--units", "20", "--buyers", "600")
-	if !r.Pass || len(r.Rows) != 15 || r.Counts.Placed != 600 || r.Counts.Paid != 20 || r.Counts.OverLimit == 0 {
-		t.Errorf("%+v", r)
-	}
-	if r.Killed == "" || r.Successor == "" || r.Successor == r.Killed {
-		t.Errorf("led by %q and then by %q", r.Killed, r.Successor)
-	}
-}
-
 func TestInterruptedDemoCleansUp(t *testing.T) {
 	longtest.SkipOutsideGate(t, "TestDemo runs the demo")
 	t.Parallel()

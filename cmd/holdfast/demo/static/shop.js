@@ -26,18 +26,8 @@ async function follow() {
     state.stopped = !status;
     if (status) state.status = { ...state.status, leader: null, ...status }; // An election leaves the old figures.
     if (status?.sku) serverOffset = Date.parse(status.sku.server_time) - Date.now();
-    if (status?.serving && visitor.order?.state === 'entered') await followEntry();
     draw();
   }
-}
-
-// An entry wins or loses without a request of the visitor.
-async function followEntry() {
-  const before = visitor.order;
-  const order = await backend('entry', { id: before.id }).catch(() => null);
-  if (!order || visitor.order !== before) return;
-  visitor.order = order;
-  sessionStorage.setItem('visitor', JSON.stringify(visitor));
 }
 
 // act performs buy, pay or cancel. After a lost response, the next attempt has the same key.
@@ -73,12 +63,6 @@ async function kill() {
   draw();
 }
 
-function drawText({ state: phase, entries }) {
-  const drawAt = state.status.draw_at;
-  if (phase !== 'entering') return `${number(entries)} entries wait. If a winner does not pay, the pair goes to the next rank.`;
-  return drawAt ? `${number(entries)} entries so far. The draw is in ${duration(secondsUntil(drawAt))}.` : 'The first entry starts the entry period.';
-}
-
 // offer returns a heading, an explanation, and the buttons as [id, label, action].
 function offer(sku) {
   const { order } = visitor, { problem } = state;
@@ -86,11 +70,9 @@ function offer(sku) {
   const left = order?.state === 'held' ? secondsUntil(order.expires_at) : 0;
   if (order?.state === 'confirmed') return ['✓ The pair is yours', `Order ${order.id} is paid. Even a crash cannot undo that.`, buy('Try to buy another')];
   if (left > 0) {
-    return [`${order.won_at ? 'You won! ' : ''}Held for you for ${duration(left)}`, problem?.detail ?? 'Pay in time, or the pair returns to the sale.',
+    return [`Held for you for ${duration(left)}`, problem?.detail ?? 'Pay in time, or the pair returns to the sale.',
       ['pay', 'Pay', () => act('pay')], ['cancel', 'Cancel', () => act('cancel')]];
   }
-  if (order?.state === 'entered') return ['Your entry waits', drawText(sku), ['withdraw', 'Withdraw', () => act('cancel')]];
-  if (order?.state === 'lost') return ['You did not win', 'Every pair went to an entry with a better rank.'];
   if (state.retry) {
     return [refusal(problem.code), `The next hold ends in ${duration(Math.max(1, secondsUntil(problem.next_release_at)))}. This page retries then.`,
       ['stop', 'Stop waiting', stopWaiting]];
@@ -100,15 +82,12 @@ function offer(sku) {
       ['open', 'Open the sale now', () => backend('open', {}).catch(() => {})]];
   }
   if (problem) return [refusal(problem.code), problem.detail, buy('Try again')];
-  if (sku.state === 'entering') return ['One entry per buyer', `Being fast does not help. ${drawText(sku)}`, buy('Enter the raffle')];
-  if (state.status.raffle && sku.state === 'ended') return ['The raffle has ended', 'The remaining entries have lost.'];
-  if (state.status.raffle) return ['The entry period has ended', 'The waitlist ranks behind all entries of the draw.', buy('Join the waitlist')];
   if (order) return [order.state === 'cancelled' ? 'Order cancelled' : 'Your hold has expired', 'The pair has returned to the sale.', buy('Buy again')];
   if (sku.state === 'sold_out') return ['Sold out', 'Every pair is paid for.', buy('Try anyway')];
   return ['One pair per buyer', 'Buying holds a pair for you until you pay. The other buyers are simulated.', buy('Buy')];
 }
 
-function product({ sku, commitment }) {
+function product({ sku }) {
   const [colour, symbol, label] = saleState(sku.state);
   const [heading, text, ...choices] = offer(sku);
   const labels = { sold: 'Sold', held: 'Held', available: 'Available' };
@@ -119,9 +98,8 @@ function product({ sku, commitment }) {
     stockBar(sku, sku.sold + sku.held + sku.available),
     h('dl.counters', kinds.map((kind) => h('div', h('dt', h(`i.swatch.${kind}`), labels[kind]), h('dd.count', number(sku[kind]))))),
     h('p.offer', { id: 'offer' }, h('b', heading), h('span', text)),
-    Boolean(commitment) && h('p.note.commitment', 'Commitment to the seed: ', h('code', commitment)),
     h('div.choices', choices.map(([id, text, onclick], i) =>
-      h(i || id === 'stop' || id === 'withdraw' ? 'button' : 'button.primary', { id, onclick, 'aria-disabled': state.busy && !state.retry && 'true' }, text))));
+      h(i || id === 'stop' ? 'button' : 'button.primary', { id, onclick, 'aria-disabled': state.busy && !state.retry && 'true' }, text))));
 }
 
 function servers({ nodes, leader, serving, verdict }) {
