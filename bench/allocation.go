@@ -17,6 +17,7 @@ import (
 
 	"holdfast/api/operator"
 	"holdfast/bench/adapter"
+	"holdfast/bench/format"
 	"holdfast/bench/load"
 	"holdfast/bench/sale"
 	"holdfast/client"
@@ -68,22 +69,22 @@ func (a *Allocation) summarize(add func(label, format string, args ...any)) {
 		other := ""
 		if o := p.Other; o != nil {
 			other = fmt.Sprintf("; other SKU: %s accepted, %s not, p50 %s, p99 %s, max %s",
-				commas(o.Accepted), commas(o.Errors), formatMS(o.Latency.P50), formatMS(o.Latency.P99), formatMS(o.Latency.Max))
+				format.Commas(o.Accepted), format.Commas(o.Errors), format.MS(o.Latency.P50), format.MS(o.Latency.P99), format.MS(o.Latency.Max))
 		}
-		add("phase "+p.Name, "%.2f s, at most %s MB per node%s", p.DurationS, formatNumber(p.MemoryMB), other)
+		add("phase "+p.Name, "%.2f s, at most %s MB per node%s", p.DurationS, format.Number(p.MemoryMB), other)
 	}
 	if a.OtherAloneP99MS > 0 && a.OtherDrawP99MS > 0 {
 		add("other SKU", "p99 %s during the draw, %s alone: %s times",
-			formatMS(a.OtherDrawP99MS), formatMS(a.OtherAloneP99MS), formatNumber(a.OtherDrawP99MS/a.OtherAloneP99MS))
+			format.MS(a.OtherDrawP99MS), format.MS(a.OtherAloneP99MS), format.Number(a.OtherDrawP99MS/a.OtherAloneP99MS))
 	}
 	var nodes []string
 	for _, node := range slices.Sorted(maps.Keys(a.MemoryMB)) {
-		nodes = append(nodes, node+" "+formatNumber(a.MemoryMB[node])+" MB")
+		nodes = append(nodes, node+" "+format.Number(a.MemoryMB[node])+" MB")
 	}
 	add("memory", "at most: %s", strings.Join(nodes, ", "))
 	p := &a.Replay
-	add("who is next", "%s: %s entries, %s won, %s lost; %s, %s opened, %s sold", passOrFail(p.Violations == 0), commas(p.Entries),
-		commas(p.Won), commas(p.Lost), plural(int(p.Draws), "draw"), plural(int(p.Waves), "wave"), plural(int(a.Sold), "unit"))
+	add("who is next", "%s: %s entries, %s won, %s lost; %s, %s opened, %s sold", format.PassOrFail(p.Violations == 0), format.Commas(p.Entries),
+		format.Commas(p.Won), format.Commas(p.Lost), format.Plural(int(p.Draws), "draw"), format.Plural(int(p.Waves), "wave"), format.Plural(int(a.Sold), "unit"))
 }
 
 // checkStored compares the sink with the feed, because no reply tells whether an entry has lost. a

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"holdfast/bench/adapter"
+	"holdfast/bench/benchtest"
 	"holdfast/bench/sale"
 	"holdfast/internal/testkit/longtest"
 	"holdfast/internal/testkit/waittest"
@@ -43,7 +44,8 @@ func TestRaffleScenarioPassesUnpaidUnitsOn(t *testing.T) {
 	longtest.Skip(t, "unpaid holds must expire")
 	t.Parallel()
 	cfg := entriesConfig(raffle)
-	r, err := measureEntries(waittest.Context(t), cfg, openNodes(t, 1, adapter.ViaHTTP))
+	cluster := openNodes(t, 1, adapter.ViaHTTP)
+	r, err := measureEntries(waittest.Context(t), cfg, cluster)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -64,7 +66,8 @@ func TestDispatchScenarioSellsAndDeletesEveryJob(t *testing.T) {
 	longtest.Skip(t, "the deletion waits for a flush")
 	t.Parallel()
 	cfg := entriesConfig(dispatch)
-	r, err := measureEntries(waittest.Context(t), cfg, openNodes(t, 1, adapter.ViaHTTP))
+	cluster := openNodes(t, 1, adapter.ViaHTTP)
+	r, err := measureEntries(waittest.Context(t), cfg, cluster)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -77,7 +80,7 @@ func TestDispatchScenarioSellsAndDeletesEveryJob(t *testing.T) {
 
 // entryInventor acknowledges one entry that it never sends, and ends the run after that call.
 type entryInventor struct {
-	*adapter.InProcess
+	*adapter.Processes
 	invent    bool
 	interrupt context.CancelFunc
 }
@@ -90,7 +93,7 @@ func (t entryInventor) Place(ctx context.Context, orders []sale.Order, replies [
 			orders, replies = orders[1:], replies[1:]
 		}
 	}
-	t.InProcess.Place(ctx, orders, replies)
+	t.Processes.Place(ctx, orders, replies)
 }
 
 func TestInterruptedRaffleIsClosedAndAudited(t *testing.T) {
@@ -130,9 +133,9 @@ func TestReportShowsPhasesMemoryAndTheOtherSKU(t *testing.T) {
 		Replay: sale.ReplayReport{Entries: 1000, Won: 15, Lost: 985, Draws: 1}, Sold: 10,
 	}
 	for _, text := range []string{fmt.Sprint(r.Summary()), page(t, r, nil)} {
-		mustContain(t, text, "1.50 s, at most 300 MB per node; other SKU: 1,500 accepted", "p99 5ms during the draw, 2ms alone: 2.5 times",
+		benchtest.MustContain(t, text, "1.50 s, at most 300 MB per node; other SKU: 1,500 accepted", "p99 5ms during the draw, 2ms alone: 2.5 times",
 			"n1 300 MB, n2 200 MB", "PASS: 1,000 entries, 15 won, 985 lost")
 	}
 	text, _ := json.Marshal(r)
-	mustContain(t, string(text), `"allocation":{"phases":[{"name":"draw","duration_s":1.5,"memory_mb":300,`, `"other_p99_draw_ms":5`)
+	benchtest.MustContain(t, string(text), `"allocation":{"phases":[{"name":"draw","duration_s":1.5,"memory_mb":300,`, `"other_p99_draw_ms":5`)
 }

@@ -12,14 +12,15 @@ import (
 	"time"
 
 	"holdfast/bench/adapter"
+	"holdfast/bench/format"
 	"holdfast/bench/load"
 )
 
 // The nodes at which a request can enter, by their role in the SKU's shard.
 const (
-	atLeader   = "leader"
-	atFollower = "follower"
-	atOther    = "other" // a node without a replica
+	AtLeader   = "leader"
+	AtFollower = "follower"
+	AtOther    = "other" // a node without a replica
 )
 
 // Capacity measures what an order and a refusal cost, which is the basis of
@@ -27,65 +28,65 @@ const (
 func Capacity(ctx context.Context, cfg StudyConfig) (*Study, error) {
 	roles := Part{Name: "roles", DurationS: 1}
 	for _, nodes := range []int{3, 5, 7} {
-		roles.sides = append(roles.sides, side{plural(nodes, "node"), func(ctx context.Context, l *lab) error {
-			return l.costsByRole(ctx, nodes)
+		roles.Sides = append(roles.Sides, Side{format.Plural(nodes, "node"), func(ctx context.Context, rig *Rig) error {
+			return rig.costsByRole(ctx, nodes)
 		}})
 	}
-	flush := Part{Name: "flush", DurationS: 2, sides: []side{
-		{"default", func(ctx context.Context, l *lab) error { return l.costWithFlush(ctx, "") }},
-		{"no-sink", func(ctx context.Context, l *lab) error { return l.costWithFlush(ctx, "none") }},
+	flush := Part{Name: "flush", DurationS: 2, Sides: []Side{
+		{"default", func(ctx context.Context, rig *Rig) error { return rig.costWithFlush(ctx, "") }},
+		{"no-sink", func(ctx context.Context, rig *Rig) error { return rig.costWithFlush(ctx, "none") }},
 	}}
-	delays := Part{Name: "delays", DurationS: 1, sides: []side{
-		{"none", func(ctx context.Context, l *lab) error { return l.delayed(ctx, 0) }},
-		{"1 ms", func(ctx context.Context, l *lab) error { return l.delayed(ctx, time.Millisecond) }},
+	delays := Part{Name: "delays", DurationS: 1, Sides: []Side{
+		{"none", func(ctx context.Context, rig *Rig) error { return rig.delayed(ctx, 0) }},
+		{"1 ms", func(ctx context.Context, rig *Rig) error { return rig.delayed(ctx, time.Millisecond) }},
 	}}
-	return runStudy(ctx, &cfg, []Part{roles, flush, delays})
+	return RunStudy(ctx, &cfg, []Part{roles, flush, delays})
 }
 
 // costsByRole records microseconds of CPU per order, without idle use, under names such as
 // refusal/single/at-follower/leader. The nodes have no sink, because a postponed flush would count
 // towards a later load.
-func (l *lab) costsByRole(ctx context.Context, nodes int) error {
-	cluster, err := l.open(ctx, adapter.Options{Nodes: nodes, Sink: "none"})
+func (rig *Rig) costsByRole(ctx context.Context, nodes int) error {
+	cluster, err := rig.Open(ctx, adapter.Options{Nodes: nodes, Sink: "none"})
 	if err != nil {
 		return err
 	}
-	entries := []string{atLeader, atFollower}
+	entries := []string{AtLeader, AtFollower}
 	if nodes > 3 {
-		entries = append(entries, atOther)
+		entries = append(entries, AtOther)
 	}
 	loads := []struct {
 		name string
-		crowd
+		Crowd
 	}{
-		{"refusal/single", singleCrowd.refused()}, {"refusal/batch", batchCrowd.refused()},
-		{"order/single", singleCrowd}, {"order/batch", batchCrowd},
+		{"refusal/single", singleCrowd.refused()}, {"refusal/batch", BatchCrowd.refused()},
+		{"order/single", singleCrowd}, {"order/batch", BatchCrowd},
 	}
-	uses := make(map[string]*use)
+	uses := make(map[string]*Use)
 	for _, c := range loads {
 		for _, entry := range entries {
-			uses[c.name+"/at-"+entry], err = l.measureUse(ctx, cluster, c.crowd, entry)
+			uses[c.name+"/at-"+entry], err = rig.MeasureUse(ctx, cluster, c.Crowd, entry)
 			if err != nil {
 				return err
 			}
 		}
 	}
-	idle, err := idleUse(ctx, cluster, l.duration)
+	idle, err := IdleUse(ctx, cluster, rig.Duration)
 	if err != nil {
 		return err
 	}
 	for name, u := range uses {
-		followers := slices.DeleteFunc(slices.Clone(u.Followers), func(p *adapter.Process) bool { return p == u.entry })
-		l.set(name+"/entry", u.microsPerOrder(u.entry, idle))
-		l.set(name+"/leader", u.microsPerOrder(u.Leader, idle))
-		l.set(name+"/follower", mean(followers, func(p *adapter.Process) float64 { return u.microsPerOrder(p, idle) }))
+		followers := slices.DeleteFunc(slices.Clone(u.Followers), func(p *adapter.Process) bool { return p == u.Entry })
+		rig.Set(name+"/entry", u.MicrosPerOrder(u.Entry, idle))
+		rig.Set(name+"/leader", u.MicrosPerOrder(u.Leader, idle))
+		rig.Set(name+"/follower", mean(followers, func(p *adapter.Process) float64 { return u.MicrosPerOrder(p, idle) }))
 	}
-	l.set("idle_cores", mean(cluster.Nodes, func(p *adapter.Process) float64 { return idle.cpu[p] / idle.seconds }))
+	rig.Set("idle_cores", mean(cluster.Nodes, func(p *adapter.Process) float64 { return idle.cpu[p] / idle.Seconds }))
 	return nil
 }
 
-func (c crowd) refused() crowd {
-	c.soldOut = true
+func (c Crowd) refused() Crowd {
+	c.SoldOut = true
 	return c
 }
 
@@ -97,94 +98,94 @@ func mean(nodes []*adapter.Process, value func(*adapter.Process) float64) (sum f
 }
 
 // costWithFlush records what an order costs one replica until its row is written.
-func (l *lab) costWithFlush(ctx context.Context, sink string) error {
-	cluster, err := l.open(ctx, adapter.Options{Nodes: 3, Sink: sink})
+func (rig *Rig) costWithFlush(ctx context.Context, sink string) error {
+	cluster, err := rig.Open(ctx, adapter.Options{Nodes: 3, Sink: sink})
 	if err != nil {
 		return err
 	}
-	o := l.plan(batchCrowd)
-	if err := l.prepare(ctx, o, cluster); err != nil {
+	o := rig.Plan(BatchCrowd)
+	if err := rig.Prepare(ctx, o, cluster); err != nil {
 		return err
 	}
 	u, err := useDuring(cluster, func() error {
-		l.generate(ctx, o)
+		rig.Generate(ctx, o)
 		_, err := cluster.CatchUp(ctx)
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	u.orders = float64(o.log.Accepted())
-	l.set("replica_us", mean(cluster.Nodes, func(p *adapter.Process) float64 { return u.microsPerOrder(p, nil) }))
+	u.Orders = float64(o.log.Accepted())
+	rig.Set("replica_us", mean(cluster.Nodes, func(p *adapter.Process) float64 { return u.MicrosPerOrder(p, nil) }))
 	node := cluster.Nodes[0]
 	m, err := node.Metrics(ctx)
 	if err != nil {
 		return err
 	}
-	l.set("log_bytes", m["holdfast_wal_appended_bytes_total"].Sum/u.orders)
-	l.set("feed_bytes", m["holdfast_feed_bytes"].Sum/u.orders)
-	if err := o.audit(ctx, false); err != nil || sink == "none" {
+	rig.Set("log_bytes", m["holdfast_wal_appended_bytes_total"].Sum/u.Orders)
+	rig.Set("feed_bytes", m["holdfast_feed_bytes"].Sum/u.Orders)
+	if err := o.Audit(ctx, false); err != nil || sink == "none" {
 		return err
 	}
 	if err := node.Stop(ctx); err != nil { // SQLite then has all rows in one file.
 		return err
 	}
-	file, err := os.Stat(filepath.Join(node.Dir, "orders.db"))
+	file, err := os.Stat(filepath.Join(node.DataDir, "orders.db"))
 	if err == nil {
-		l.set("sqlite_bytes", float64(file.Size())/u.orders)
+		rig.Set("sqlite_bytes", float64(file.Size())/u.Orders)
 	}
 	return err
 }
 
 // delayed records rates and latencies with a delay between the nodes and in every fsync.
-func (l *lab) delayed(ctx context.Context, delay time.Duration) error {
-	cluster, err := l.open(ctx, adapter.Options{Nodes: 3, PeerDelay: delay, FsyncDelay: delay})
+func (rig *Rig) delayed(ctx context.Context, delay time.Duration) error {
+	cluster, err := rig.Open(ctx, adapter.Options{Nodes: 3, Delay: delay})
 	if err != nil {
 		return err
 	}
-	alone := crowd{clients: 1, batch: 1}
+	alone := Crowd{Clients: 1, Batch: 1}
 	for _, c := range []struct {
 		name string
-		crowd
+		Crowd
 	}{
 		{"order/alone", alone}, {"refusal/alone", alone.refused()}, {"refusal/single", singleCrowd.refused()},
-		{"order/single", singleCrowd}, {"order/client", clientCrowd}, {"order/batch", batchCrowd},
+		{"order/single", singleCrowd}, {"order/client", ClientCrowd}, {"order/batch", BatchCrowd},
 	} {
-		r, err := l.sell(ctx, c.crowd, cluster)
+		r, err := rig.Sell(ctx, c.Crowd, cluster)
 		if err != nil {
 			return err
 		}
 		decided, latency := r.Within.Accepted, r.Latency
-		if c.soldOut {
+		if c.SoldOut {
 			decided, latency = r.Within.Refused, r.Refusals
 		}
-		l.set(c.name+"/per_s", float64(decided)/r.Window.Seconds())
-		l.set(c.name+"/p50_ms", load.PercentilesOf(latency).P50)
+		rig.Set(c.name+"/per_s", float64(decided)/r.Window.Seconds())
+		rig.Set(c.name+"/p50_ms", load.PercentilesOf(latency).P50)
 	}
 	m, err := cluster.Nodes[0].Metrics(ctx)
-	l.set("fsync_ms", 1000*m["holdfast_wal_fsync_seconds_sum"].Sum/m["holdfast_wal_fsync_seconds_count"].Sum)
+	rig.Set("fsync_ms", 1000*m["holdfast_wal_fsync_seconds_sum"].Sum/m["holdfast_wal_fsync_seconds_count"].Sum)
 	return err
 }
 
-// use is the processor time of the nodes during some seconds, in which they decided some orders.
-type use struct {
+// Use is the processor time of the nodes during some seconds, in which they decided some orders.
+type Use struct {
 	cpu             map[*adapter.Process]float64 // seconds
-	seconds, orders float64
+	Seconds, Orders float64
 	adapter.Roles
-	entry *adapter.Process
+	Entry *adapter.Process // at which the requests entered
 }
 
-// microsPerOrder subtracts what the node would have used without load, unless idle is nil.
-func (u *use) microsPerOrder(node *adapter.Process, idle *use) float64 {
+// MicrosPerOrder subtracts what the node would have used without load, unless idle is nil.
+func (u *Use) MicrosPerOrder(node *adapter.Process, idle *Use) float64 {
 	cpu := u.cpu[node]
 	if idle != nil {
-		cpu = max(0, cpu-idle.cpu[node]*u.seconds/idle.seconds)
+		cpu = max(0, cpu-idle.cpu[node]*u.Seconds/idle.Seconds)
 	}
-	return 1e6 * cpu / u.orders
+	return 1e6 * cpu / u.Orders
 }
 
-func useDuring(cluster *adapter.Processes, work func() error) (*use, error) {
-	u, start := &use{cpu: make(map[*adapter.Process]float64)}, time.Now()
+func useDuring(cluster *adapter.Processes, work func() error) (*Use, error) {
+	u, start := &Use{cpu: make(map[*adapter.Process]float64)}, time.Now()
 	add := func(sign float64) error {
 		for _, p := range cluster.Nodes {
 			cpu, err := p.CPUTime()
@@ -196,12 +197,12 @@ func useDuring(cluster *adapter.Processes, work func() error) (*use, error) {
 		return nil
 	}
 	err := errors.Join(add(-1), work(), add(1))
-	u.seconds = time.Since(start).Seconds()
+	u.Seconds = time.Since(start).Seconds()
 	return u, err
 }
 
-// idleUse should follow the loads, because new nodes exchange their status more often.
-func idleUse(ctx context.Context, cluster *adapter.Processes, d time.Duration) (*use, error) {
+// IdleUse should follow the loads, because new nodes exchange their status more often.
+func IdleUse(ctx context.Context, cluster *adapter.Processes, d time.Duration) (*Use, error) {
 	load.Sleep(ctx, d/2) // Collections and replication end.
 	return useDuring(cluster, func() error {
 		load.Sleep(ctx, d)
@@ -209,31 +210,30 @@ func idleUse(ctx context.Context, cluster *adapter.Processes, d time.Duration) (
 	})
 }
 
-// measureUse sends a crowd to one node, whatever the responses hint, and audits the sale. It starts
+// MeasureUse sends a crowd to one node, whatever the responses hint, and audits the sale. It starts
 // again if the leader changes, because the time could not be attributed to roles.
-func (l *lab) measureUse(ctx context.Context, cluster *adapter.Processes, c crowd, entry string) (*use, error) {
+func (rig *Rig) MeasureUse(ctx context.Context, cluster *adapter.Processes, c Crowd, entry string) (*Use, error) {
 	const attempts = 5
 	for range attempts {
-		o := l.plan(c)
-		o.target = cluster
-		if err := o.createSKUs(ctx); err != nil {
+		o := rig.Plan(c)
+		if err := o.Create(ctx, cluster); err != nil {
 			return nil, fmt.Errorf("create SKUs: %w", err)
 		}
 		roles, err := cluster.Roles(ctx, o.skus[0])
 		if err != nil {
 			return nil, err
 		}
-		node := map[string][]*adapter.Process{atLeader: {roles.Leader}, atFollower: roles.Followers, atOther: roles.Others}[entry][0]
-		if err := l.connect(ctx, o, cluster, node); err != nil {
+		node := map[string][]*adapter.Process{AtLeader: {roles.Leader}, AtFollower: roles.Followers, AtOther: roles.Others}[entry][0]
+		if err := rig.connect(ctx, o, cluster, node); err != nil {
 			return nil, err
 		}
-		u, err := l.useUnderLoad(ctx, cluster, o)
+		u, err := rig.useUnderLoad(ctx, cluster, o)
 		if err != nil {
 			return nil, err
 		}
-		u.Roles, u.entry = roles, node
+		u.Roles, u.Entry = roles, node
 		after, err := cluster.Roles(ctx, o.skus[0])
-		if err := errors.Join(err, o.audit(ctx, false)); err != nil || after.Term == roles.Term {
+		if err := errors.Join(err, o.Audit(ctx, false)); err != nil || after.Term == roles.Term {
 			return u, err
 		}
 	}
@@ -241,14 +241,14 @@ func (l *lab) measureUse(ctx context.Context, cluster *adapter.Processes, c crow
 }
 
 // useUnderLoad measures within a running load, which leaves out the set-up of connections.
-func (l *lab) useUnderLoad(ctx context.Context, cluster *adapter.Processes, o *offer) (*use, error) {
+func (rig *Rig) useUnderLoad(ctx context.Context, cluster *adapter.Processes, o *Offer) (*Use, error) {
 	var decided atomic.Int64
 	cfg := o.cfg.load()
 	cfg.Duration += time.Hour // until stop
 	loadCtx, stop := context.WithCancel(ctx)
 	var loading sync.WaitGroup
 	loading.Go(func() {
-		l.countErrors(load.Run(loadCtx, cfg, func(ctx context.Context, client int, r *load.CallResult) {
+		rig.CountErrors(load.Run(loadCtx, cfg, func(ctx context.Context, client int, r *load.CallResult) {
 			o.call(ctx, client, r)
 			decided.Add(r.Accepted + r.Refused)
 		}))
@@ -259,9 +259,9 @@ func (l *lab) useUnderLoad(ctx context.Context, cluster *adapter.Processes, o *o
 	load.Sleep(ctx, cfg.Warmup)
 	before := decided.Load()
 	u, err := useDuring(cluster, func() error {
-		load.Sleep(ctx, l.duration)
+		load.Sleep(ctx, rig.Duration)
 		return ctx.Err()
 	})
-	u.orders = float64(decided.Load() - before)
+	u.Orders = float64(decided.Load() - before)
 	return u, err
 }

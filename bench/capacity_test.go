@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"holdfast/bench/format"
 	"holdfast/internal/testkit/docstest"
 )
 
@@ -30,7 +31,7 @@ func (c costs) median(part, side, name string) float64 {
 	c.t.Helper()
 	for _, p := range c.Parts {
 		if values := p.measured(Value{side, name}); p.Name == part && p.Error == "" && len(values) > 0 {
-			return spreadOf(values).Median
+			return SpreadOf(values).Median
 		}
 	}
 	c.t.Fatalf("the result has no %s of %s in a complete part %s", name, side, part)
@@ -48,20 +49,20 @@ type byRole [3]float64
 // evenly returns the microseconds per order of each role, if every node gets as many requests.
 func evenly(nodes int, cell func(entry, role string) float64) byRole {
 	sum := byRole{
-		cell(atLeader, "leader") + 2*cell(atFollower, "leader"),
-		cell(atLeader, "follower") + cell(atFollower, "entry") + cell(atFollower, "follower"),
+		cell(AtLeader, "leader") + 2*cell(AtFollower, "leader"),
+		cell(AtLeader, "follower") + cell(AtFollower, "entry") + cell(AtFollower, "follower"),
 	}
 	if others := float64(nodes - 3); others > 0 {
-		sum[0] += others * cell(atOther, "leader")
-		sum[1] += others * cell(atOther, "follower")
-		sum[2] = cell(atOther, "entry")
+		sum[0] += others * cell(AtOther, "leader")
+		sum[1] += others * cell(AtOther, "follower")
+		sum[2] = cell(AtOther, "entry")
 	}
 	return byRole{sum[0] / float64(nodes), sum[1] / float64(nodes), sum[2] / float64(nodes)}
 }
 
 func (c costs) perOrder(nodes int, load string) byRole {
 	return evenly(nodes, func(entry, role string) float64 {
-		return c.median("roles", plural(min(nodes, 7), "node"), load+"/at-"+entry+"/"+role)
+		return c.median("roles", format.Plural(min(nodes, 7), "node"), load+"/at-"+entry+"/"+role)
 	})
 }
 
@@ -88,11 +89,11 @@ func megabits(nodes int, all, accepted float64) float64 {
 // rounded keeps two significant digits, because the measurements have no more.
 func rounded(x float64) string {
 	x, _ = strconv.ParseFloat(fmt.Sprintf("%.2g", x), 64)
-	return formatNumber(x)
+	return format.Number(x)
 }
 
 func (r byRole) text() string {
-	return rounded(r[0]) + " / " + rounded(r[1]) + when(r[2] > 0, " / "+rounded(r[2]))
+	return rounded(r[0]) + " / " + rounded(r[1]) + format.When(r[2] > 0, " / "+rounded(r[2]))
 }
 
 func TestEvenLoadAddsUpTheCostsOfAllEntryNodes(t *testing.T) {
@@ -128,7 +129,7 @@ func (c costs) conditions() string {
 	roles := c.Parts[0]
 	return fmt.Sprintf("Measured on %s with Holdfast %s, on %d cores (%s).\nValues are medians of %s, with %g s for each load by role.\n",
 		c.Started.Format("2006-01-02"), c.Version, c.Machine.Cores, c.Machine.CPU,
-		plural(roles.Trials[len(roles.Trials)-1].Round, "round"), roles.DurationS)
+		format.Plural(roles.Trials[len(roles.Trials)-1].Round, "round"), roles.DurationS)
 }
 
 func (c costs) rolesTable() string {
@@ -137,16 +138,16 @@ func (c costs) rolesTable() string {
 		{"refusal/single", "refused, single"}, {"refusal/batch", "refused, in a batch of 100"},
 		{"order/single", "accepted, single"}, {"order/batch", "accepted, in a batch of 100"},
 	} {
-		for _, entry := range []string{atLeader, atFollower, atOther} {
-			row := []string{when(entry == atLeader, load.text), entry}
+		for _, entry := range []string{AtLeader, AtFollower, AtOther} {
+			row := []string{format.When(entry == AtLeader, load.text), entry}
 			for _, nodes := range []int{3, 5, 7} {
-				if entry == atOther && nodes == 3 {
+				if entry == AtOther && nodes == 3 {
 					row = append(row, "")
 					continue
 				}
 				var cell []string
 				for _, role := range []string{"entry", "leader", "follower"} {
-					cell = append(cell, rounded(c.median("roles", plural(nodes, "node"), load.name+"/at-"+entry+"/"+role)))
+					cell = append(cell, rounded(c.median("roles", format.Plural(nodes, "node"), load.name+"/at-"+entry+"/"+role)))
 				}
 				row = append(row, strings.Join(cell, " / "))
 			}
@@ -194,9 +195,9 @@ func (c costs) example() string {
 	return fmt.Sprintf("A shop sells %s units of one SKU on three nodes. It expects %s single orders per second, of\n"+
 		"which up to %s are accepted. Its nodes keep five million orders. These results are calculated.\n\n",
 		rounded(units), rounded(all), rounded(accepted)) + docstest.Table([]string{"", "calculation", "each node"}, [][]string{
-		{"processors", fmt.Sprintf("a %s needs the most: (%s × %s µs + %s × (%s + %s) µs) / %g", []string{atLeader, atFollower}[busiest],
+		{"processors", fmt.Sprintf("a %s needs the most: (%s × %s µs + %s × (%s + %s) µs) / %g", []string{AtLeader, AtFollower}[busiest],
 			rounded(all-accepted), rounded(refusal[busiest]), rounded(accepted), rounded(order[busiest]), rounded(c.flush()), utilization),
-			plural(int(math.Ceil(cores[busiest])), "core")},
+			format.Plural(int(math.Ceil(cores[busiest])), "core")},
 		{"memory", fmt.Sprintf("3 × %s × %d bytes + 1 GB", rounded(kept), keptBytes), rounded(3*keptGB+1) + " GB"},
 		{"disk", fmt.Sprintf("12 GB + 2 × %s GB of snapshots + %s GB of rows", rounded(keptGB), rounded(rowsGB)),
 			rounded(12+2*keptGB+rowsGB) + " GB"},

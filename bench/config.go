@@ -1,15 +1,16 @@
 package bench
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"math"
 	"net/url"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
+	"holdfast/api"
 	"holdfast/bench/adapter"
 	"holdfast/bench/load"
 	"holdfast/bench/visitors"
@@ -19,19 +20,17 @@ import (
 
 // Kinds of targets.
 const (
-	Processes    = "processes"
-	InProcess    = "in-process"
-	kindRaft     = "raft" // in-process nodes that write one Raft entry per order
-	kindHTTP     = "http"
-	kindRedis    = "redis"
-	kindPostgres = "postgres"
+	Processes = "processes"
+	kindHTTP  = "http"
+	kindRival = "rival"
 )
 
 // Config describes a run. Its fields correspond to the flags of holdfast bench.
 type Config struct {
-	// Target is processes, in-process, raft, redis, postgres, the URL of a Redis or PostgreSQL
-	// server, or the comma-separated URLs of a cluster's public listeners.
+	// Target is processes, or the comma-separated URLs of a cluster's public listeners.
 	Target string
+	// OpenRival, if set, opens another system that supports the scenario. Target is then its name.
+	OpenRival func(ctx context.Context, connections int) (adapter.Target, error)
 	adapter.Options
 
 	Scenario string
@@ -50,28 +49,19 @@ type Config struct {
 
 	Thresholds []Threshold
 	Progress   *Progress // optional
+	SkipProbes bool      // of the disk and the generator
 
-	skipProbes bool // of the disk and the generator
 	// Tests shorten the scenarios queue and raffle.
 	holdTTL, queueThink time.Duration
 }
 
-// DefaultConfig returns the defaults of the flags. The target is InProcess, which works in any
-// program; the command uses DefaultTarget.
+// DefaultConfig returns the defaults of the flags.
 func DefaultConfig() Config {
 	return Config{
-		Target: InProcess, Options: adapter.Options{Nodes: 3, Sink: "sqlite"},
+		Target: Processes, Options: adapter.Options{Nodes: 3, Sink: "sqlite"},
 		Scenario: hot, Skew: 1.1, Seed: 1, Buyers: 100_000, Units: 1000,
 		Clients: 64, MaxOutstanding: 1024, Batch: 1, Warmup: 2 * time.Second, Duration: 10 * time.Second,
 	}
-}
-
-// DefaultTarget returns Processes, unless the run needs access to the inside of the nodes.
-func (c *Config) DefaultTarget() string {
-	if c.Scenario == failover || c.Scenario == queue || c.FsyncDelay > 0 {
-		return InProcess
-	}
-	return Processes
 }
 
 // Check returns an ErrConfig that names the first invalid flag.
@@ -83,37 +73,31 @@ func (c *Config) Check() error {
 	const maxRate = 1e12
 	switch kind := c.kind(); {
 	case !slices.Contains(Scenarios, c.Scenario):
-		return invalidf("--scenario must be one of %s, not %q", strings.Join(Scenarios, ", "), c.Scenario)
+		return Invalidf("--scenario must be one of %s, not %q", strings.Join(Scenarios, ", "), c.Scenario)
 	case c.Nodes < 1 || c.Nodes > adapter.MaxNodes:
-		return invalidf("--nodes must be between 1 and %d", adapter.MaxNodes)
-	case kind != Processes && c.Nodes != 1 && c.Nodes != 3:
-		return invalidf("--nodes must be 1 or 3 for --target in-process")
+		return Invalidf("--nodes must be between 1 and %d", adapter.MaxNodes)
 	case !(c.Rate >= 0 && c.Rate <= maxRate):
-		return invalidf("--rate must be between 0 (closed loop) and %g orders per second", maxRate)
+		return Invalidf("--rate must be between 0 (closed loop) and %g orders per second", maxRate)
 	case c.Clients < 1:
-		return invalidf("--clients must be at least 1")
+		return Invalidf("--clients must be at least 1")
 	case c.MaxOutstanding < 1:
-		return invalidf("--max-outstanding must be at least 1")
+		return Invalidf("--max-outstanding must be at least 1")
 	case c.Batch < 1 || c.Batch > adapter.MaxBatch:
-		return invalidf("--batch must be between 1 and %d", adapter.MaxBatch)
+		return Invalidf("--batch must be between 1 and %d", adapter.MaxBatch)
 	case c.Duration <= 0:
-		return invalidf("--duration must be positive")
+		return Invalidf("--duration must be positive")
 	case c.Warmup < 0:
-		return invalidf("--warmup must not be negative")
+		return Invalidf("--warmup must not be negative")
 	case c.SKUs < 0:
-		return invalidf("--skus must not be negative")
+		return Invalidf("--skus must not be negative")
 	case c.Shards < 0:
-		return invalidf("--shards must not be negative")
-	case c.FsyncDelay < 0:
-		return invalidf("--fsync-delay must not be negative")
+		return Invalidf("--shards must not be negative")
 	case !(c.Skew >= 0) || math.IsInf(c.Skew, 0):
-		return invalidf("--skew must be finite and not negative")
-	case c.Scenario == failover && kind != InProcess:
-		return invalidf("--scenario failover needs --target in-process")
+		return Invalidf("--skew must be finite and not negative")
+	case c.Scenario == failover && kind != Processes:
+		return Invalidf("--scenario failover needs --target processes")
 	case c.Scenario == failover && c.Nodes != 3:
-		return invalidf("--scenario failover needs --nodes 3")
-	case (c.Scenario == lifecycle || c.Scenario == carts) && kind == kindPostgres:
-		return invalidf("--scenario %s needs payments, which the postgres target does not support", c.Scenario)
+		return Invalidf("--scenario failover needs --nodes 3")
 	case c.Scenario == carts:
 		return c.checkCarts()
 	case c.Scenario == queue:
@@ -131,17 +115,15 @@ func (c *Config) hasEntries() bool { return c.Scenario == raffle || c.Scenario =
 
 func (c *Config) checkEntries() error {
 	switch kind := c.kind(); {
-	case kind != Processes && kind != InProcess && kind != kindHTTP:
-		return invalidf("--scenario %s needs --target processes, in-process or http://...", c.Scenario)
 	case c.Scenario == dispatch && (c.Rate > 0 || c.Batch > 1 || c.Via != ""):
-		return invalidf("--scenario dispatch has no --rate, --batch or --via; --clients is the number of jobs that run at once")
+		return Invalidf("--scenario dispatch has no --rate, --batch or --via; --clients is the number of jobs that run at once")
 	case c.Scenario == dispatch:
 	case c.Rate > 0 || c.SKUs > 1:
-		return invalidf("--scenario raffle has no --rate or --skus; its buyers enter one raffle as fast as they can")
+		return Invalidf("--scenario raffle has no --rate or --skus; its buyers enter one raffle as fast as they can")
 	case c.Units < 1 || c.Buyers < 1:
-		return invalidf("--units and --buyers must be at least 1")
+		return Invalidf("--units and --buyers must be at least 1")
 	case c.Buyers > ledger.DefaultMaxRecords && kind != kindHTTP:
-		return invalidf("--buyers must be at most %d, the default of --max-records-per-caller; for more, "+
+		return Invalidf("--buyers must be at most %d, the default of --max-records-per-caller; for more, "+
 			"start nodes with a higher limit and name them in --target", ledger.DefaultMaxRecords)
 	}
 	return nil
@@ -149,24 +131,22 @@ func (c *Config) checkEntries() error {
 
 func (c *Config) checkCarts() error {
 	switch {
-	case c.kind() == kindRaft:
-		return invalidf("--scenario carts does not support --target raft; use in-process")
 	case c.Batch > 1 || c.Via != "":
-		return invalidf("--scenario carts has no --batch or --via; each cart is one request of the Go client")
+		return Invalidf("--scenario carts has no --batch or --via; each cart is one request of the Go client")
 	case c.SKUs > 0 && c.SKUs <= cartLines:
-		return invalidf("--scenario carts needs --skus above %d, so that a buyer can replace a line", cartLines)
+		return Invalidf("--scenario carts needs --skus above %d, so that a buyer can replace a line", cartLines)
 	}
 	return nil
 }
 
 func (c *Config) checkQueue() error {
 	switch {
-	case c.kind() != InProcess:
-		return invalidf("--scenario queue needs --target in-process")
+	case c.kind() != Processes:
+		return Invalidf("--scenario queue needs --target processes")
 	case c.Rate > 0 || c.Batch > 1 || c.SKUs > 1 || c.Via != "":
-		return invalidf("--scenario queue has no --rate, --batch, --skus or --via; its visitors determine the load")
+		return Invalidf("--scenario queue has no --rate, --batch, --skus or --via; its visitors determine the load")
 	case c.Units < 1 || int64(c.Buyers)/visitors.MinPerUnit < c.Units:
-		return invalidf("--units must be at least 1, and --buyers at least %d times --units", visitors.MinPerUnit)
+		return Invalidf("--units must be at least 1, and --buyers at least %d times --units", visitors.MinPerUnit)
 	}
 	return nil
 }
@@ -175,33 +155,28 @@ func (c *Config) checkTarget() error {
 	kind := c.kind()
 	for addr := range strings.SplitSeq(c.Target, ",") {
 		if _, err := adapter.ParseListener(addr); err != nil && kind == kindHTTP {
-			return invalidf("--target: %v", err)
+			return Invalidf("--target: %v", err)
 		}
 	}
 	switch {
 	case kind == "":
-		return invalidf("--target must be processes, in-process, http://A[,http://B...], redis://... or postgres://..., not %q",
-			redact(c.Target))
+		return Invalidf("--target must be processes or http://A[,http://B...], not %q", Redact(c.Target))
 	case kind == kindHTTP && c.AdminAddr == "":
-		return invalidf("--admin-addr is missing; bench creates its SKUs through the admin listener")
+		return Invalidf("--admin-addr is missing; bench creates its SKUs through the admin listener")
 	case kind != kindHTTP && c.AdminAddr != "":
-		return invalidf("--admin-addr is for http targets")
+		return Invalidf("--admin-addr is for http targets")
 	case kind != kindHTTP && c.Storage != "":
-		return invalidf("--storage is for http targets; the --sink of nodes that bench starts is always audited")
+		return Invalidf("--storage is for http targets; the --sink of nodes that bench starts is always audited")
 	case c.Via != "" && c.Via != adapter.ViaHTTP && c.Via != adapter.ViaClient:
-		return invalidf("--via must be %s or %s, not %q", adapter.ViaHTTP, adapter.ViaClient, c.Via)
-	case c.Via != "" && kind != Processes && kind != InProcess && kind != kindHTTP:
-		return invalidf("--via is for processes, in-process and http targets")
+		return Invalidf("--via must be %s or %s, not %q", adapter.ViaHTTP, adapter.ViaClient, c.Via)
 	case kind != Processes && c.Program != "":
-		return invalidf("--program is for --target processes")
-	case kind != InProcess && c.FsyncDelay > 0:
-		return invalidf("--fsync-delay is for --target in-process")
+		return Invalidf("--program is for --target processes")
 	}
-	if err := storage.CheckSink(c.Sink); err != nil && (kind == Processes || kind == InProcess) {
-		return invalidf("--sink: %v", err)
+	if err := storage.CheckSink(c.Sink); err != nil && kind == Processes {
+		return Invalidf("--sink: %v", err)
 	}
 	if err := storage.CheckSink(c.Storage); err != nil && strings.Contains(c.Storage, "://") {
-		return invalidf("--storage: %v", err)
+		return Invalidf("--storage: %v", err)
 	}
 	return nil
 }
@@ -212,52 +187,40 @@ type configError struct{ error }
 // Unwrap returns ErrConfig.
 func (configError) Unwrap() error { return ErrConfig }
 
-func invalidf(format string, args ...any) error { return configError{fmt.Errorf(format, args...)} }
+// Invalidf returns an error that matches ErrConfig.
+func Invalidf(format string, args ...any) error { return configError{fmt.Errorf(format, args...)} }
 
 // kind returns "" for an unsupported target.
 func (c *Config) kind() string {
-	switch c.Target {
-	case Processes, InProcess, kindRaft, kindRedis, kindPostgres:
-		return c.Target
-	}
-	switch strings.SplitAfter(c.Target, "://")[0] {
-	case "http://", "https://":
+	switch {
+	case c.OpenRival != nil:
+		return kindRival
+	case c.Target == Processes:
+		return Processes
+	case strings.HasPrefix(c.Target, "http://"), strings.HasPrefix(c.Target, "https://"):
 		return kindHTTP
-	case "redis://", "rediss://":
-		return kindRedis
-	case "postgres://", "postgresql://":
-		return kindPostgres
 	}
 	return ""
 }
 
 func (c *Config) open(ctx context.Context) (adapter.Target, error) {
-	opts, serverURL := c.Options, c.Target
+	opts := c.Options
 	opts.Connections = c.load().Clients
-	if c.Scenario == carts {
+	switch c.Scenario {
+	case carts:
 		opts.Via = adapter.ViaClient
-	} else if c.hasEntries() {
-		opts.Via = cmp.Or(opts.Via, adapter.ViaHTTP)
-	}
-	if c.Target == c.kind() {
-		serverURL = "" // start a server
+	case queue:
+		// The nodes share the processors with each other and with the visitors.
+		polls := strconv.Itoa(api.DefaultMaxQueuePolls() / c.Nodes)
+		opts.ServeFlags = append([]string{"--max-queue-polls", polls}, opts.ServeFlags...)
 	}
 	switch c.kind() {
-	case Processes:
-		return adapter.OpenProcesses(ctx, opts)
+	case kindRival:
+		return c.OpenRival(ctx, opts.Connections)
 	case kindHTTP:
 		return adapter.OpenHTTP(ctx, strings.Split(c.Target, ","), opts)
-	case kindRedis:
-		if c.Scenario == lifecycle || c.Scenario == carts {
-			return adapter.OpenRedisOrders(ctx, serverURL, opts)
-		}
-		return adapter.OpenRedis(ctx, serverURL, opts)
-	case kindPostgres:
-		return adapter.OpenPostgres(ctx, serverURL, opts)
-	case kindRaft:
-		opts.Unbatched, opts.Sink = true, "none"
 	}
-	return adapter.OpenInProcess(ctx, opts)
+	return adapter.OpenProcesses(ctx, opts)
 }
 
 func (c *Config) load() load.Config {
@@ -274,8 +237,8 @@ func (c *Config) load() load.Config {
 	return l
 }
 
-// redact removes the password from a URL.
-func redact(text string) string {
+// Redact removes the password from a URL.
+func Redact(text string) string {
 	u, err := url.Parse(text)
 	switch {
 	case err == nil && !storage.SharedSink(text):

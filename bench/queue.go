@@ -11,6 +11,7 @@ import (
 	"github.com/HdrHistogram/hdrhistogram-go"
 
 	"holdfast/bench/adapter"
+	"holdfast/bench/format"
 	"holdfast/bench/load"
 	"holdfast/bench/sale"
 	"holdfast/bench/visitors"
@@ -42,8 +43,9 @@ func runQueue(ctx context.Context, w *workload, r *Result) (err error) {
 	cfg := w.cfg
 	histogram := func() *hdrhistogram.Histogram { return hdrhistogram.New(64, int64(time.Hour), 3) }
 	s := &queueSale{workload: w, result: r, latency: histogram(), refusals: histogram()}
-	for _, addrs := range w.target.(*adapter.InProcess).Addrs() {
-		c, err := client.New(client.Config{Addr: addrs.HTTP, AdminAddr: addrs.Admin, Timeout: time.Minute})
+	cluster := w.target.(*adapter.Processes)
+	for _, n := range cluster.Nodes {
+		c, err := client.New(client.Config{Addr: n.HTTP(), AdminAddr: n.Admin(), APIKey: cluster.APIKey, Timeout: time.Minute})
 		if err != nil {
 			return err
 		}
@@ -84,7 +86,7 @@ func (s *queueSale) showProgress(ctx context.Context, crowd *visitors.Crowd) (st
 		for load.Sleep(ctx, 5*time.Second) {
 			joined, polls, active := crowd.Status()
 			s.cfg.Progress.Printf("%s joined, %s polls, %s active, %s orders",
-				commas(joined), commas(polls), commas(active), commas(s.log.Accepted()))
+				format.Commas(joined), format.Commas(polls), format.Commas(active), format.Commas(s.log.Accepted()))
 		}
 	})
 	return func() {

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast/bench/benchtest"
 	"holdfast/internal/testkit/longtest"
 )
 
@@ -13,7 +14,7 @@ func TestQueueScenarioSellsEveryUnit(t *testing.T) {
 	t.Parallel()
 	cfg := DefaultConfig()
 	cfg.Scenario, cfg.Buyers, cfg.Units, cfg.Nodes, cfg.Clients = queue, 200, 10, 1, 4
-	cfg.Dir, cfg.SegmentBytes, cfg.skipProbes = t.TempDir(), 1<<20, true
+	cfg.Dir, cfg.Program, cfg.ServeFlags, cfg.SkipProbes = t.TempDir(), benchtest.Program(t), benchtest.SmallLog, true
 	cfg.holdTTL, cfg.queueThink = time.Second, time.Millisecond
 	r, err := Run(t.Context(), cfg)
 	if err != nil {
@@ -23,5 +24,5 @@ func TestQueueScenarioSellsEveryUnit(t *testing.T) {
 	if q := r.Queue; !r.Audit.Passed() || !r.Thresholds[0].Passed || q.Joined != 200 || q.NinetyS == 0 || r.Stored < cfg.Units {
 		t.Errorf("%+v, %+v", r, q)
 	}
-	mustContain(t, fmt.Sprint(r.Summary()), "200 joined", "0 units unsold")
+	benchtest.MustContain(t, fmt.Sprint(r.Summary()), "200 joined", "0 units unsold")
 }

@@ -13,6 +13,7 @@ import (
 	"holdfast/api/monitor/watch"
 	"holdfast/api/operator"
 	"holdfast/bench/adapter"
+	"holdfast/bench/format"
 	"holdfast/bench/load"
 	"holdfast/client"
 	"holdfast/stock"
@@ -75,7 +76,7 @@ func Rehearse(ctx context.Context, cfg RehearsalConfig) (*Result, error) {
 	opts.Connections = cfg.MaxOutstanding
 	t, err := adapter.OpenShadow(ctx, strings.Split(cfg.Target, ","), cfg.ShadowKey, opts)
 	if errors.Is(err, adapter.ErrNotShadow) {
-		return nil, invalidf("--shadow-key-file: %v; create one with 'holdfast keys new --name rehearsal --role admin --shadow', "+
+		return nil, Invalidf("--shadow-key-file: %v; create one with 'holdfast keys new --name rehearsal --role admin --shadow', "+
 			"and add it to the --api-keys file of every node, unless you have swapped the two key files", err)
 	} else if err != nil {
 		return nil, err
@@ -106,8 +107,8 @@ func Rehearse(ctx context.Context, cfg RehearsalConfig) (*Result, error) {
 func newRehearser(cfg *RehearsalConfig, t *adapter.Shadow) *rehearser {
 	build, _ := debug.ReadBuildInfo()
 	r := &Result{
-		Scenario: "rehearsal", Target: redact(cfg.Target), Loop: load.Open, Batch: cfg.Batch, Seed: cfg.Seed, MaxOutstanding: cfg.MaxOutstanding,
-		Started: time.Now().UTC().Truncate(time.Millisecond), Machine: thisMachine(), Commit: commitOf(build),
+		Scenario: "rehearsal", Target: Redact(cfg.Target), Loop: load.Open, Batch: cfg.Batch, Seed: cfg.Seed, MaxOutstanding: cfg.MaxOutstanding,
+		Started: time.Now().UTC().Truncate(time.Millisecond), Machine: thisMachine(), Commit: CommitOf(build),
 		Rehearsal: &Rehearsal{Stopped: stoppedFinished, cfg: cfg, load: cfg.loadText()},
 	}
 	r.addTarget(t.About(), len(cfg.skus()))
@@ -204,7 +205,7 @@ func (h *rehearser) withClones(ctx context.Context, use func() error) error {
 	if err == nil {
 		err = use()
 	}
-	h.cfg.Progress.Printf("deleting %s", plural(len(created), "clone"))
+	h.cfg.Progress.Printf("deleting %s", format.Plural(len(created), "clone"))
 	remaining, failure := h.target.Delete(ctx, created)
 	if failure != nil {
 		failure = fmt.Errorf("delete the shadow SKU %s: %w", strings.Join(remaining, ", "), failure)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"holdfast/api/monitor/watch"
+	"holdfast/bench/format"
 	"holdfast/bench/load"
 	"holdfast/bench/recording"
 )
@@ -91,7 +92,7 @@ func (g *guard) observe(s *watch.Seconds) {
 		}
 		if inARow == guardSeconds {
 			g.stop(fmt.Errorf("%w: real traffic suffered for %d seconds in a row, the last with a p99 of %s (--guard-p99 is %v) "+
-				"and %s orders refused as overloaded", errGuard, guardSeconds, formatMS(second.p99MS), g.limit, commas(second.overloaded)))
+				"and %s orders refused as overloaded", errGuard, guardSeconds, format.MS(second.p99MS), g.limit, format.Commas(second.overloaded)))
 			return
 		}
 	}

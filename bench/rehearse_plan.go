@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"holdfast/bench/format"
 	"holdfast/bench/load"
 	"holdfast/bench/recording"
 	"holdfast/stock"
@@ -44,33 +45,33 @@ func (c *RehearsalConfig) check() error {
 		return err
 	}
 	if err := recording.CheckNames(c.Names); err != nil {
-		return invalidf("--sku: %v", err)
+		return Invalidf("--sku: %v", err)
 	}
 	skus := c.skus()
 	for _, name := range c.Names {
 		if !slices.ContainsFunc(skus, func(s recording.SKU) bool { return s.SKU == name }) {
-			return invalidf("--sku %s is not in the file of --replay", name)
+			return Invalidf("--sku %s is not in the file of --replay", name)
 		}
 	}
 	switch {
 	case len(skus) == 0:
-		return invalidf("--sku is missing; name the real SKUs to clone")
+		return Invalidf("--sku is missing; name the real SKUs to clone")
 	case c.kind() != kindHTTP:
-		return invalidf("--target must be public listeners, as in http://A:8080,http://B:8080, not %q", redact(c.Target))
+		return Invalidf("--target must be public listeners, as in http://A:8080,http://B:8080, not %q", Redact(c.Target))
 	case c.AdminAddr == "":
-		return invalidf("--admin-addr is missing; the clones are created through the admin listener")
+		return Invalidf("--admin-addr is missing; the clones are created through the admin listener")
 	case c.Stock != nil && (*c.Stock < 0 || *c.Stock > stock.MaxStock):
-		return invalidf("--stock must be between 0 and %d", int64(stock.MaxStock))
+		return Invalidf("--stock must be between 0 and %d", int64(stock.MaxStock))
 	case c.GuardP99 <= 0:
-		return invalidf("--guard-p99 must be positive")
+		return Invalidf("--guard-p99 must be positive")
 	case c.Grace < 0:
-		return invalidf("--grace must not be negative")
+		return Invalidf("--grace must not be negative")
 	case c.generates() && c.Grace < time.Second:
-		return invalidf("--grace must be at least 1s, because the audit reads the clones after the load; a large run needs a minute")
+		return Invalidf("--grace must be at least 1s, because the audit reads the clones after the load; a large run needs a minute")
 	case c.planned() > maxShadowTTL-c.Grace:
-		return invalidf("the run takes %v and --grace is %v, but shadow_ttl_ms allows at most 24h; shorten one of them", c.planned(), c.Grace)
+		return Invalidf("the run takes %v and --grace is %v, but shadow_ttl_ms allows at most 24h; shorten one of them", c.planned(), c.Grace)
 	case c.generates() && c.plan(c.Rate).orders() == 0:
-		return invalidf("the load has no orders; raise --rate, or the arrivals in the file of --replay")
+		return Invalidf("the load has no orders; raise --rate, or the arrivals in the file of --replay")
 	}
 	loop := *c.Config
 	loop.Duration = c.planned()
@@ -80,19 +81,19 @@ func (c *RehearsalConfig) check() error {
 func (c *RehearsalConfig) checkLoad() error {
 	switch {
 	case c.Replay != nil && (c.Ramp || c.Rate != 0 || c.Duration != 0):
-		return invalidf("--replay cannot be combined with --rate, --duration or --ramp; use --speed for more load")
+		return Invalidf("--replay cannot be combined with --rate, --duration or --ramp; use --speed for more load")
 	case !(c.Speed >= 0.1 && c.Speed <= 100):
-		return invalidf("--speed must be between 0.1 and 100")
+		return Invalidf("--speed must be between 0.1 and 100")
 	case !(c.Rate >= 0 && c.Rate <= recording.MaxArrivals):
-		return invalidf("--rate must be positive, and at most %s", commas(recording.MaxArrivals))
+		return Invalidf("--rate must be positive, and at most %s", format.Commas(recording.MaxArrivals))
 	case c.Ramp && c.Duration != 0:
-		return invalidf("--ramp cannot be combined with --duration; --step sets the time at each rate")
+		return Invalidf("--ramp cannot be combined with --duration; --step sets the time at each rate")
 	case c.Ramp && (c.Rate == 0 || c.P99 <= 0 || c.Step <= 0):
-		return invalidf("--ramp needs a positive --rate, --p99 and --step, as in --ramp --rate 1000 --p99 50ms")
+		return Invalidf("--ramp needs a positive --rate, --p99 and --step, as in --ramp --rate 1000 --p99 50ms")
 	case c.Replay == nil && !c.Ramp && c.Duration <= 0:
-		return invalidf("choose a load: --replay FILE, --rate with a positive --duration, --ramp, or only --duration for your own load test")
+		return Invalidf("choose a load: --replay FILE, --rate with a positive --duration, --ramp, or only --duration for your own load test")
 	case !c.generates() && len(c.Thresholds) > 0:
-		return invalidf("--threshold needs --replay or --rate, because only generated orders are measured")
+		return Invalidf("--threshold needs --replay or --rate, because only generated orders are measured")
 	}
 	return nil
 }
@@ -127,11 +128,11 @@ func (c *RehearsalConfig) planned() time.Duration {
 func (c *RehearsalConfig) loadText() string {
 	switch {
 	case c.Replay != nil:
-		return fmt.Sprintf("the recorded sale at %g× speed, with a peak of %s orders/s", c.Speed, formatNumber(c.plan(0).peak()))
+		return fmt.Sprintf("the recorded sale at %g× speed, with a peak of %s orders/s", c.Speed, format.Number(c.plan(0).peak()))
 	case c.Ramp:
-		return fmt.Sprintf("a ramp from %s orders/s in steps of %v", formatNumber(c.Rate), c.Step)
+		return fmt.Sprintf("a ramp from %s orders/s in steps of %v", format.Number(c.Rate), c.Step)
 	case c.Rate > 0:
-		return fmt.Sprintf("%s orders/s for %v", formatNumber(c.Rate), c.Duration)
+		return fmt.Sprintf("%s orders/s for %v", format.Number(c.Rate), c.Duration)
 	}
 	return "no generated load"
 }

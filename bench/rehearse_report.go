@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"holdfast/bench/chart"
+	"holdfast/bench/format"
 	"holdfast/bench/load"
 )
 
@@ -87,23 +88,23 @@ func (r *Result) RehearsalVerdict() (v RehearsalVerdict) {
 	add(h.incomplete != nil, "%v", h.incomplete)
 	add(v.Kind != verdictHeld && t.planned > 0, "the load was %s", h.load)
 	add(t.planned > 0, "%s planned orders were served: %s accepted and %s refused as sold out, with a p99 of %s",
-		shareOf(t.planned-t.unserved, t.planned), commas(r.Accepted), commas(r.Refused), formatMS(t.p99MS))
-	add(shed > 0, "%s orders were shed. Shadow traffic is shed before real traffic, so the real limit may be higher", commas(shed))
+		shareOf(t.planned-t.unserved, t.planned), format.Commas(r.Accepted), format.Commas(r.Refused), format.MS(t.p99MS))
+	add(shed > 0, "%s orders were shed. Shadow traffic is shed before real traffic, so the real limit may be higher", format.Commas(shed))
 	add(len(failures) > 0, "orders failed: %s", formatReasons(failures))
-	add(r.Unknown > 0, "%s orders got no definite response", commas(r.Unknown))
-	add(t.planned > h.Sent, "%s orders were never sent", commas(t.planned-h.Sent))
+	add(r.Unknown > 0, "%s orders got no definite response", format.Commas(r.Unknown))
+	add(t.planned > h.Sent, "%s orders were never sent", format.Commas(t.planned-h.Sent))
 	add(t.failedUpdates > 0, "%s payments and cancellations failed or were never sent", shareOf(t.failedUpdates, t.updates))
 	add(t.lateUpdates > 0, "%s payments and cancellations arrived after the order had expired", shareOf(t.lateUpdates, t.updates))
-	add(r.Delayed > 0, "%s calls waited for --max-outstanding, which counts as latency", commas(r.Delayed))
+	add(r.Delayed > 0, "%s calls waited for --max-outstanding, which counts as latency", format.Commas(r.Delayed))
 	add((v.Kind != verdictHeld || h.cfg.Ramp) && r.Delayed == 0 && r.Lag.P99 > t.p99MS/4 && t.p99MS > 0,
-		"the generator started calls late (p99 %s), so its machine may be the limit", formatMS(r.Lag.P99))
+		"the generator started calls late (p99 %s), so its machine may be the limit", format.MS(r.Lag.P99))
 	add(h.cfg.Replay == nil && r.Refused > r.Accepted, "most orders were refusals, which cost less; raise --stock to measure sales")
 	for _, threshold := range r.Thresholds {
 		add(!threshold.Passed, "the threshold %s was missed with %.6g", threshold.Text, threshold.Value)
 	}
 	add(t.realSeconds == 0, "the guard saw no real traffic, so the effect on real buyers is unknown")
 	add(t.realSeconds > 0, "real traffic had a p99 of at most %s; it was above %v or overloaded in %d of %s",
-		formatMS(t.realP99MS), h.cfg.GuardP99, t.badSeconds, plural(t.realSeconds, "second"))
+		format.MS(t.realP99MS), h.cfg.GuardP99, t.badSeconds, format.Plural(t.realSeconds, "second"))
 	add(h.audited && r.Audit.Passed(), "the audit passed")
 	add(true, "the database and the change feed were not loaded, so the rates are upper bounds")
 	return v
@@ -126,15 +127,15 @@ func (r *Result) headline(t rehearsalTotals) (kind, text string) {
 	case slices.ContainsFunc(r.Thresholds, func(t ThresholdResult) bool { return !t.Passed }):
 		return verdictFailed, "The cluster did not hold: a threshold was missed"
 	case h.cfg.Ramp:
-		return verdictHeld, "The cluster held up to " + formatNumber(h.MaxRate) + " orders/s"
+		return verdictHeld, "The cluster held up to " + format.Number(h.MaxRate) + " orders/s"
 	case t.tooManyUnserved():
 		return verdictFailed, "The cluster did not hold: " + t.unservedText()
 	case t.unserved+t.failedUpdates > 0:
 		return verdictUnproven, "Not proven: " + shareOf(t.unserved+t.failedUpdates, t.planned+t.updates) + " requests were shed, failed or not sent"
 	case t.p99MS > load.Milliseconds(h.cfg.GuardP99):
-		return verdictUnproven, fmt.Sprintf("Not proven: all orders were served, but their p99 of %s is above %v", formatMS(t.p99MS), h.cfg.GuardP99)
+		return verdictUnproven, fmt.Sprintf("Not proven: all orders were served, but their p99 of %s is above %v", format.MS(t.p99MS), h.cfg.GuardP99)
 	case t.badSeconds > 0:
-		return verdictUnproven, "Not proven: all orders were served, but real traffic suffered for " + plural(t.badSeconds, "second")
+		return verdictUnproven, "Not proven: all orders were served, but real traffic suffered for " + format.Plural(t.badSeconds, "second")
 	}
 	return verdictHeld, "The cluster held " + r.Rehearsal.load
 }
@@ -144,13 +145,13 @@ func (h *Rehearsal) summarize(add func(label, format string, args ...any)) {
 	if h == nil {
 		return
 	}
-	add("rehearsal", "%s orders sent; stopped: %s%s", commas(h.Sent), h.Stopped, when(!h.audited, "; no audit"))
+	add("rehearsal", "%s orders sent; stopped: %s%s", format.Commas(h.Sent), h.Stopped, format.When(!h.audited, "; no audit"))
 	if !h.cfg.Ramp {
 		return
 	}
 	for i, s := range h.steps {
 		add(fmt.Sprintf("  step %d", i+1), "%s %s orders/s, p99 %s, %s failed",
-			cmp.Or(when(s.rate <= h.MaxRate, "PASS"), "STOP"), formatNumber(s.rate), formatMS(s.p99MS), commas(s.failed))
+			cmp.Or(format.When(s.rate <= h.MaxRate, "PASS"), "STOP"), format.Number(s.rate), format.MS(s.p99MS), format.Commas(s.failed))
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"holdfast/bench/adapter"
+	"holdfast/bench/format"
 	"holdfast/bench/load"
 	"holdfast/bench/sale"
 	"holdfast/client"
@@ -81,8 +82,8 @@ func (s *rehearsalStep) run(ctx context.Context) *load.Report {
 
 	m := load.NewReport()
 	if s.rate > 0 {
-		s.cfg.Progress.Printf("running on %s for %v, on average %s orders/s", plural(len(s.clones), "clone"),
-			s.plan.duration.Round(time.Millisecond), formatNumber(s.rate))
+		s.cfg.Progress.Printf("running on %s for %v, on average %s orders/s", format.Plural(len(s.clones), "clone"),
+			s.plan.duration.Round(time.Millisecond), format.Number(s.rate))
 		m = s.generate(ctx)
 	} else {
 		s.cfg.Progress.Printf("the clones are ready for %v; start your load test with a shadow key", s.plan.duration)
@@ -191,16 +192,16 @@ func (s *rehearsalStep) sampleUnits(ctx context.Context) {
 
 // judge returns stoppedFinished if a step of a ramp has passed.
 func (s *rehearsalStep) judge(p99 time.Duration) (stopped, cause string) {
-	at, failedUpdates := "at "+formatNumber(s.rate)+" orders/s", s.failedUpdates.Load()
+	at, failedUpdates := "at "+format.Number(s.rate)+" orders/s", s.failedUpdates.Load()
 	switch {
 	case 100*s.failed >= s.plan.orders():
 		return stoppedErrors, fmt.Sprintf("%s, %s orders were shed, failed or not sent", at, shareOf(s.failed, s.plan.orders()))
 	case failedUpdates > 0 && 100*failedUpdates >= s.updates.Load():
 		return stoppedErrors, fmt.Sprintf("%s, %s payments and cancellations failed", at, shareOf(failedUpdates, s.updates.Load()))
 	case s.p99MS > load.Milliseconds(p99):
-		return stoppedP99, fmt.Sprintf("%s, the p99 was %s, above --p99 %v", at, formatMS(s.p99MS), p99)
+		return stoppedP99, fmt.Sprintf("%s, the p99 was %s, above --p99 %v", at, format.MS(s.p99MS), p99)
 	}
 	return stoppedFinished, ""
 }
 
-func shareOf(part, all int64) string { return commas(part) + " of " + commas(all) }
+func shareOf(part, all int64) string { return format.Commas(part) + " of " + format.Commas(all) }

@@ -12,6 +12,7 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"holdfast/bench/format"
 	"holdfast/bench/load"
 )
 
@@ -20,28 +21,28 @@ func (r *Result) Summary() (rows [][]string) {
 	add := func(label, format string, args ...any) {
 		rows = append(rows, []string{label, fmt.Sprintf(format, args...)})
 	}
-	add("scenario", "%s, %s, %s per call, seed %d", r.Scenario, plural(r.SKUs, "SKU"), plural(r.Batch, "order"), r.Seed)
+	add("scenario", "%s, %s, %s per call, seed %d", r.Scenario, format.Plural(r.SKUs, "SKU"), format.Plural(r.Batch, "order"), r.Seed)
 	add("loop", "%s", r.loopText())
-	add("target", "%s, %s, %s, %s%s%s", r.Target, plural(r.Nodes, "node"), plural(r.About.Replicas, "replica"),
-		r.About.Durability, when(r.About.Version != "", ", version "+r.About.Version), when(r.Sink != "", ", sink "+r.Sink))
-	add("measured", "%.1f s after %.1f s of warm-up%s", r.DurationS, r.WarmupS, when(r.Interrupted, "; INTERRUPTED"))
-	add("accepted", "%s orders/s (%s)", formatNumber(r.AcceptedPerS), commas(r.Accepted))
+	add("target", "%s, %s, %s, %s%s%s", r.Target, format.Plural(r.Nodes, "node"), format.Plural(r.About.Replicas, "replica"),
+		r.About.Durability, format.When(r.About.Version != "", ", version "+r.About.Version), format.When(r.Sink != "", ", sink "+r.Sink))
+	add("measured", "%.1f s after %.1f s of warm-up%s", r.DurationS, r.WarmupS, format.When(r.Interrupted, "; INTERRUPTED"))
+	add("accepted", "%s orders/s (%s)", format.Number(r.AcceptedPerS), format.Commas(r.Accepted))
 	add("  latency", "%s", formatPercentiles(r.Latency))
-	add("refused", "%s orders/s (%s)", formatNumber(r.RefusedPerS), commas(r.Refused))
+	add("refused", "%s orders/s (%s)", format.Number(r.RefusedPerS), format.Commas(r.Refused))
 	if r.Refused > 0 {
 		add("  latency", "%s", formatPercentiles(r.RefusedLatency))
 	}
-	add("errors", "%s not executed, %s with an unknown outcome", commas(r.Errors), commas(r.Unknown))
+	add("errors", "%s not executed, %s with an unknown outcome", format.Commas(r.Errors), format.Commas(r.Unknown))
 	if r.FailedLatency.Max > 0 {
 		add("  latency", "%s", formatPercentiles(r.FailedLatency))
 	}
 	if len(r.Reasons) > 0 {
-		add("reasons", "%s%s", formatReasons(r.Reasons), when(r.Rehearsal == nil, " (including the warm-up)"))
+		add("reasons", "%s%s", formatReasons(r.Reasons), format.When(r.Rehearsal == nil, " (including the warm-up)"))
 	}
 	if q := r.Queue; q != nil {
-		add("queue", "%s joined (%s/s), %s polls, %s active", commas(q.Joined), formatNumber(q.JoinsPerS),
-			commas(q.Polls), commas(q.Activated))
-		add("  stock", "90 %% taken after %.1f s, idle for at most %.1f s, %s units unsold", q.NinetyS, q.LongestIdleS, commas(q.Unsold))
+		add("queue", "%s joined (%s/s), %s polls, %s active", format.Commas(q.Joined), format.Number(q.JoinsPerS),
+			format.Commas(q.Polls), format.Commas(q.Activated))
+		add("  stock", "90 %% taken after %.1f s, idle for at most %.1f s, %s units unsold", q.NinetyS, q.LongestIdleS, format.Commas(q.Unsold))
 	}
 	r.Allocation.summarize(add)
 	for _, g := range r.Gaps {
@@ -49,29 +50,29 @@ func (r *Result) Summary() (rows [][]string) {
 	}
 	if r.CatchUpS > 0 {
 		add("database", "caught up %.1f s after the load%s", r.CatchUpS,
-			when(r.Allocation == nil, "; "+formatNumber(r.storedPerS())+" orders/s including that time"))
+			format.When(r.Allocation == nil, "; "+format.Number(r.StoredPerS())+" orders/s including that time"))
 	}
 	if r.FeedGaps != nil {
-		add("change feed", "%s", plural(*r.FeedGaps, "gap"))
+		add("change feed", "%s", format.Plural(*r.FeedGaps, "gap"))
 	}
 	if r.Loop == load.Open {
 		add("late", "%s calls by more than 1ms, %s calls found all clients busy, %s orders never sent",
-			commas(r.Late), commas(r.Delayed), commas(r.Abandoned))
+			format.Commas(r.Late), format.Commas(r.Delayed), format.Commas(r.Abandoned))
 		add("  lag", "%s", formatPercentiles(r.Lag))
 	}
 	if r.Rehearsal == nil {
-		add("generator", "at most %s orders/s", formatNumber(r.CeilingPerS))
-		add("fsync", "4 KiB, before the run: p50 %s, p99 %s, max %s%s", formatMS(r.Fsync.P50), formatMS(r.Fsync.P99),
-			formatMS(r.FsyncSlowest), when(r.FsyncDelayMS > 0, "; "+formatMS(r.FsyncDelayMS)+" added during the run"))
+		add("generator", "at most %s orders/s", format.Number(r.CeilingPerS))
+		add("fsync", "4 KiB, before the run: p50 %s, p99 %s, max %s", format.MS(r.Fsync.P50), format.MS(r.Fsync.P99),
+			format.MS(r.FsyncSlowest))
 	}
-	add("machine", "%s", formatMachine(r.Machine, r.Commit))
+	add("machine", "%s", r.Machine.Text(r.Commit))
 	if r.Rehearsal == nil || r.Rehearsal.audited {
-		add("audit", "%s: %v; %s orders checked%s", passOrFail(r.Audit.Passed()), r.Audit, commas(r.Audited),
-			when(r.Stored > 0, ", "+commas(r.Stored)+" in storage"))
+		add("audit", "%s: %v; %s orders checked%s", format.PassOrFail(r.Audit.Passed()), r.Audit, format.Commas(r.Audited),
+			format.When(r.Stored > 0, ", "+format.Commas(r.Stored)+" in storage"))
 	}
 	r.Rehearsal.summarize(add)
 	for _, t := range r.Thresholds {
-		add("threshold", "%s %s (%.6g)", passOrFail(t.Passed), t.Text, t.Value)
+		add("threshold", "%s %s (%.6g)", format.PassOrFail(t.Passed), t.Text, t.Value)
 	}
 	return rows
 }
@@ -81,16 +82,16 @@ func (r *Result) loopText() string {
 		return r.Rehearsal.load
 	}
 	if r.Scenario == queue {
-		return "visitors poll and order through " + plural(r.Clients, "client")
+		return "visitors poll and order through " + format.Plural(r.Clients, "client")
 	}
 	if r.Scenario == dispatch {
-		return "closed loop: " + plural(r.Clients, "job") + " at once; latency is from a job's creation to its closing"
+		return "closed loop: " + format.Plural(r.Clients, "job") + " at once; latency is from a job's creation to its closing"
 	}
 	if r.Rate > 0 {
 		return fmt.Sprintf("open loop: %s orders/s, at most %d calls in flight, latency from the scheduled start",
-			formatNumber(r.Rate), r.MaxOutstanding)
+			format.Number(r.Rate), r.MaxOutstanding)
 	}
-	return "closed loop: " + plural(r.Clients, "client")
+	return "closed loop: " + format.Plural(r.Clients, "client")
 }
 
 // Diff compares the result with an earlier result, as a text table.
@@ -117,8 +118,8 @@ func (r *Result) Diff(base *Result) string {
 			verdict = "worse"
 			worse++
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", name, unit, formatNumber(before), formatNumber(now),
-			formatNumber(now/before), verdict)
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", name, unit, format.Number(before), format.Number(now),
+			format.Number(now/before), verdict)
 	}
 	percentiles := func(name string, before, now load.Percentiles) {
 		row(name+" p50", "ms", before.P50, now.P50, lower)
@@ -163,7 +164,6 @@ func (r *Result) differentConditions(base *Result) (notes []string) {
 	compare("skew", base.Skew, r.Skew)
 	compare("shards", base.Shards, r.Shards)
 	compare("sink", base.Sink, r.Sink)
-	compare("fsync delay in ms", base.FsyncDelayMS, r.FsyncDelayMS)
 	compare("durability", base.About.Durability, r.About.Durability)
 	compare("replicas", base.About.Replicas, r.About.Replicas)
 	compare("machine", fmt.Sprint(base.Machine), fmt.Sprint(r.Machine))
@@ -209,7 +209,7 @@ func (p *Progress) write(text string, bar bool) {
 	if bar {
 		line = line[:min(len(line), p.columns)-1] // a wrapped line could not be erased
 	}
-	fmt.Fprint(p.out, when(p.showing, "\r\x1b[K")+line)
+	fmt.Fprint(p.out, format.When(p.showing, "\r\x1b[K")+line)
 	p.showing = bar
 }
 
@@ -217,12 +217,12 @@ func (p *Progress) interval(i load.Interval, total time.Duration) {
 	if p == nil || i.Phase == load.Draining && i.Length < 100*time.Millisecond {
 		return
 	}
-	rate := func(n int64) string { return formatNumber(math.Round(float64(n) / i.Length.Seconds())) }
+	rate := func(n int64) string { return format.Number(math.Round(float64(n) / i.Length.Seconds())) }
 	text := fmt.Sprintf("%-8s %9s accepted/s  p50 %-8s p99 %-8s max %-8s", i.Phase, rate(i.Accepted),
-		formatMS(i.Latency.P50), formatMS(i.Latency.P99), formatMS(i.Latency.Max))
-	text += when(i.Refused > 0, "  "+rate(i.Refused)+" refused/s p99 "+formatMS(i.Refusals.P99))
-	text += when(i.Failed > 0, "  "+commas(i.Failed)+" errors")
-	text += when(i.Unknown > 0, "  "+commas(i.Unknown)+" unknown")
+		format.MS(i.Latency.P50), format.MS(i.Latency.P99), format.MS(i.Latency.Max))
+	text += format.When(i.Refused > 0, "  "+rate(i.Refused)+" refused/s p99 "+format.MS(i.Refusals.P99))
+	text += format.When(i.Failed > 0, "  "+format.Commas(i.Failed)+" errors")
+	text += format.When(i.Unknown > 0, "  "+format.Commas(i.Unknown)+" unknown")
 	if p.columns > 0 {
 		const width = 20
 		left := int(width * i.Left / total)
@@ -231,51 +231,9 @@ func (p *Progress) interval(i load.Interval, total time.Duration) {
 	p.write(strings.TrimSpace(text), p.columns > 0)
 }
 
-func when(condition bool, text string) string {
-	if condition {
-		return text
-	}
-	return ""
-}
-
-func passOrFail(passed bool) string { return cmp.Or(when(passed, "PASS"), "FAIL") }
-
-func plural(n int, noun string) string { return commas(n) + " " + noun + when(n != 1, "s") }
-
-func commas[T int | int64 | uint64](n T) string {
-	text := fmt.Sprint(n)
-	for i := len(text) - 3; i > 0 && text[i-1] != '-'; i -= 3 {
-		text = text[:i] + "," + text[i:]
-	}
-	return text
-}
-
-// formatNumber prints at least three significant digits.
-func formatNumber(x float64) string {
-	switch {
-	case math.IsInf(x, 0):
-		return "-"
-	case x < 100:
-		return fmt.Sprintf("%.3g", x)
-	}
-	return commas(int64(math.Round(x)))
-}
-
-func formatMS(ms float64) string {
-	switch {
-	case ms <= 0:
-		return "-"
-	case ms < 1:
-		return fmt.Sprintf("%.0fus", 1000*ms)
-	case ms < 1000:
-		return formatNumber(ms) + "ms"
-	}
-	return fmt.Sprintf("%.2fs", ms/1000)
-}
-
 func formatPercentiles(p load.Percentiles) string {
 	return fmt.Sprintf("p50 %s  p90 %s  p99 %s  p99.9 %s  max %s",
-		formatMS(p.P50), formatMS(p.P90), formatMS(p.P99), formatMS(p.P999), formatMS(p.Max))
+		format.MS(p.P50), format.MS(p.P90), format.MS(p.P99), format.MS(p.P999), format.MS(p.Max))
 }
 
 // formatReasons lists the most frequent reason first.
@@ -284,12 +242,13 @@ func formatReasons(counts map[string]int64) string {
 		return cmp.Or(cmp.Compare(counts[b], counts[a]), cmp.Compare(a, b))
 	})
 	for i, reason := range reasons {
-		reasons[i] += " " + commas(counts[reason])
+		reasons[i] += " " + format.Commas(counts[reason])
 	}
 	return strings.Join(reasons, ", ")
 }
 
-func formatMachine(m Machine, commit string) string {
+// Text describes the machine and the measured commit in one line.
+func (m Machine) Text(commit string) string {
 	hash, dirty := strings.CutSuffix(commit, "-dirty")
-	return fmt.Sprintf("%s, %d cores, %s, %s, commit %.12s%s", m.CPU, m.Cores, m.OS, m.Go, hash, when(dirty, "-dirty"))
+	return fmt.Sprintf("%s, %d cores, %s, %s, commit %.12s%s", m.CPU, m.Cores, m.OS, m.Go, hash, format.When(dirty, "-dirty"))
 }

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"holdfast/bench/adapter"
+	"holdfast/bench/format"
 	"holdfast/bench/load"
 	"holdfast/bench/sale"
 	"holdfast/bench/visitors"
@@ -22,17 +23,16 @@ import (
 // Result is one measured run. Counts are orders, and rates exclude the warm-up. The JSON names are
 // a contract: fields may be added, but never renamed or removed. See load.Report for details.
 type Result struct {
-	Scenario     string  `json:"scenario"`
-	Target       string  `json:"target"` // without credentials
-	Nodes        int     `json:"nodes"`
-	Loop         string  `json:"loop"`
-	Rate         float64 `json:"rate"`
-	Clients      int     `json:"clients"`
-	Batch        int     `json:"batch"`
-	Seed         uint64  `json:"seed"`
-	DurationS    float64 `json:"duration_s"`
-	Sink         string  `json:"sink"`
-	FsyncDelayMS float64 `json:"fsync_delay_ms"`
+	Scenario  string  `json:"scenario"`
+	Target    string  `json:"target"` // without credentials
+	Nodes     int     `json:"nodes"`
+	Loop      string  `json:"loop"`
+	Rate      float64 `json:"rate"`
+	Clients   int     `json:"clients"`
+	Batch     int     `json:"batch"`
+	Seed      uint64  `json:"seed"`
+	DurationS float64 `json:"duration_s"`
+	Sink      string  `json:"sink"`
 
 	Accepted     int64            `json:"accepted"`
 	AcceptedPerS float64          `json:"accepted_per_s"`
@@ -80,7 +80,7 @@ type Result struct {
 	Thresholds  []ThresholdResult `json:"thresholds,omitempty"`
 	Findings    []string          `json:"findings,omitempty"`
 	Gaps        []Gap             `json:"gaps,omitempty"`
-	// FeedGaps is nil unless the run started the nodes; see adapter.InProcess.FeedGaps.
+	// FeedGaps is nil unless the run started the nodes; see adapter.Processes.FeedGaps.
 	FeedGaps   *int             `json:"feed_gaps,omitempty"`
 	Queue      *visitors.Report `json:"queue,omitempty"`
 	Allocation *Allocation      `json:"allocation,omitempty"`
@@ -164,7 +164,7 @@ func (r *Result) checkLimits() error {
 		}
 	}
 	if r.FeedGaps != nil && *r.FeedGaps > 0 {
-		missed = append(missed, "the change feed has "+plural(*r.FeedGaps, "gap")+", because the disk was too slow or failed")
+		missed = append(missed, "the change feed has "+format.Plural(*r.FeedGaps, "gap")+", because the disk was too slow or failed")
 	}
 	if len(missed) > 0 {
 		return fmt.Errorf("%w: %s", ErrThreshold, strings.Join(missed, "; "))
@@ -174,7 +174,7 @@ func (r *Result) checkLimits() error {
 
 func newResult(c *Config) *Result {
 	r := &Result{
-		Scenario: c.Scenario, Target: redact(c.Target), Shards: c.Shards, FsyncDelayMS: load.Milliseconds(c.FsyncDelay),
+		Scenario: c.Scenario, Target: Redact(c.Target), Shards: c.Shards,
 		Loop: c.load().Loop(), Rate: c.Rate, Clients: c.Clients, Batch: c.Batch, Seed: c.Seed,
 		WarmupS: seconds(c.load().Warmup),
 	}
@@ -195,7 +195,7 @@ func (r *Result) addProbes(sortedFsyncs []time.Duration, ceiling float64) {
 }
 
 func (r *Result) addTarget(about adapter.About, skus int) {
-	about.Sink = redact(about.Sink)
+	about.Sink = Redact(about.Sink)
 	r.About, r.Nodes, r.Sink, r.SKUs = about, about.Nodes, about.Sink, skus
 }
 
@@ -241,9 +241,9 @@ func (r *Result) perSecond(orders int64) float64 {
 	return float64(orders) / r.DurationS
 }
 
-// storedPerS spreads the accepted orders, including those of the warm-up, over the time until the
+// StoredPerS spreads the accepted orders, including those of the warm-up, over the time until the
 // database had them.
-func (r *Result) storedPerS() float64 {
+func (r *Result) StoredPerS() float64 {
 	if r.CatchUpS == 0 {
 		return r.AcceptedPerS
 	}
@@ -305,7 +305,7 @@ var (
 func ParseThreshold(text string) (t Threshold, err error) {
 	parts := thresholdSyntax.FindStringSubmatch(text)
 	if parts == nil {
-		return t, invalidf("--threshold %q must be a metric, one of < <= > >=, and a limit, such as p99<5ms", text)
+		return t, Invalidf("--threshold %q must be a metric, one of < <= > >=, and a limit, such as p99<5ms", text)
 	}
 	name, unit, metrics := strings.ReplaceAll(parts[1], ".", "_"), parts[4], new(Result).metrics()
 	var names []string
@@ -319,13 +319,13 @@ func ParseThreshold(text string) (t Threshold, err error) {
 	t.limit, err = strconv.ParseFloat(parts[3], 64)
 	switch {
 	case err != nil:
-		return t, invalidf("--threshold %q: the limit is out of range", text)
+		return t, Invalidf("--threshold %q: the limit is out of range", text)
 	case t.metric < 0:
-		return t, invalidf("--threshold %q: unknown metric %q; use one of %s", text, name, strings.Join(names, ", "))
+		return t, Invalidf("--threshold %q: unknown metric %q; use one of %s", text, name, strings.Join(names, ", "))
 	case metrics[t.metric].latency != nil && unitsInMS[unit] == 0:
-		return t, invalidf("--threshold %q: %s is a duration and needs a unit, such as 5ms", text, name)
+		return t, Invalidf("--threshold %q: %s is a duration and needs a unit, such as 5ms", text, name)
 	case metrics[t.metric].latency == nil && unit != "":
-		return t, invalidf("--threshold %q: %s is a number and has no unit", text, name)
+		return t, Invalidf("--threshold %q: %s is a number and has no unit", text, name)
 	}
 	return t, nil
 }

@@ -16,6 +16,7 @@ import (
 	hdrhistogram "github.com/HdrHistogram/hdrhistogram-go"
 
 	"holdfast/bench/adapter"
+	"holdfast/bench/benchtest"
 	"holdfast/bench/load"
 	"holdfast/bench/sale"
 )
@@ -78,24 +79,6 @@ func TestReadResultRejectsOtherFiles(t *testing.T) {
 	}
 }
 
-func TestPublishedResultsPassedTheirAudit(t *testing.T) {
-	for _, name := range []string{"failover", "half", "hot", "many", "unloaded", "unloaded-http"} {
-		r, err := ReadResult("results/" + name + ".json")
-		if err != nil || r.Err() != nil || r.Audited == 0 || r.Unresolved > 0 || r.Interrupted {
-			t.Errorf("%s: %+v, %v", name, r, err)
-		}
-	}
-}
-
-func mustContain(t *testing.T, text string, parts ...string) {
-	t.Helper()
-	for _, part := range parts {
-		if !strings.Contains(text, part) {
-			t.Errorf("%q is missing in:\n%s", part, text)
-		}
-	}
-}
-
 func page(t *testing.T, r, baseline *Result) string {
 	var b strings.Builder
 	if err := r.WriteHTML(&b, baseline); err != nil {
@@ -106,20 +89,20 @@ func page(t *testing.T, r, baseline *Result) string {
 
 func TestReportShowsFiguresAndConditions(t *testing.T) {
 	r := sampleResult(t)
-	r.Interrupted, r.FsyncDelayMS, r.Gaps, r.Commit = true, 1, []Gap{{3, 1180}}, "0123456789abcdef-dirty"
-	mustContain(t, page(t, r, r),
+	r.Interrupted, r.Gaps, r.Commit = true, []Gap{{3, 1180}}, "0123456789abcdef-dirty"
+	benchtest.MustContain(t, page(t, r, r),
 		"AUDIT FAILED", "order 1 of thing is lost", "zipf, 1 SKU, 10 orders per call, seed 1", "INTERRUPTED",
 		"open loop: 1,000 orders/s, at most 1024 calls", "3 replicas, fsync on 2 of 3 nodes, version 0.1.0, sink sqlite",
 		"89.9 orders/s (900)", "p50 5ms  p90 9ms", "sold_out 90, overloaded 9", "9 not executed, 1 with an unknown",
 		"no order accepted for 1180 ms", "3 calls by more than 1ms, 2 calls found all clients busy, 1 orders never sent", "1,234,568",
-		"p50 99us, p99 1ms, max 2ms; 1ms added", "commit 0123456789ab-dirty", "900 orders checked, 900 in storage",
+		"p50 99us, p99 1ms, max 2ms", "commit 0123456789ab-dirty", "900 orders checked, 900 in storage",
 		"FAIL p99&lt;5ms", "2026-11-11T00:00:00Z", "<td>899</td>", "<td>0.9999</td>", "0 worse", "failed its audit")
-	mustContain(t, page(t, &Result{}, nil), "Audit passed", "closed loop")
+	benchtest.MustContain(t, page(t, &Result{}, nil), "Audit passed", "closed loop")
 }
 
 func TestReportDrawsThroughputAndLatency(t *testing.T) {
 	r := sampleResult(t)
-	mustContain(t, page(t, r, nil), "<svg", "<title>Throughput and latency over 10 seconds: 89.9 orders accepted",
+	benchtest.MustContain(t, page(t, r, nil), "<svg", "<title>Throughput and latency over 10 seconds: 89.9 orders accepted",
 		">Orders per second<", ">100<", ">refused<", ">failed or unknown<", ">Latency of refusals in ms<", ">p99<")
 	r.Refused, r.Intervals = 0, append(r.Intervals, IntervalResult{StartS: 10, DurationS: 0.001, Accepted: 5})
 	if html := page(t, r, nil); strings.Contains(html, "refusals in ms") || !strings.Contains(html, ">100<") {
@@ -161,7 +144,7 @@ func TestDiffReportsRegressionsAndDifferentConditions(t *testing.T) {
 		for _, m := range regexp.MustCompile(`(?m)^(.+?)  .* worse$`).FindAllStringSubmatch(text, -1) {
 			worse = append(worse, m[1])
 		}
-		mustContain(t, text, c.note)
+		benchtest.MustContain(t, text, c.note)
 		if strings.Join(worse, ",") != c.worse || strings.Contains(text, "NOT COMPARABLE") != (c.note != "") || strings.Contains(text, "Inf") {
 			t.Errorf("%s:\n%s", name, text)
 		}
@@ -184,7 +167,7 @@ func TestProgressDrawsABarOnlyOnTerminals(t *testing.T) {
 		p := NewProgress(&out, columns)
 		p.interval(i, 12*time.Second)
 		p.Printf("auditing")
-		mustContain(t, out.String(), want)
+		benchtest.MustContain(t, out.String(), want)
 	}
 }
 

@@ -5,8 +5,9 @@
 //  3. It generates load (package load) and logs every reply, including the warm-up.
 //  4. It waits for the database and audits the target against the log (package sale).
 //
-// A run that fails its audit is an error, however fast it was. [Compare] repeats runs for Holdfast,
-// Redis and PostgreSQL and reports ratios. [Rehearse] measures a production cluster on shadow SKUs.
+// A run that fails its audit is an error, however fast it was. [Rehearse] measures a production
+// cluster on shadow SKUs. [RunStudy] runs paired measurements, such as [Capacity]. The comparison
+// with Redis and PostgreSQL is a separate program, bench/lab.
 package bench
 
 import (
@@ -48,9 +49,9 @@ func Run(ctx context.Context, cfg Config) (_ *Result, err error) {
 	r := newResult(&cfg)
 	r.Started, r.Machine = time.Now().UTC().Truncate(time.Millisecond), thisMachine()
 	build, _ := debug.ReadBuildInfo()
-	r.Commit = commitOf(build)
+	r.Commit = CommitOf(build)
 
-	if !cfg.skipProbes {
+	if !cfg.SkipProbes {
 		cfg.Progress.Printf("probing the disk and the generator")
 		fsyncs, err := probeDisk(ctx, cfg.Dir)
 		if err != nil {
@@ -67,11 +68,6 @@ func Run(ctx context.Context, cfg Config) (_ *Result, err error) {
 	err = measure(ctx, &cfg, t, r)
 	cfg.Progress.Printf("closing")
 	return r, errors.Join(err, t.Close())
-}
-
-// feedTarget consists of nodes that the run has started, so all gaps of their feeds belong to it.
-type feedTarget interface {
-	FeedGaps(ctx context.Context) (int, error)
 }
 
 // measure runs the scenario against an open target and fills in the result.
@@ -111,7 +107,7 @@ func measure(ctx context.Context, cfg *Config, t adapter.Target, r *Result) erro
 	if err := r.Allocation.checkStored(&verdict); err != nil {
 		return fmt.Errorf("%w: %w", ErrAudit, err)
 	}
-	if nodes, ok := t.(feedTarget); ok {
+	if nodes, ok := t.(*adapter.Processes); ok {
 		gaps, err := nodes.FeedGaps(ctx)
 		if err != nil {
 			return fmt.Errorf("count the gaps of the change feed: %w", err)
@@ -202,8 +198,8 @@ func cpuName(cpuinfo string) string {
 	return "unknown"
 }
 
-// commitOf returns "unknown" under go run and go test, which record no revision.
-func commitOf(build *debug.BuildInfo) string {
+// CommitOf returns "unknown" under go run and go test, which record no revision.
+func CommitOf(build *debug.BuildInfo) string {
 	settings := make(map[string]string)
 	if build != nil {
 		for _, s := range build.Settings {

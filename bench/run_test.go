@@ -116,7 +116,7 @@ func TestInterruptedStartNamesTheInterruption(t *testing.T) {
 	ctx, cancel := context.WithCancelCause(t.Context())
 	cancel(cause)
 	cfg := DefaultConfig()
-	cfg.Target, cfg.Program, cfg.Dir, cfg.skipProbes = Processes, "no-such-program", t.TempDir(), true
+	cfg.Target, cfg.Program, cfg.Dir, cfg.SkipProbes = Processes, "no-such-program", t.TempDir(), true
 	if _, err := Run(ctx, cfg); !errors.Is(err, cause) {
 		t.Error(err)
 	}
@@ -159,10 +159,10 @@ func TestCPUAndCommitAreParsed(t *testing.T) {
 	for _, c := range [][2]string{
 		{cpuName("processor\t: 0\nmodel name\t: Chip 3\nmodel name\t: Other\n"), "Chip 3"},
 		{cpuName("model\t: 3\n"), "unknown"},
-		{commitOf(nil), "unknown"},
-		{commitOf(build("", "true")), "unknown"},
-		{commitOf(build("abc", "false")), "abc"},
-		{commitOf(build("abc", "true")), "abc-dirty"},
+		{CommitOf(nil), "unknown"},
+		{CommitOf(build("", "true")), "unknown"},
+		{CommitOf(build("abc", "false")), "abc"},
+		{CommitOf(build("abc", "true")), "abc-dirty"},
 	} {
 		if c[0] != c[1] {
 			t.Errorf("got %q, want %q", c[0], c[1])
@@ -177,16 +177,16 @@ func TestInvalidConfigNamesTheFlag(t *testing.T) {
 		want   string
 	}{
 		"scenario":             {func(c *Config) { c.Scenario = "hott" }, "--scenario must be one of hot, soldout"},
-		"target":               {func(c *Config) { c.Target = "mysql://x:secret@y" }, "--target must be processes, in-process"},
+		"target":               {func(c *Config) { c.Target = "mysql://x:secret@y" }, "--target must be processes or http"},
 		"target's path":        {func(c *Config) { c.Target = addr + "/v1" }, "--target: \"" + addr + "/v1\""},
 		"one of the addresses": {func(c *Config) { c.Target, c.AdminAddr = addr+",127.0.0.1:1", addr }, "\"127.0.0.1:1\" is not the address"},
 		"no admin":             {func(c *Config) { c.Target = addr }, "--admin-addr is missing"},
-		"admin in-process":     {func(c *Config) { c.AdminAddr = addr }, "--admin-addr is for http targets"},
+		"admin of processes":   {func(c *Config) { c.AdminAddr = addr }, "--admin-addr is for http targets"},
 		"rate":                 {func(c *Config) { c.Rate = -1 }, "--rate"},
 		"infinite rate":        {func(c *Config) { c.Rate = math.Inf(1) }, "--rate"},
-		"storage in-process":   {func(c *Config) { c.Storage = "orders.db" }, "--storage is for http targets"},
+		"storage of processes": {func(c *Config) { c.Storage = "orders.db" }, "--storage is for http targets"},
 		"sink":                 {func(c *Config) { c.Sink = "mysql" }, "--sink"},
-		"nodes":                {func(c *Config) { c.Nodes = 2 }, "--nodes must be 1 or 3"},
+		"nodes":                {func(c *Config) { c.Nodes = 8 }, "--nodes must be between 1 and 7"},
 		"batch 0":              {func(c *Config) { c.Batch = 0 }, "--batch must be between 1 and 8192"},
 		"batch":                {func(c *Config) { c.Batch = 8193 }, "--batch must be between 1 and 8192"},
 		"clients":              {func(c *Config) { c.Clients = 0 }, "--clients"},
@@ -195,14 +195,10 @@ func TestInvalidConfigNamesTheFlag(t *testing.T) {
 		"warm-up":              {func(c *Config) { c.Warmup = -1 }, "--warmup"},
 		"SKUs":                 {func(c *Config) { c.SKUs = -1 }, "--skus"},
 		"skew":                 {func(c *Config) { c.Skew = math.NaN() }, "--skew"},
-		"delay":                {func(c *Config) { c.FsyncDelay = -1 }, "--fsync-delay"},
-		"delay elsewhere":      {func(c *Config) { c.Target, c.AdminAddr, c.FsyncDelay = addr, addr, 1 }, "--fsync-delay is for --target in-process"},
-		"lifecycle on SQL":     {func(c *Config) { c.Scenario, c.Target = lifecycle, kindPostgres }, "needs payments"},
-		"carts on SQL":         {func(c *Config) { c.Scenario, c.Target = carts, kindPostgres }, "carts needs payments"},
 		"carts in batches":     {func(c *Config) { c.Scenario, c.Batch = carts, 2 }, "carts has no --batch"},
 		"carts of all SKUs":    {func(c *Config) { c.Scenario, c.SKUs = carts, 3 }, "--skus above 3"},
 		"failover of one":      {func(c *Config) { c.Scenario, c.Nodes = failover, 1 }, "needs --nodes 3"},
-		"failover by address":  {func(c *Config) { c.Scenario, c.Target, c.AdminAddr = failover, addr, addr }, "failover needs --target in-process"},
+		"failover by address":  {func(c *Config) { c.Scenario, c.Target, c.AdminAddr = failover, addr, addr }, "failover needs --target processes"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg := DefaultConfig()

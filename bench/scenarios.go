@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -116,14 +117,14 @@ const (
 // latency of an order includes the outage.
 type failoverScenario struct {
 	*workload
-	cluster *adapter.InProcess
+	cluster *adapter.Processes
 	pauses  pauseTracker
 	stop    context.CancelFunc
 	stopped chan error
 	gaps    []Gap // owned by killLeaders until it returns
 }
 
-func startFailover(w *workload, cluster *adapter.InProcess) *failoverScenario {
+func startFailover(w *workload, cluster *adapter.Processes) *failoverScenario {
 	ctx, stop := context.WithCancel(context.Background())
 	s := &failoverScenario{workload: w, cluster: cluster, stop: stop, stopped: make(chan error, 1)}
 	s.pauses.last = time.Now()
@@ -178,26 +179,35 @@ func (s *failoverScenario) place(ctx context.Context, orders []sale.Order, repli
 func (s *failoverScenario) killLeaders(ctx context.Context) error {
 	start := time.Now().Add(s.cfg.Warmup)
 	for wait := s.cfg.Warmup + s.cfg.Duration/4; load.Sleep(ctx, wait); wait = killInterval {
+		roles, err := s.cluster.Roles(ctx, s.skus[0])
+		if err != nil {
+			return cmp.Or(ctx.Err(), err)
+		}
 		at := time.Since(start)
 		s.pauses.reset()
-		if err := s.cluster.KillLeader(ctx, s.skus[0]); err != nil {
-			return err
-		}
+		roles.Leader.Kill()
 		for killed := time.Now(); !s.pauses.acceptedAfter(killed) && ctx.Err() == nil; {
 			load.Sleep(ctx, retryInterval)
 		}
 		s.pauses.accepted(time.Now()) // closes the pause if the load ended first
 
-		// The audit needs all nodes, so the restart continues after the load ends.
-		healCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), auditTimeout)
-		err := s.cluster.Heal(healCtx)
-		cancel()
+		err = s.restart(ctx, roles.Leader)
 		s.gaps = append(s.gaps, Gap{AtS: seconds(at), GapMS: load.Milliseconds(s.pauses.reset())})
 		if err != nil || time.Since(start)+killInterval+killMargin > s.cfg.Duration {
 			return err
 		}
 	}
 	return nil
+}
+
+// restart continues after the load has ended, because the audit needs all nodes.
+func (s *failoverScenario) restart(ctx context.Context, killed *adapter.Process) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), auditTimeout)
+	defer cancel()
+	if err := killed.Start(ctx); err != nil {
+		return err
+	}
+	return s.cluster.WaitForReplicas(ctx)
 }
 
 func (s *failoverScenario) finish(_ context.Context, r *Result) error {

@@ -13,9 +13,10 @@ import (
 	"time"
 
 	"holdfast/bench/adapter"
+	"holdfast/bench/benchtest"
+	"holdfast/bench/lab/rival"
 	"holdfast/bench/load"
 	"holdfast/bench/sale"
-	"holdfast/internal/testkit/programtest"
 	"holdfast/internal/testkit/waittest"
 )
 
@@ -80,18 +81,12 @@ func TestZipfTableFollowsTheDistribution(t *testing.T) {
 	}
 }
 
-func openNodes(t *testing.T, nodes int, via string) *adapter.InProcess {
-	cluster, err := adapter.OpenInProcess(waittest.Context(t), adapter.Options{
-		Nodes: nodes, Sink: "sqlite", Dir: t.TempDir(), SegmentBytes: 4 << 20, Via: via,
-	})
-	if err != nil {
-		t.Fatal(err)
+func openNodes(t *testing.T, nodes int, via string) *adapter.Processes {
+	opts := adapter.Options{
+		Program: benchtest.Program(t), Dir: t.TempDir(), Nodes: nodes, Via: via, Connections: 4, ServeFlags: benchtest.SmallLog,
 	}
-	t.Cleanup(func() {
-		if err := cluster.Close(); err != nil {
-			t.Error(err)
-		}
-	})
+	cluster, err := adapter.OpenProcesses(waittest.Context(t), opts)
+	benchtest.CloseAfterTest(t, cluster, err)
 	return cluster
 }
 
@@ -142,7 +137,7 @@ func TestScenariosPassTheAudit(t *testing.T) {
 			if !slices.Equal(slices.Sorted(maps.Keys(stored.Units)), c.states) || stored.Orders < c.stock {
 				t.Errorf("%+v", stored)
 			}
-			mustContain(t, fmt.Sprint(r.Reasons), c.reasons...)
+			benchtest.MustContain(t, fmt.Sprint(r.Reasons), c.reasons...)
 		})
 	}
 }
@@ -154,12 +149,8 @@ func TestRedisPassesTheAuditOfCartsAndLifecycle(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			redis, err := adapter.OpenRedisOrders(t.Context(), "", adapter.Options{Dir: t.TempDir(), Connections: 4, AutoPipeline: true})
-			if _, missing := errors.AsType[*adapter.MissingError](err); missing {
-				programtest.Missing(t, err.Error())
-			} else if err != nil {
-				t.Fatal(err)
-			}
+			redis, err := rival.OpenRedisOrders(t.Context(), "", rival.Options{Dir: t.TempDir(), Connections: 4, AutoPipeline: true})
+			benchtest.Must(t, err)
 			w := testWorkload(name, 1, redis)
 			w.cfg.Batch, w.skus = 1, w.skus[:8]
 			_, stored := playUntil(t, w, func(_ scenario, sum *load.CallResult) bool { return sum.Accepted >= 200 })
@@ -171,10 +162,10 @@ func TestRedisPassesTheAuditOfCartsAndLifecycle(t *testing.T) {
 }
 
 // partialTarget stores one line of one cart in another state than its order.
-type partialTarget struct{ *adapter.InProcess }
+type partialTarget struct{ *adapter.Processes }
 
 func (p partialTarget) Sources(ctx context.Context, skus []string) []sale.Source {
-	sources := p.InProcess.Sources(ctx, skus)
+	sources := p.Processes.Sources(ctx, skus)
 	read, falsified := sources[1].Orders, false
 	sources[1].Orders = func(visit func(sale.Record)) error {
 		return read(func(r sale.Record) {
@@ -197,7 +188,7 @@ func TestCartsPassTheAuditUnlessAnOrderIsPartial(t *testing.T) {
 		t.Errorf("%+v", stored)
 	}
 	changed := false
-	err := cluster.Sources(t.Context(), w.skus)[0].Orders(func(r sale.Record) { changed = changed || r.Revision > 1 })
+	err := cluster.Sources(t.Context(), w.skus)[1].Orders(func(r sale.Record) { changed = changed || r.Revision > 1 })
 	if err != nil || !changed {
 		t.Errorf("no order was changed: %v", err)
 	}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"iter"
 	"maps"
 	"math"
 	"runtime"
@@ -13,10 +12,12 @@ import (
 	"strings"
 	"text/tabwriter"
 	"time"
+
+	"holdfast/bench/format"
 )
 
 // StudyConfig describes a study, which is a series of paired measurements on separate processes.
-// Its fields correspond to the flags of bench goals and bench capacity.
+// Its fields correspond to the flags of bench capacity and lab goals.
 type StudyConfig struct {
 	Parts    []string // a name also selects the parts that start with it and a hyphen
 	Rounds   int
@@ -24,19 +25,13 @@ type StudyConfig struct {
 	Duration time.Duration // 0 means the default of each part
 
 	Program    string // the holdfast binary of the nodes; empty means the running executable
-	Baseline   string // optional; the binary with which the restart is compared
 	ServeFlags []string
 	Dir        string
-
-	CatchUpRounds int  // the first rounds of a burst, which wait for the flush afterwards
-	AuditSink     bool // those rounds also audit every row of SQLite
-	HeapOrders    int
-	RestartOrders int
 
 	Progress *Progress // optional
 }
 
-// Study is the result of Goals or Capacity.
+// Study is the result of RunStudy.
 type Study struct {
 	Started    time.Time `json:"started"`
 	Machine    Machine   `json:"machine"`
@@ -55,14 +50,14 @@ type Part struct {
 	// Error is the reason why the part ended early. The finished trials remain valid.
 	Error string `json:"error,omitempty"`
 
-	sides    []side
-	optional bool // runs only if it is selected
+	Sides    []Side `json:"-"`
+	Optional bool   `json:"-"` // runs only if it is selected
 }
 
-// side is one of the configurations that a part compares.
-type side struct {
-	name string
-	run  func(context.Context, *lab) error
+// Side is one of the configurations that a part compares.
+type Side struct {
+	Name string
+	Run  func(context.Context, *Rig) error
 }
 
 // Trial is one audited run of a side.
@@ -100,9 +95,9 @@ type Value struct {
 	Name string `json:"name"`
 }
 
-// runStudy runs the selected parts in turn. A part that fails does not stop the others. Unless the
+// RunStudy runs the selected parts in turn. A part that fails does not stop the others. Unless the
 // configuration is invalid, the study has all finished trials, even together with an error.
-func runStudy(ctx context.Context, cfg *StudyConfig, parts []Part) (*Study, error) {
+func RunStudy(ctx context.Context, cfg *StudyConfig, parts []Part) (*Study, error) {
 	parts, err := cfg.choose(parts)
 	if err != nil {
 		return nil, err
@@ -136,9 +131,9 @@ func runStudy(ctx context.Context, cfg *StudyConfig, parts []Part) (*Study, erro
 func (cfg *StudyConfig) choose(parts []Part) ([]Part, error) {
 	switch {
 	case cfg.Rounds < 1:
-		return nil, invalidf("--rounds must be at least 1")
+		return nil, Invalidf("--rounds must be at least 1")
 	case cfg.Duration < 0 || cfg.Warmup < 0:
-		return nil, invalidf("--duration and --warmup must not be negative")
+		return nil, Invalidf("--duration and --warmup must not be negative")
 	}
 	var names []string
 	for _, p := range parts {
@@ -147,71 +142,41 @@ func (cfg *StudyConfig) choose(parts []Part) ([]Part, error) {
 	selects := func(choice, name string) bool { return name == choice || strings.HasPrefix(name, choice+"-") }
 	for _, choice := range cfg.Parts {
 		if !slices.ContainsFunc(names, func(name string) bool { return selects(choice, name) }) {
-			return nil, invalidf("--parts must be among %s, not %q", strings.Join(names, ", "), choice)
+			return nil, Invalidf("--parts must be among %s, not %q", strings.Join(names, ", "), choice)
 		}
 	}
 	return slices.DeleteFunc(parts, func(p Part) bool {
 		if len(cfg.Parts) == 0 {
-			return p.optional
+			return p.Optional
 		}
 		return !slices.ContainsFunc(cfg.Parts, func(choice string) bool { return selects(choice, p.Name) })
 	}), nil
 }
 
 func (s *Study) runPart(ctx context.Context, cfg *StudyConfig, p *Part) (err error) {
-	killed := make(map[string]*killedNode)
-	defer func() {
-		for _, r := range killed {
-			err = errors.Join(err, r.cluster.Close())
-		}
-	}()
-	for round, side := range alternate(p.sides, cfg.Rounds) {
+	var ofPart closers
+	defer func() { err = errors.Join(err, ofPart.close()) }()
+	for round, side := range Alternate(p.Sides, cfg.Rounds) {
 		runtime.GC() // The previous trial's heap must not set this trial's pace of collections.
-		l := &lab{
-			Trial: Trial{Side: side.name, Round: round + 1, Values: make(map[string]float64)},
-			cfg:   cfg, duration: time.Duration(p.DurationS * float64(time.Second)), killed: killed,
+		rig := &Rig{
+			Trial: Trial{Side: side.Name, Round: round + 1, Values: make(map[string]float64)},
+			cfg:   cfg, Duration: time.Duration(p.DurationS * float64(time.Second)), ofPart: &ofPart,
 		}
 		start := time.Now()
-		err := side.run(ctx, l)
-		err = errors.Join(err, l.close())
+		err := side.Run(ctx, rig)
+		err = errors.Join(err, rig.Close())
 		if err != nil && !errors.Is(err, ErrAudit) {
 			err = cmp.Or(context.Cause(ctx), err)
 		}
 		if err != nil {
-			return fmt.Errorf("%s, round %d: %w", side.name, l.Round, err)
+			return fmt.Errorf("%s, round %d: %w", side.Name, rig.Round, err)
 		}
-		s.Version = cmp.Or(s.Version, l.version)
-		p.Trials = append(p.Trials, l.Trial)
+		s.Version = cmp.Or(s.Version, rig.version)
+		p.Trials = append(p.Trials, rig.Trial)
 		cfg.Progress.Printf("%s, round %d of %d: %s: %s; audit PASS, took %.1fs",
-			p.Name, l.Round, cfg.Rounds, side.name, l.text(), time.Since(start).Seconds())
+			p.Name, rig.Round, cfg.Rounds, side.Name, rig.text(), time.Since(start).Seconds())
 	}
 	return nil
-}
-
-// alternate yields each item once per round, with the round from 0. It reverses the order after
-// each round, because every run inherits the state of the disk and the caches from its predecessor.
-func alternate[T any](items []T, rounds int) iter.Seq2[int, T] {
-	return func(yield func(int, T) bool) {
-		order := slices.Clone(items)
-		for round := range rounds {
-			for _, item := range order {
-				if !yield(round, item) {
-					return
-				}
-			}
-			slices.Reverse(order)
-		}
-	}
-}
-
-// ratios divides values of the same round. It omits a round that is incomplete or has no divisor.
-func ratios(of, to []float64) (byRound []float64) {
-	for round := range min(len(of), len(to)) {
-		if to[round] > 0 {
-			byRound = append(byRound, of[round]/to[round])
-		}
-	}
-	return byRound
 }
 
 // series returns a value by round. It is NaN where a trial lacks the value.
@@ -235,9 +200,9 @@ func (p *Part) measured(v Value) []float64 { return slices.DeleteFunc(p.series(v
 func (p *Part) measure(f *Figure) {
 	f.ByRound = p.measured(f.Of)
 	if f.To != (Value{}) {
-		f.ByRound = slices.DeleteFunc(ratios(p.series(f.Of), p.series(f.To)), math.IsNaN)
+		f.ByRound = slices.DeleteFunc(Ratios(p.series(f.Of), p.series(f.To)), math.IsNaN)
 	}
-	f.Spread = spreadOf(f.ByRound)
+	f.Spread = SpreadOf(f.ByRound)
 	if f.AtMost {
 		f.Met = len(f.ByRound) > 0 && f.Median <= f.Goal
 	} else {
@@ -248,9 +213,9 @@ func (p *Part) measure(f *Figure) {
 func (t *Trial) text() string {
 	var fields []string
 	for _, name := range slices.Sorted(maps.Keys(t.Values)) {
-		fields = append(fields, name+"="+formatNumber(t.Values[name]))
+		fields = append(fields, name+"="+format.Number(t.Values[name]))
 	}
-	return strings.Join(fields, " ") + when(len(t.Alerts) > 0, " alerts="+strings.Join(t.Alerts, ","))
+	return strings.Join(fields, " ") + format.When(len(t.Alerts) > 0, " alerts="+strings.Join(t.Alerts, ","))
 }
 
 // Text formats the study as tables: the values of each part, and then all figures.
@@ -268,11 +233,11 @@ func (s *Study) Text() string {
 			if len(f.ByRound) == 0 {
 				continue
 			}
-			goal := formatGoal(f.Goal, f.Met)
+			goal := format.Goal(f.Goal, f.Met)
 			if f.AtMost {
 				goal = strings.Replace(goal, ">=", "<=", 1)
 			}
-			fmt.Fprintf(w, "%s%s\t%s\t%d\t%s\t%s\n", head, p.Name, f.Name, len(f.ByRound), f.text(), goal)
+			fmt.Fprintf(w, "%s%s\t%s\t%d\t%s\t%s\n", head, p.Name, f.Name, len(f.ByRound), f.Text(), goal)
 			head = ""
 		}
 	}
@@ -296,7 +261,7 @@ func (p *Part) writeValues(w *tabwriter.Writer) {
 		fmt.Fprint(w, "  ", name)
 		for _, side := range sides {
 			values := p.measured(Value{side, name})
-			fmt.Fprint(w, "\t", cmp.Or(when(len(values) > 0, spreadOf(values).text()), "-"))
+			fmt.Fprint(w, "\t", cmp.Or(format.When(len(values) > 0, SpreadOf(values).Text()), "-"))
 		}
 		fmt.Fprintln(w)
 	}

@@ -8,35 +8,32 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
-
-	"holdfast/bench/load"
 )
 
 // scriptedSide records one value per round. NaN means a division by zero, and a negative value
 // a failed audit.
-func scriptedSide(name string, values ...float64) side {
-	return side{name, func(ctx context.Context, l *lab) error {
-		if values[l.Round-1] < 0 {
+func scriptedSide(name string, values ...float64) Side {
+	return Side{name, func(ctx context.Context, rig *Rig) error {
+		if values[rig.Round-1] < 0 {
 			return fmt.Errorf("%w: an order is missing", ErrAudit)
 		}
-		l.set("x", values[l.Round-1])
+		rig.Set("x", values[rig.Round-1])
 		return ctx.Err()
 	}}
 }
 
-func scriptedPart(name string, of, to side) Part {
-	ratio := Figure{Name: "ratio", Of: Value{of.name, "x"}, To: Value{to.name, "x"}, Goal: 0.75}
+func scriptedPart(name string, of, to Side) Part {
+	ratio := Figure{Name: "ratio", Of: Value{of.Name, "x"}, To: Value{to.Name, "x"}, Goal: 0.75}
 	limit := ratio
 	limit.AtMost = true
-	return Part{Name: name, sides: []side{of, to}, Figures: []Figure{ratio, limit}}
+	return Part{Name: name, Sides: []Side{of, to}, Figures: []Figure{ratio, limit}}
 }
 
 func TestStudyAlternatesOrderAndPairsRounds(t *testing.T) {
 	t.Parallel()
 	var progress strings.Builder
 	part := scriptedPart("p", scriptedSide("a", 50, math.NaN(), 180, 32), scriptedSide("b", 100, 70, 200, 40))
-	s, err := runStudy(t.Context(), &StudyConfig{Rounds: 4, Progress: NewProgress(&progress, 0)}, []Part{part})
+	s, err := RunStudy(t.Context(), &StudyConfig{Rounds: 4, Progress: NewProgress(&progress, 0)}, []Part{part})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -63,7 +60,7 @@ func TestStudyAlternatesOrderAndPairsRounds(t *testing.T) {
 
 func TestFailedAuditEndsOnlyItsPart(t *testing.T) {
 	t.Parallel()
-	s, err := runStudy(t.Context(), &StudyConfig{Rounds: 2}, []Part{
+	s, err := RunStudy(t.Context(), &StudyConfig{Rounds: 2}, []Part{
 		scriptedPart("second-round", scriptedSide("a", 1, -1), scriptedSide("b", 2, 2)),
 		scriptedPart("first-round", scriptedSide("a", -1), scriptedSide("b")),
 		scriptedPart("passes", scriptedSide("a", 1, 1), scriptedSide("b", 1, 1)),
@@ -85,14 +82,14 @@ func TestInterruptedStudyKeepsFinishedRounds(t *testing.T) {
 	t.Parallel()
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()
-	interrupting := side{"b", func(ctx context.Context, l *lab) error {
-		if l.Round == 2 {
+	interrupting := Side{"b", func(ctx context.Context, rig *Rig) error {
+		if rig.Round == 2 {
 			interrupt()
 		}
-		return scriptedSide("b", 2, 2).run(ctx, l)
+		return scriptedSide("b", 2, 2).Run(ctx, rig)
 	}}
 	part := scriptedPart("p", scriptedSide("a", 1, 1), interrupting)
-	s, err := runStudy(ctx, &StudyConfig{Rounds: 2}, []Part{part, part})
+	s, err := RunStudy(ctx, &StudyConfig{Rounds: 2}, []Part{part, part})
 	if !errors.Is(err, context.Canceled) || len(s.Parts) != 1 || !slices.Equal(s.Parts[0].Figures[0].ByRound, []float64{0.5}) {
 		t.Errorf("%+v, %v", s, err)
 	}
@@ -104,7 +101,7 @@ func TestStudySelectsParts(t *testing.T) {
 		"": "burst-a burst-b heap", "burst": "burst-a burst-b", "heap burst-b": "burst-b heap", "long": "long", "hea": "",
 	} {
 		cfg := StudyConfig{Rounds: 1, Parts: strings.Fields(choice)}
-		parts, err := cfg.choose([]Part{{Name: "burst-a"}, {Name: "burst-b"}, {Name: "long", optional: true}, {Name: "heap"}})
+		parts, err := cfg.choose([]Part{{Name: "burst-a"}, {Name: "burst-b"}, {Name: "long", Optional: true}, {Name: "heap"}})
 		var names []string
 		for _, p := range parts {
 			names = append(names, p.Name)
@@ -112,27 +109,5 @@ func TestStudySelectsParts(t *testing.T) {
 		if strings.Join(names, " ") != want || errors.Is(err, ErrConfig) != (want == "") {
 			t.Errorf("%q selects %v, %v", choice, names, err)
 		}
-	}
-}
-
-func TestBurstIsTheBeginningOfALongSale(t *testing.T) {
-	t.Parallel()
-	r := load.Run(t.Context(), load.Config{Clients: 1, Batch: 1}, nil) // an empty report
-	r.Window, r.Within.Accepted, r.Intervals = 30*time.Second, 2400, nil
-	for second := range 31 {
-		i := load.Interval{Phase: load.Measuring, At: time.Duration(second) * time.Second, Length: time.Second}
-		i.Accepted = 100
-		if second >= 20 {
-			i.Accepted = 40
-		}
-		if second == 30 {
-			i.Phase = load.Draining
-		}
-		r.Intervals = append(r.Intervals, i)
-	}
-	l := &lab{Trial: Trial{Values: make(map[string]float64)}}
-	l.addRates(r)
-	if l.Values["burst_per_s"] != 100 || l.Values["per_s"] != 80 || len(l.PerS) != 30 || l.PerS[20] != 40 {
-		t.Errorf("%+v", l.Trial)
 	}
 }

@@ -129,7 +129,7 @@ func (w *workload) scenario() scenario {
 	case carts:
 		return &cartScenario{w, w.target.(cartTarget).Carts(), make([]cartBuyer, len(w.clients))}
 	case failover:
-		return startFailover(w, w.target.(*adapter.InProcess))
+		return startFailover(w, w.target.(*adapter.Processes))
 	}
 	return w
 }

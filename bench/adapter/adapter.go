@@ -1,6 +1,6 @@
 // Package adapter connects the benchmark to the system it measures: Holdfast nodes as separate
-// [Processes] or in this process ([InProcess]), a running cluster reached over [HTTP], [Redis] or
-// [Postgres].
+// [Processes], or a running cluster reached over [HTTP]. Package bench/lab/rival adds Redis and
+// PostgreSQL.
 //
 // All targets do the same work for an order. They check the idempotency key, the per-user limit and
 // the stock, and store the order durably before they reply. A reply is sale.Failed only if the
@@ -53,43 +53,24 @@ type About struct {
 
 // Options configure a target. Each target ignores the fields that do not apply to it.
 type Options struct {
-	Dir         string // parent of temporary directories; empty means the system's
 	Connections int    // connections to keep open
-
-	// For Processes and InProcess:
-	Nodes      int           // 1 to MaxNodes; for InProcess 1 or 3
-	Shards     int           // 0 means the default of holdfast serve
-	Sink       string        // sqlite, none or a database's URL
-	AdoptSink  bool          // take over a database that another cluster wrote
-	FsyncDelay time.Duration // Processes need strace for it
+	Via         string // how orders reach a node; empty means ViaHTTP
 
 	// For Processes:
 	Program    string        // the holdfast binary; empty means the running executable
+	Dir        string        // parent of temporary directories; empty means the system's
+	Nodes      int           // 1 to MaxNodes
+	Shards     int           // 0 means the default of holdfast serve
+	Sink       string        // sqlite, none or a database's URL
+	AdoptSink  bool          // take over a database that another cluster wrote
 	ServeFlags []string      // further arguments of holdfast serve
-	PeerDelay  time.Duration // between nodes, in each direction
-
-	// For InProcess:
-	Version      string
-	Unbatched    bool  // write one Raft entry per order
-	SegmentBytes int64 // size of a log segment; 0 means the default of holdfast serve
-
-	// For Holdfast: how orders reach a node. Empty means by function call or ViaHTTP.
-	Via string
+	Delay      time.Duration // of each fsync, and in each direction between nodes; needs strace
 
 	// For HTTP:
 	AdminAddr string // comma-separated; the first listener that responds is used
 	Storage   string // SQLite file or database URL to audit; optional
 	APIKey    string // needs the admin role
 	RootCAs   *x509.CertPool
-
-	// For Redis and Postgres: start replicas too, and reply only when a replica has the order.
-	Replicated bool
-
-	// For Redis:
-	AutoPipeline bool // send concurrent requests as one pipeline
-
-	// For Postgres:
-	OneStatement bool // place an order with one statement instead of an explicit transaction
 }
 
 // The values of Options.Via.
@@ -101,9 +82,13 @@ const (
 // MaxBatch is the largest number of orders in one call. It is the server's limit.
 const MaxBatch = 8192
 
+// The time limits of all targets.
 const (
-	callTimeout  = 10 * time.Second // for measured calls
-	adminTimeout = 2 * time.Minute  // for other requests, which are retried across elections
+	CallTimeout  = 10 * time.Second // for measured calls
+	AdminTimeout = 2 * time.Minute  // for other requests, which are retried across elections
+)
+
+const (
 	pollInterval = 20 * time.Millisecond
 	maxQty       = 1 << 20
 )
@@ -113,7 +98,7 @@ var errSKUExists = errors.New("SKU already exists")
 // Audit resolves unknown outcomes and then checks the target against the log.
 func Audit(ctx context.Context, t Target, log *sale.Log, skus []string) (sale.Verdict, error) {
 	unresolved := log.Unresolved()
-	err := parallel(ctx, len(unresolved), func(ctx context.Context, i int) error {
+	err := Parallel(ctx, len(unresolved), func(ctx context.Context, i int) error {
 		// After an error the order stays unresolved, and the verdict counts it.
 		if r, err := t.Resolve(ctx, unresolved[i]); err == nil {
 			log.Placed(unresolved[i], r)
@@ -131,8 +116,8 @@ func Audit(ctx context.Context, t Target, log *sale.Log, skus []string) (sale.Ve
 	return log.Check(sources...)
 }
 
-// parallel calls do for 0 <= i < n with bounded concurrency, and stops at the first error.
-func parallel(ctx context.Context, n int, do func(ctx context.Context, i int) error) error {
+// Parallel calls do for 0 <= i < n with bounded concurrency, and stops at the first error.
+func Parallel(ctx context.Context, n int, do func(ctx context.Context, i int) error) error {
 	g, groupCtx := errgroup.WithContext(ctx)
 	g.SetLimit(parallelism)
 	for i := 0; i < n && groupCtx.Err() == nil; i++ {
@@ -149,7 +134,7 @@ func readEach[T any](
 ) (map[string]T, error) {
 	var mu sync.Mutex
 	values := make(map[string]T, len(skus))
-	return values, parallel(ctx, len(skus), func(ctx context.Context, i int) error {
+	return values, Parallel(ctx, len(skus), func(ctx context.Context, i int) error {
 		v, err := read(ctx, skus[i])
 		if err != nil {
 			return fmt.Errorf("%s: %w", skus[i], err)
@@ -171,9 +156,9 @@ func serialized(visit func(sale.Record)) func(sale.Record) {
 	}
 }
 
-// retry calls try until it succeeds, for at most adminTimeout.
-func retry(ctx context.Context, try func(ctx context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
+// Retry calls try until it succeeds, for at most AdminTimeout.
+func Retry(ctx context.Context, try func(ctx context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, AdminTimeout)
 	defer cancel()
 	for {
 		err := try(ctx)
@@ -186,17 +171,24 @@ func retry(ctx context.Context, try func(ctx context.Context) error) error {
 	}
 }
 
-func fill(replies []sale.Reply, r sale.Reply) {
+// Fill sets all replies to r.
+func Fill(replies []sale.Reply, r sale.Reply) {
 	for i := range replies {
 		replies[i] = r
 	}
 }
 
-func refused(reason string) sale.Reply { return sale.Reply{Status: sale.Refused, Reason: reason} }
-func failed(reason string) sale.Reply  { return sale.Reply{Status: sale.Failed, Reason: reason} }
-func unknown(reason string) sale.Reply { return sale.Reply{Status: sale.Unknown, Reason: reason} }
+// Refused is the reply for an order that a rule of the sale has refused.
+func Refused(reason string) sale.Reply { return sale.Reply{Status: sale.Refused, Reason: reason} }
 
-var fenced = sale.Reply{Status: sale.Fenced, Reason: "fenced"}
+// Failed is the reply for an order that was certainly not executed.
+func Failed(reason string) sale.Reply { return sale.Reply{Status: sale.Failed, Reason: reason} }
+
+// Unknown is the reply for an order that may have been executed.
+func Unknown(reason string) sale.Reply { return sale.Reply{Status: sale.Unknown, Reason: reason} }
+
+// Fenced is the reply of Resolve for a key without an order.
+var Fenced = sale.Reply{Status: sale.Fenced, Reason: "fenced"}
 
 // position is the log position of a SKU's last change.
 type position struct {
@@ -234,12 +226,12 @@ func RecordOfRow(r storage.OrderRow) sale.Record {
 	}
 }
 
-// waitForSink fails only if the sink makes no progress for adminTimeout.
+// waitForSink fails only if the sink makes no progress for AdminTimeout.
 func waitForSink(ctx context.Context, sink string, skus map[string]position) error {
 	var flushed map[uint32]uint64
 	for _, p := range skus {
 		for flushed[p.shard] < p.index {
-			err := retry(ctx, func(ctx context.Context) error {
+			err := Retry(ctx, func(ctx context.Context) error {
 				db, err := storage.OpenAudit(ctx, sink)
 				if err != nil {
 					return err

@@ -8,20 +8,18 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 	"unicode/utf8"
 
 	"go.uber.org/goleak"
 
+	"holdfast/bench/benchtest"
 	"holdfast/bench/sale"
-	"holdfast/internal/testkit/programtest"
 	"holdfast/internal/testkit/waittest"
 )
 
@@ -30,35 +28,10 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-func closeAfterTest(t *testing.T, target Target, openErr error) {
-	t.Helper()
-	if _, missing := errors.AsType[*MissingError](openErr); missing {
-		programtest.Missing(t, openErr.Error())
-	} else if openErr != nil {
-		t.Fatal(openErr)
-	}
-	t.Cleanup(func() {
-		if err := target.Close(); err != nil {
-			t.Error(err)
-		}
-	})
-}
-
-// emptyAfterTest returns a directory that must be empty when the test ends.
-func emptyAfterTest(t *testing.T) string {
-	dir := t.TempDir()
-	t.Cleanup(func() {
-		if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
-			t.Errorf("files remain: %v, %v", left, err)
-		}
-	})
-	return dir
-}
-
-func openNodes(t *testing.T, opts Options) *InProcess {
-	opts.Dir, opts.Sink, opts.SegmentBytes = emptyAfterTest(t), "sqlite", 4<<20
-	target, err := OpenInProcess(waittest.Context(t), opts)
-	closeAfterTest(t, target, err)
+func openNodes(t *testing.T, nodes int, via string) *Processes {
+	opts := Options{Program: benchtest.Program(t), Dir: benchtest.EmptyAfterTest(t), Nodes: nodes, Via: via, ServeFlags: benchtest.SmallLog}
+	target, err := OpenProcesses(waittest.Context(t), opts)
+	benchtest.CloseAfterTest(t, target, err)
 	return target
 }
 
@@ -115,7 +88,7 @@ func testAllRequests(t *testing.T, target Target, update func(context.Context, s
 	s := newSale(t, target, hat, shoe)
 	s.sell(1)
 	orders, replies := s.sell(12)
-	if !slices.Contains(replies, refused("sold_out_pending")) {
+	if !slices.Contains(replies, Refused("sold_out_pending")) {
 		t.Fatalf("%+v", replies)
 	}
 	if c, err := target.Counters(ctx, hat.Name); err != nil || c != (sale.Counters{Stock: 1000, Available: 993, Held: 7}) {
@@ -157,26 +130,8 @@ func testAllRequests(t *testing.T, target Target, update func(context.Context, s
 	s.log.PlacedBatch(lost, make([]sale.Reply, 2))
 	s.audit(13)
 	target.Place(ctx, lost[1:], replies[:1])
-	if replies[0] != refused("fenced") {
+	if replies[0] != Refused("fenced") {
 		t.Errorf("fenced order: %+v", replies[0])
-	}
-}
-
-func TestInProcessSalePassesAudit(t *testing.T) {
-	t.Parallel()
-	const delay = 5 * time.Millisecond
-	target := openNodes(t, Options{Nodes: 1, FsyncDelay: delay})
-	if a := target.About(); a.Replicas != 1 || a.Sink != "sqlite" || !strings.Contains(a.Durability, "5ms slower") {
-		t.Errorf("%+v", a)
-	}
-	testAllRequests(t, target, target.Update)
-	s, start := newSale(t, target, sale.SKU{Name: "slow", Stock: 1}), time.Now()
-	s.sell(1)
-	if time.Since(start) < delay {
-		t.Error("an order was faster than the fsync delay")
-	}
-	if err := target.KillLeader(t.Context(), "shoe"); !errors.Is(err, errQuorum) {
-		t.Errorf("killing the only node: %v", err)
 	}
 }
 
@@ -193,7 +148,7 @@ func TestOrdersFollowLeaderHintsToListedNodes(t *testing.T) {
 		addrs = append(addrs, server.URL)
 	}
 	target, err := newHTTP(addrs, Options{Connections: 1})
-	closeAfterTest(t, target, err)
+	benchtest.CloseAfterTest(t, target, err)
 	got, replies := "", make([]sale.Reply, 1)
 	for _, leader := range []string{strings.TrimPrefix(addrs[0], "http://"), "stranger:1"} {
 		hint.Store(leader)
@@ -228,7 +183,7 @@ func TestRefusalsAreSpreadOverLiveVoters(t *testing.T) {
 		addrs = append(addrs, server.URL)
 	}
 	target, err := newHTTP(addrs, Options{})
-	closeAfterTest(t, target, err)
+	benchtest.CloseAfterTest(t, target, err)
 	expect := func(want string) {
 		t.Helper()
 		got := ""
@@ -252,53 +207,40 @@ func TestRefusalsAreSpreadOverLiveVoters(t *testing.T) {
 
 func TestClientSalePassesAudit(t *testing.T) {
 	t.Parallel()
-	target := openNodes(t, Options{Nodes: 1, Via: ViaClient})
+	target := openNodes(t, 1, ViaClient)
 	testAllRequests(t, target, target.Update)
 }
 
 func TestHTTPSalePassesAudit(t *testing.T) {
 	t.Parallel()
-	n := openNodes(t, Options{Nodes: 1}).configs[0]
-	target, err := OpenHTTP(t.Context(), []string{"http://" + n.HTTP, "http://" + n.HTTP + "/"}, Options{
-		AdminAddr: "127.0.0.1:1," + n.Admin, Storage: filepath.Join(n.DataDir, "orders.db"), Connections: 1,
+	nodes := openNodes(t, 1, ViaHTTP)
+	n := nodes.Nodes[0]
+	target, err := OpenHTTP(t.Context(), []string{"http://" + n.HTTP(), "http://" + n.HTTP() + "/"}, Options{
+		AdminAddr: "127.0.0.1:1," + n.Admin(), APIKey: nodes.APIKey, Storage: filepath.Join(n.DataDir, "orders.db"), Connections: 1,
 	})
-	closeAfterTest(t, target, err)
+	benchtest.CloseAfterTest(t, target, err)
 	if a := target.About(); a.Nodes != 1 || a.Sink != "sqlite" || a.Durability != "fsync on 1 of 1 replicas" {
 		t.Fatalf("%+v", a)
 	}
 	testAllRequests(t, target, target.Update)
 }
 
-func TestUnbatchedNodeWritesOneEntryPerOrder(t *testing.T) {
+func TestSaleAndFencesSurviveTheFirstNode(t *testing.T) {
 	t.Parallel()
-	const orders = 300
-	target := openNodes(t, Options{Nodes: 1, Unbatched: true})
-	s := newSale(t, target, sale.SKU{Name: "shoe", Stock: orders})
-	s.sell(orders)
-	s.audit(orders)
-	if sku, err := target.readSKU(t.Context(), "shoe"); err != nil || sku.Version < orders {
-		t.Errorf("the SKU's log index must be above %d: %+v, %v", orders, sku, err)
-	}
-}
-
-func TestSaleSurvivesKilledLeader(t *testing.T) {
-	t.Parallel()
-	target := openNodes(t, Options{Nodes: 3})
+	target := openNodes(t, 3, ViaHTTP)
 	var skus []sale.SKU
 	for i := range 12 {
 		skus = append(skus, sale.SKU{Name: fmt.Sprint("sku-", i), Stock: 1000})
 	}
 	s := newSale(t, target, skus...)
 	s.sell(600)
-	for _, want := range []error{nil, errQuorum} {
-		if err := target.KillLeader(waittest.Context(t), "sku-0"); !errors.Is(err, want) {
-			t.Fatalf("got %v, want %v", err, want)
-		}
-	}
+	target.Nodes[0].Kill()
 	s.sell(600)
-	if err := target.Heal(waittest.Context(t)); err != nil {
-		t.Fatal(err)
+	if r, err := target.Resolve(waittest.Context(t), sale.Order{SKU: "sku-0", Key: "unsent"}); r != Fenced {
+		t.Errorf("%+v, %v", r, err)
 	}
+	benchtest.Must(t, target.Nodes[0].Start(waittest.Context(t)))
+	benchtest.Must(t, target.WaitForReplicas(waittest.Context(t)))
 	s.sell(600)
 	s.audit(1800)
 }
@@ -306,10 +248,10 @@ func TestSaleSurvivesKilledLeader(t *testing.T) {
 func TestUnreachableListenerMeansNotExecuted(t *testing.T) {
 	addrs := []string{"http://127.0.0.1:1"}
 	target, err := newHTTP(addrs, Options{})
-	closeAfterTest(t, target, err)
+	benchtest.CloseAfterTest(t, target, err)
 	replies := make([]sale.Reply, 3)
 	target.Place(t.Context(), make([]sale.Order, 3), replies)
-	if replies[2] != failed("not_sent") {
+	if replies[2] != Failed("not_sent") {
 		t.Errorf("%+v", replies)
 	}
 	if _, err := OpenHTTP(t.Context(), addrs, Options{AdminAddr: addrs[0]}); err == nil {
@@ -351,22 +293,22 @@ func TestResponsesAreClassified(t *testing.T) {
 	}{
 		"accepted":                  {201, `{"id":"abc","sku":"s"}`, 1, sale.Reply{Status: sale.Accepted, ID: "abc"}},
 		"chunked":                   {201, `{"id":"abc"}` + strings.Repeat(" ", 8192), 1, sale.Reply{Status: sale.Accepted, ID: "abc"}},
-		"accepted without an id":    {201, `{"sku":"s"}`, 1, unknown("unreadable")},
-		"cut off":                   {201, `{"id":"abc","sku":"s`, 1, unknown("unreadable")},
-		"refused":                   {409, problem("sold_out"), 1, refused("sold_out")},
-		"overloaded":                {503, problem("overloaded"), 1, failed("overloaded")},
-		"unknown":                   {504, problem("outcome_unknown"), 1, unknown("outcome_unknown")},
-		"a bug":                     {500, problem("internal"), 1, unknown("internal")},
+		"accepted without an id":    {201, `{"sku":"s"}`, 1, Unknown("unreadable")},
+		"cut off":                   {201, `{"id":"abc","sku":"s`, 1, Unknown("unreadable")},
+		"refused":                   {409, problem("sold_out"), 1, Refused("sold_out")},
+		"overloaded":                {503, problem("overloaded"), 1, Failed("overloaded")},
+		"unknown":                   {504, problem("outcome_unknown"), 1, Unknown("outcome_unknown")},
+		"a bug":                     {500, problem("internal"), 1, Unknown("internal")},
 		"a proxy's 503":             {503, `{}`, 1, sale.Reply{Status: sale.Unknown}},
-		"a proxy's page":            {502, `<html>`, 1, unknown("unreadable")},
-		"no answer":                 {0, ``, 1, unknown("no_answer")},
-		"a batch":                   {200, `{"results":[` + item(409, "sold_out") + ` , ` + item(503, "no_leader") + `]}`, 2, failed("no_leader")},
+		"a proxy's page":            {502, `<html>`, 1, Unknown("unreadable")},
+		"no answer":                 {0, ``, 1, Unknown("no_answer")},
+		"a batch":                   {200, `{"results":[` + item(409, "sold_out") + ` , ` + item(503, "no_leader") + `]}`, 2, Failed("no_leader")},
 		"a batch with escapes":      {200, `{"results":[{"order":{"sku":"\"","id":"\u0061"},"status":201},{"status":201,"order":{"sku":"}\\","id":"b"}}]}`, 2, sale.Reply{Status: sale.Accepted, ID: "b"}},
-		"a batch that is too short": {200, `{"results":[` + item(409, "sold_out") + `]}`, 2, unknown("unreadable")},
-		"a batch that is too long":  {200, `{"results":[` + item(409, "a") + `,` + item(409, "a") + `,` + item(409, "a") + `]}`, 2, unknown("unreadable")},
-		"a batch, refused":          {413, problem("too_large"), 2, refused("too_large")},
-		"a batch, not admitted":     {503, problem("draining"), 2, failed("draining")},
-		"a batch without an answer": {0, ``, 2, unknown("no_answer")},
+		"a batch that is too short": {200, `{"results":[` + item(409, "sold_out") + `]}`, 2, Unknown("unreadable")},
+		"a batch that is too long":  {200, `{"results":[` + item(409, "a") + `,` + item(409, "a") + `,` + item(409, "a") + `]}`, 2, Unknown("unreadable")},
+		"a batch, refused":          {413, problem("too_large"), 2, Refused("too_large")},
+		"a batch, not admitted":     {503, problem("draining"), 2, Failed("draining")},
+		"a batch without an answer": {0, ``, 2, Unknown("no_answer")},
 	} {
 		next.Store(&reply{c.status, c.body})
 		replies := make([]sale.Reply, c.orders)

@@ -28,9 +28,6 @@ type httpCarts struct {
 // Carts returns the target's interface for carts.
 func (t *HTTP) Carts() Carts { return httpCarts{t, cmp.Or(t.orders, t.client)} }
 
-// Carts returns the target's interface for carts. It needs ViaClient.
-func (t *InProcess) Carts() Carts { return t.http.Carts() }
-
 // Place implements Carts.
 func (c httpCarts) Place(ctx context.Context, cart sale.Cart) (r sale.Reply, got []sale.Line) {
 	placed, err := c.client.PlaceOrder(ctx, cart.Key, client.NewOrder{User: cart.User, Lines: requestLines(cart.Lines)})

@@ -1,4 +1,4 @@
-//go:build unix
+//go:build linux
 
 package adapter
 
@@ -11,13 +11,12 @@ import (
 	"strconv"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
+	"holdfast/bench/benchtest"
 	"holdfast/bench/load"
 	"holdfast/bench/sale"
-	"holdfast/stock"
 )
 
 // BenchmarkOneLineCart compares carts of one line with single orders for a hot SKU. The target for
@@ -37,23 +36,16 @@ const (
 // leader of its first SKU.
 type cartBench struct {
 	*testing.B
-	nodes  *InProcess
+	nodes  *Processes
 	skus   []string
 	orders atomic.Int64
 }
 
 func newCartBench(b *testing.B, skus int) *cartBench {
-	nodes, err := OpenInProcess(b.Context(), Options{
-		Nodes: 3, Sink: "none", Dir: b.TempDir(), Via: ViaHTTP, Connections: cartBenchClients,
+	nodes, err := OpenProcesses(b.Context(), Options{
+		Program: benchtest.Program(b), Nodes: 3, Sink: "none", Dir: b.TempDir(), Via: ViaHTTP, Connections: cartBenchClients,
 	})
-	if err != nil {
-		b.Fatal(err)
-	}
-	b.Cleanup(func() {
-		if err := nodes.Close(); err != nil {
-			b.Error(err)
-		}
-	})
+	benchtest.CloseAfterTest(b, nodes, err)
 	c := &cartBench{B: b, nodes: nodes}
 	specs := make([]sale.SKU, skus)
 	for i := range specs {
@@ -95,7 +87,7 @@ func (c *cartBench) sell(lines int) map[string]float64 {
 	var next atomic.Int64
 	var clients sync.WaitGroup
 	runtime.GC()
-	cpuBefore, allocsBefore := c.usage()
+	cpuBefore := c.cpuTime()
 	start := time.Now()
 	for range cartBenchClients {
 		clients.Go(func() {
@@ -111,12 +103,11 @@ func (c *cartBench) sell(lines int) map[string]float64 {
 	}
 	clients.Wait()
 	elapsed := time.Since(start)
-	cpu, allocs := c.usage()
+	cpu := c.cpuTime()
 	return map[string]float64{
 		"lines/s":     cartBenchLines / elapsed.Seconds(),
 		"p50-ms":      median(latencies),
 		"cpu-us/line": (cpu - cpuBefore).Seconds() * 1e6 / cartBenchLines,
-		"allocs/line": float64(allocs-allocsBefore) / cartBenchLines,
 	}
 }
 
@@ -132,7 +123,7 @@ func (c *cartBench) place(lines int) error {
 	}
 	slices.Sort(skus)
 	for {
-		pool := c.leaderOf(skus[0])
+		pool, _ := c.nodes.pick([]sale.Order{{SKU: skus[0]}})
 		conn, err := pool.get(c.Context())
 		if err != nil {
 			return err
@@ -142,6 +133,7 @@ func (c *cartBench) place(lines int) error {
 		if err == nil && status != http.StatusCreated && status < http.StatusServiceUnavailable {
 			err = fmt.Errorf("status %d: %s", status, body)
 		}
+		c.nodes.learn(pool, skus[0], sale.Reply{Status: sale.Accepted}, conn.hints)
 		pool.put(conn)
 		if err != nil || status == http.StatusCreated {
 			return err
@@ -160,25 +152,14 @@ func appendBenchOrder(b []byte, user string, skus []string, asCart bool) []byte 
 	return append(b[:len(b)-1], "]}"...)
 }
 
-func (c *cartBench) leaderOf(sku string) *connPool {
-	leader := c.nodes.leader(stock.PartitionOf(sku))
-	for i, pool := range c.nodes.http.pools {
-		if c.nodes.nodes[i].Load() == leader {
-			return pool
-		}
+// cpuTime returns the sum over the nodes.
+func (c *cartBench) cpuTime() (sum time.Duration) {
+	for _, n := range c.nodes.Nodes {
+		cpu, err := n.CPUTime()
+		benchtest.Must(c, err)
+		sum += cpu
 	}
-	return c.nodes.http.pools[0]
-}
-
-// usage returns the CPU time and the allocations of the process, which includes the clients.
-func (c *cartBench) usage() (cpu time.Duration, allocs uint64) {
-	var used syscall.Rusage
-	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &used); err != nil {
-		c.Fatal(err)
-	}
-	var memory runtime.MemStats
-	runtime.ReadMemStats(&memory)
-	return time.Duration(used.Utime.Nano() + used.Stime.Nano()), memory.Mallocs
+	return sum
 }
 
 func median(values []float64) float64 {

@@ -9,32 +9,34 @@ import (
 	"os"
 	"sync"
 	"time"
+
+	"holdfast/bench/fleet"
 )
 
 // slowFsyncs returns the arguments that run a program with a delay after each of its fsyncs. The
 // tracer stops only these calls, and runs as a grandchild, so the program keeps the process ID.
 func slowFsyncs(delay time.Duration) ([]string, error) {
 	const calls = "fsync,fdatasync"
-	strace, err := findProgram("strace", "strace", "/usr/bin")
+	strace, err := fleet.FindProgram("strace", "strace", "/usr/bin")
 	return []string{
 		strace, "-D", "-f", "-qq", "--seccomp-bpf", "-o", os.DevNull, "-e", "trace=" + calls, "-e", "signal=none",
 		"-e", fmt.Sprintf("inject=%s:delay_exit=%d", calls, delay.Microseconds()),
 	}, err
 }
 
-// delayPeers returns the addresses at which the nodes reach each other.
-func (t *Processes) delayPeers(listeners []string) (advertised []string, err error) {
-	if t.opts.PeerDelay == 0 {
-		return listeners, nil
+// delay applies Options.Delay to the fsyncs of a new node, and to the connections from its peers.
+func (t *Processes) delay(n *fleet.Node) (err error) {
+	n.Prefix, err = slowFsyncs(t.opts.Delay)
+	if err != nil {
+		return err
 	}
-	for _, addr := range listeners {
-		proxy, err := startDelayProxy(addr, t.opts.PeerDelay)
-		if err != nil {
-			return nil, err
-		}
-		t.proxies, advertised = append(t.proxies, proxy), append(advertised, proxy.listener.Addr().String())
+	proxy, err := startDelayProxy(n.Peer(), t.opts.Delay)
+	if err != nil {
+		return err
 	}
-	return advertised, nil
+	t.proxies = append(t.proxies, proxy)
+	n.Advertise = proxy.listener.Addr().String()
+	return nil
 }
 
 // delayProxy forwards TCP connections, and delays the bytes in each direction. It needs neither

@@ -34,6 +34,7 @@ type HTTP struct {
 	maxLookups       int                           // see sale.Source; 0 means its default
 	client, retrying *client.Client
 	orders           *client.Client // set for ViaClient
+	anyNode          *client.Client // for fences, which often follow the death of a node
 
 	mu      sync.Mutex
 	lastIDs map[string]stock.OrderID // highest acknowledged order ID by SKU
@@ -49,7 +50,7 @@ func OpenHTTP(ctx context.Context, addrs []string, opts Options) (*HTTP, error) 
 	for admin := range strings.SplitSeq(opts.AdminAddr, ",") {
 		c, err := client.New(client.Config{
 			Addr: addrs[0], AdminAddr: admin, APIKey: opts.APIKey, RootCAs: opts.RootCAs,
-			MaxConns: max(parallelism, opts.Connections), Timeout: 3 * callTimeout,
+			MaxConns: max(parallelism, opts.Connections), Timeout: 3 * CallTimeout,
 		})
 		if err != nil {
 			return nil, err
@@ -79,8 +80,11 @@ func newHTTP(addrs []string, opts Options) (*HTTP, error) {
 		t.pools = append(t.pools, newConnPool(u, opts))
 	}
 	var err error
-	if opts.Via == ViaClient {
-		t.orders, err = client.New(client.Config{Nodes: addrs, APIKey: opts.APIKey, RootCAs: opts.RootCAs, Timeout: callTimeout})
+	t.anyNode, err = client.New(client.Config{
+		Nodes: addrs, APIKey: opts.APIKey, RootCAs: opts.RootCAs, MaxConns: max(parallelism, opts.Connections), Timeout: 3 * CallTimeout,
+	})
+	if err == nil && opts.Via == ViaClient {
+		t.orders, err = client.New(client.Config{Nodes: addrs, APIKey: opts.APIKey, RootCAs: opts.RootCAs, Timeout: CallTimeout})
 	}
 	return t, err
 }
@@ -127,7 +131,7 @@ func describeCluster(ctx context.Context, c *client.Client) (About, error) {
 // About implements Target.
 func (t *HTTP) About() About { return t.about }
 
-// API returns t. Processes inherits the method, and InProcess has it too.
+// API returns t. Processes inherits the method.
 func (t *HTTP) API() *HTTP { return t }
 
 // Client returns a retrying client for the requests that Target lacks.
@@ -138,7 +142,7 @@ func (t *HTTP) Close() error {
 	for _, p := range t.pools {
 		p.closeIdle()
 	}
-	for _, c := range []*client.Client{t.client, t.orders} {
+	for _, c := range []*client.Client{t.client, t.orders, t.anyNode} {
 		if c != nil {
 			c.Close()
 		}
@@ -192,7 +196,7 @@ func (t *HTTP) upsert(ctx context.Context, skus []sale.SKU, dryRun bool) (create
 
 // createEach uses single calls, which compare an existing SKU instead of changing it.
 func (t *HTTP) createEach(ctx context.Context, skus []sale.SKU) error {
-	return parallel(ctx, len(skus), func(ctx context.Context, i int) error {
+	return Parallel(ctx, len(skus), func(ctx context.Context, i int) error {
 		s := &skus[i]
 		created, err := t.retrying.CreateSKU(ctx, client.SKUSpec{
 			SKU: s.Name, Stock: s.Stock, Mode: "hold", HoldTTLMS: s.HoldTTL.Milliseconds(),
@@ -232,7 +236,7 @@ func (t *HTTP) placeViaClient(ctx context.Context, orders []sale.Order, replies 
 func PlaceItems(ctx context.Context, c *client.Client, items []client.BatchItem, replies []sale.Reply) {
 	results, err := c.PlaceBatch(ctx, items)
 	if err != nil {
-		fill(replies, ReplyOfCall("", err))
+		Fill(replies, ReplyOfCall("", err))
 	}
 	for i, r := range results {
 		if r.Order != nil {
@@ -252,7 +256,7 @@ func (t *HTTP) placeViaHTTP(ctx context.Context, orders []sale.Order, replies []
 		return
 	}
 	if err != nil {
-		fill(replies, failed("not_sent"))
+		Fill(replies, Failed("not_sent"))
 		t.learn(pool, orders[0].SKU, replies[0], hints{})
 		return
 	}
@@ -266,7 +270,7 @@ func (t *HTTP) placeViaHTTP(ctx context.Context, orders []sale.Order, replies []
 	defer func() { t.learn(pool, orders[0].SKU, replies[0], c.hints) }()
 	if err != nil {
 		pool.closeIdle() // the server may be gone
-		fill(replies, unknown("no_answer"))
+		Fill(replies, Unknown("no_answer"))
 		return
 	}
 	if len(orders) > 1 && status == http.StatusOK {
@@ -274,10 +278,10 @@ func (t *HTTP) placeViaHTTP(ctx context.Context, orders []sale.Order, replies []
 	} else {
 		r := orderResponse{status: status}
 		err = r.parse(body)
-		fill(replies, r.reply())
+		Fill(replies, r.reply())
 	}
 	if err != nil {
-		fill(replies, unknown("unreadable"))
+		Fill(replies, Unknown("unreadable"))
 	}
 }
 
@@ -314,21 +318,24 @@ func ReplyOfCall(id string, err error) sale.Reply {
 	case err == nil:
 		return sale.Reply{Status: sale.Accepted, ID: id}
 	case client.IsRefused(err):
-		return refused(client.CodeOf(err))
+		return Refused(client.CodeOf(err))
 	case client.IsNotExecuted(err):
-		return failed(client.CodeOf(err))
+		return Failed(client.CodeOf(err))
 	}
-	return unknown(client.CodeOf(err))
+	return Unknown(client.CodeOf(err))
 }
+
+// fenceRetries has short pauses, because they add to the measured gap of a failover.
+var fenceRetries = client.RetryPolicy{Backoff: 5 * time.Millisecond, MaxBackoff: pollInterval}
 
 // Resolve implements Target.
 func (t *HTTP) Resolve(ctx context.Context, o sale.Order) (sale.Reply, error) {
-	out, err := t.retrying.Fence(ctx, o.SKU, o.Key)
+	out, err := t.anyNode.Retrying(fenceRetries).Fence(ctx, o.SKU, o.Key)
 	if err != nil {
 		return sale.Reply{}, err
 	}
 	if out.Order == nil {
-		return fenced, nil
+		return Fenced, nil
 	}
 	r := sale.Reply{Status: sale.Accepted, ID: out.Order.ID}
 	t.trackIDs([]sale.Order{o}, []sale.Reply{r})

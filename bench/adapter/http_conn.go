@@ -125,7 +125,7 @@ func (c *conn) post(ctx context.Context, path, key string) (status int, body []b
 	c.lastUsed, c.reusable, c.hints = time.Now(), false, hints{}
 	deadline, ok := ctx.Deadline()
 	if !ok {
-		deadline = c.lastUsed.Add(callTimeout)
+		deadline = c.lastUsed.Add(CallTimeout)
 	}
 	if deadline.Sub(c.deadline) > slack { // saves a timer update on most requests
 		if err := c.socket.SetDeadline(deadline); err != nil {

@@ -54,11 +54,11 @@ func (r *orderResponse) reply() sale.Reply {
 	case r.status == http.StatusCreated:
 		return sale.Reply{Status: sale.Accepted, ID: string(r.id)}
 	case r.status == http.StatusServiceUnavailable && len(r.code) > 0:
-		return failed(internCode(r.code))
+		return Failed(internCode(r.code))
 	case r.status >= 400 && r.status < 500 && len(r.code) > 0:
-		return refused(internCode(r.code))
+		return Refused(internCode(r.code))
 	}
-	return unknown(internCode(r.code))
+	return Unknown(internCode(r.code))
 }
 
 var commonCodes = []string{"sold_out_pending", "sold_out", "limit_exceeded", "overloaded", "no_leader"}

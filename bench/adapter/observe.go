@@ -55,8 +55,8 @@ func (p *Process) LiveHeap(ctx context.Context) (float64, error) {
 // WaitForSKUs waits until the node returns each SKU. A leader does so only after it has applied its
 // whole log (R14).
 func (p *Process) WaitForSKUs(ctx context.Context, skus []string) error {
-	return parallel(ctx, len(skus), func(ctx context.Context, i int) error {
-		return retry(ctx, func(ctx context.Context) error {
+	return Parallel(ctx, len(skus), func(ctx context.Context, i int) error {
+		return Retry(ctx, func(ctx context.Context) error {
 			_, err := p.Client.SKU(ctx, skus[i])
 			return err
 		})
@@ -85,7 +85,7 @@ func (t *Processes) Roles(ctx context.Context, sku string) (r Roles, err error) 
 	if err != nil {
 		return r, err
 	}
-	err = retry(ctx, func(ctx context.Context) error {
+	err = Retry(ctx, func(ctx context.Context) error {
 		shards, err := operator.Shards(ctx, t.client)
 		at := slices.IndexFunc(shards, func(status meta.ShardStatus) bool { return status.ID == s.Shard })
 		if at < 0 {
@@ -104,9 +104,9 @@ func (t *Processes) rolesIn(s *meta.ShardStatus) Roles {
 	r := Roles{Term: s.Term}
 	for _, p := range t.Nodes {
 		switch {
-		case p.Name == s.Leader:
+		case p.ID == s.Leader:
 			r.Leader = p
-		case slices.ContainsFunc(s.Replicas, func(replica meta.ReplicaStatus) bool { return replica.Node == p.Name }):
+		case slices.ContainsFunc(s.Replicas, func(replica meta.ReplicaStatus) bool { return replica.Node == p.ID }):
 			r.Followers = append(r.Followers, p)
 		default:
 			r.Others = append(r.Others, p)

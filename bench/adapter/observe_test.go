@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"holdfast/bench/fleet"
 	"holdfast/cluster/meta"
 )
 
@@ -25,9 +26,12 @@ used_bytes 1e+06
 
 func TestRolesDivideAllNodes(t *testing.T) {
 	t.Parallel()
-	cluster := &Processes{Nodes: []*Process{{Name: "n1"}, {Name: "n2"}, {Name: "n3"}, {Name: "n4"}}}
+	cluster := new(Processes)
+	for _, id := range []string{"n1", "n2", "n3", "n4"} {
+		cluster.Nodes = append(cluster.Nodes, &Process{Node: &fleet.Node{ID: id}})
+	}
 	r := cluster.rolesIn(&meta.ShardStatus{Leader: "n3", Replicas: []meta.ReplicaStatus{{Node: "n1"}, {Node: "n3"}, {Node: "n4"}}})
-	if r.Leader.Name != "n3" || len(r.Followers) != 2 || len(r.Others) != 1 || r.Others[0].Name != "n2" {
+	if r.Leader.ID != "n3" || len(r.Followers) != 2 || len(r.Others) != 1 || r.Others[0].ID != "n2" {
 		t.Errorf("%+v", r)
 	}
 }

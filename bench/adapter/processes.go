@@ -9,18 +9,15 @@ import (
 	"io"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"holdfast/api/access"
 	"holdfast/api/operator"
-	"holdfast/bench/fleet/child"
+	"holdfast/bench/fleet"
 	"holdfast/bench/load"
 	"holdfast/client"
 	"holdfast/cluster/meta"
@@ -40,24 +37,18 @@ type Processes struct {
 	APIKey string // has the admin role
 
 	opts    Options
-	dir     tempDir
+	dir     fleet.TempDir
 	proxies []*delayProxy
 }
 
-// Process is a node that restarts with the same files and ports. Start, Stop and Kill must not run
-// concurrently.
+// Process is a node of Processes.
 type Process struct {
-	Name, Dir         string // node ID and data directory
-	HTTP, Admin, Peer string // host:port
+	*fleet.Node
 	// Client sends all requests to this node.
 	Client *client.Client
 
-	apiKey  string
-	command []string
-	running atomic.Pointer[child.Node] // nil before the start and after a deliberate stop
+	apiKey string
 }
-
-var errNotRunning = errors.New("the node is not running")
 
 // OpenProcesses starts the nodes and waits until every shard has all its replicas.
 func OpenProcesses(ctx context.Context, opts Options) (_ *Processes, err error) {
@@ -71,7 +62,7 @@ func OpenProcesses(ctx context.Context, opts Options) (_ *Processes, err error) 
 		}
 	}
 	t := &Processes{opts: opts}
-	t.dir, err = makeTempDir(opts.Dir, "holdfast-bench-")
+	t.dir, err = fleet.MakeTempDir(opts.Dir, "holdfast-bench-")
 	if err != nil {
 		return nil, err
 	}
@@ -81,64 +72,43 @@ func OpenProcesses(ctx context.Context, opts Options) (_ *Processes, err error) 
 	return t, nil
 }
 
-func (t *Processes) open(ctx context.Context) (err error) {
-	if err := t.addNodes(); err != nil {
-		return err
-	}
-	// A node is ready only with a quorum, so all start at once.
-	if err := parallel(ctx, len(t.Nodes), func(ctx context.Context, i int) error { return t.Nodes[i].Start(ctx) }); err != nil {
-		return err
-	}
-	if err := prepareCluster(ctx, t.Nodes[0].Client, len(t.Nodes)); err != nil {
-		return err
-	}
-	t.HTTP, err = t.Connect(ctx, t.opts, t.Nodes...)
-	return err
-}
-
-func (t *Processes) addNodes() error {
-	n := t.opts.Nodes
-	addrs, err := child.FreeAddrs(3 * n)
-	if err != nil {
-		return err
-	}
+func (t *Processes) open(ctx context.Context) error {
 	flags, err := t.writeCredentials()
 	if err != nil {
 		return err
 	}
-	// These flags shorten the start and let a slow machine show as latency. None affects an order.
-	flags = append(flags, "--bootstrap-wait", "0s", "--join-timeout", "5m", "--disk-stall-exit", "2m")
-	peers, err := t.delayPeers(addrs[2*n:])
-	if err != nil {
-		return err
-	}
-	flags = append(flags, "--join", strings.Join(peers, ","))
-	var tracer []string
-	if t.opts.FsyncDelay > 0 {
-		tracer, err = slowFsyncs(t.opts.FsyncDelay)
-		if err != nil {
-			return err
-		}
-	}
+	// These flags let a slow machine show as latency. Neither affects an order.
+	flags = append(flags, "--join-timeout", "5m", "--disk-stall-exit", "2m")
 	if t.opts.Sink != "" {
 		flags = append(flags, "--sink", t.opts.Sink, "--adopt-sink="+strconv.FormatBool(t.opts.AdoptSink))
 	}
 	if t.opts.Shards > 0 {
 		flags = append(flags, "--shards", strconv.Itoa(t.opts.Shards))
 	}
-	for i := range n {
-		name := fmt.Sprint("n", i+1)
-		p := &Process{Name: name, Dir: filepath.Join(t.dir.path, name), HTTP: addrs[i], Admin: addrs[n+i], Peer: addrs[2*n+i]}
-		p.apiKey = t.APIKey
-		p.command = slices.Concat(tracer, []string{
-			t.opts.Program, "serve", "--node-id", name, "--data-dir", p.Dir, "--http", p.HTTP, "--admin", p.Admin, "--peer", p.Peer,
-			"--advertise-peer", peers[i],
-		}, flags, t.opts.ServeFlags)
-		p.Client, err = client.New(client.Config{Addr: p.HTTP, AdminAddr: p.Admin, APIKey: t.APIKey})
-		if err != nil {
-			return err
-		}
-		t.Nodes = append(t.Nodes, p)
+	f, err := fleet.New(fleet.Config{
+		Program: t.opts.Program, Dir: t.dir.Path, Nodes: t.opts.Nodes, Flags: append(flags, t.opts.ServeFlags...), Configure: t.addNode,
+	})
+	if err != nil {
+		return err
+	}
+	if err := fleet.Start(ctx, f.Nodes...); err != nil {
+		return err
+	}
+	if err := t.prepare(ctx); err != nil {
+		return err
+	}
+	t.HTTP, err = t.Connect(ctx, t.opts, t.Nodes...)
+	return err
+}
+
+func (t *Processes) addNode(n *fleet.Node) error {
+	c, err := client.New(client.Config{Addr: n.HTTP(), AdminAddr: n.Admin(), APIKey: t.APIKey})
+	if err != nil {
+		return err
+	}
+	t.Nodes = append(t.Nodes, &Process{Node: n, Client: c, apiKey: t.APIKey})
+	if t.opts.Delay > 0 {
+		return t.delay(n)
 	}
 	return nil
 }
@@ -153,7 +123,7 @@ func (t *Processes) writeCredentials() (flags []string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	keys, token := filepath.Join(t.dir.path, "keys.yaml"), filepath.Join(t.dir.path, "join.token")
+	keys, token := filepath.Join(t.dir.Path, "keys.yaml"), filepath.Join(t.dir.Path, "join.token")
 	err = errors.Join(os.WriteFile(keys, []byte(entry), 0o600), os.WriteFile(token, []byte(peer.NewToken()), 0o600))
 	return []string{"--api-keys", keys, "--join-token-file", token}, err
 }
@@ -163,7 +133,7 @@ func (t *Processes) writeCredentials() (flags []string, err error) {
 func (t *Processes) Connect(ctx context.Context, opts Options, nodes ...*Process) (*HTTP, error) {
 	var public, admin []string
 	for _, p := range nodes {
-		public, admin = append(public, "http://"+p.HTTP), append(admin, p.Admin)
+		public, admin = append(public, "http://"+p.HTTP()), append(admin, p.Admin())
 	}
 	h, err := OpenHTTP(ctx, public, Options{
 		Via: opts.Via, Connections: opts.Connections, AdminAddr: strings.Join(admin, ","), APIKey: t.APIKey,
@@ -185,12 +155,13 @@ func (t *Processes) sinkOf(s meta.ShardStatus) string {
 		return t.opts.Sink
 	}
 	i := slices.IndexFunc(t.Nodes, func(p *Process) bool {
-		return p.PID() != 0 && slices.ContainsFunc(s.Flush, func(f meta.FlushStatus) bool { return f.Node == p.Name })
+		return p.Running() && slices.ContainsFunc(s.Flush, func(f meta.FlushStatus) bool { return f.Node == p.ID })
 	})
-	return filepath.Join(t.Nodes[max(i, 0)].Dir, "orders.db")
+	return filepath.Join(t.Nodes[max(i, 0)].DataDir, "orders.db")
 }
 
-// FeedGaps is like InProcess.FeedGaps.
+// FeedGaps counts how often the running nodes have dropped events of the change feed. A run with
+// such a gap has skipped work. The gap before a snapshot from the leader does not count.
 func (t *Processes) FeedGaps(ctx context.Context) (gaps int, _ error) {
 	for _, p := range t.running() {
 		metrics, err := p.get(ctx, "/metrics")
@@ -210,9 +181,9 @@ func (t *Processes) FeedGaps(ctx context.Context) (gaps int, _ error) {
 
 // get reads a route of the admin listener that does not respond with JSON.
 func (p *Process) get(ctx context.Context, path string) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
+	ctx, cancel := context.WithTimeout(ctx, AdminTimeout)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+p.Admin+path, nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+p.Admin()+path, nil)
 	if err != nil {
 		return "", err
 	}
@@ -220,23 +191,36 @@ func (p *Process) get(ctx context.Context, path string) (string, error) {
 	// Compression would cost the measured node more than the metrics do.
 	resp, err := (&http.Transport{DisableKeepAlives: true, DisableCompression: true}).RoundTrip(req)
 	if err != nil {
-		return "", fmt.Errorf("%s of %s: %w", path, p.Name, err)
+		return "", fmt.Errorf("%s of %s: %w", path, p.ID, err)
 	}
 	defer resp.Body.Close()
 	body, err := io.ReadAll(io.LimitReader(resp.Body, maxBodyBytes))
 	if err == nil && resp.StatusCode != http.StatusOK {
-		return "", fmt.Errorf("%s of %s: %s: %s", path, p.Name, resp.Status, body)
+		return "", fmt.Errorf("%s of %s: %s: %s", path, p.ID, resp.Status, body)
 	}
 	return string(body), err
 }
 
 func (t *Processes) running() []*Process {
-	return slices.DeleteFunc(slices.Clone(t.Nodes), func(p *Process) bool { return p.PID() == 0 })
+	return slices.DeleteFunc(slices.Clone(t.Nodes), func(p *Process) bool { return !p.Running() })
 }
 
-// WaitForReplicas waits until all nodes have caught up, for example after a restart.
+// WaitForReplicas waits until the cluster has settled, and all voters have applied the entries that
+// were committed by then.
 func (t *Processes) WaitForReplicas(ctx context.Context) error {
-	return waitForReplicas(ctx, t.Nodes[0].Client, len(t.Nodes))
+	committed := make(map[uint32]uint64)
+	return Retry(ctx, func(ctx context.Context) error {
+		shards, err := fleet.CheckSettled(ctx, t.Nodes[0].Client, len(t.Nodes))
+		for _, s := range shards {
+			committed[s.ID] = cmp.Or(committed[s.ID], s.CommitIndex)
+			for _, r := range s.Replicas {
+				if r.Role == meta.Voter && r.AppliedIndex < committed[s.ID] {
+					err = fmt.Errorf("shard %d on %s is at index %d of %d", s.ID, r.Node, r.AppliedIndex, committed[s.ID])
+				}
+			}
+		}
+		return err
+	})
 }
 
 // CatchUp waits until the sink of every running node has all entries committed before the call,
@@ -255,8 +239,8 @@ func (t *Processes) CatchUp(ctx context.Context) (time.Duration, error) {
 	}
 	for _, p := range t.running() {
 		for err := p.flushed(ctx, committed); err != nil; err = p.flushed(ctx, committed) {
-			if p.crashed() != nil || !load.Sleep(ctx, pollInterval) {
-				return 0, fmt.Errorf("the sink of %s has not caught up: %w", p.Name, err)
+			if p.Crashed() != nil || !load.Sleep(ctx, pollInterval) {
+				return 0, fmt.Errorf("the sink of %s has not caught up: %w", p.ID, err)
 			}
 		}
 	}
@@ -268,7 +252,7 @@ func (p *Process) flushed(ctx context.Context, indexes map[uint32]uint64) error 
 	shards, err := operator.Shards(ctx, p.Client)
 	for _, s := range shards {
 		for _, f := range s.Flush {
-			if f.Node == p.Name && f.Sink != "none" && f.Index < indexes[s.ID] {
+			if f.Node == p.ID && f.Sink != "none" && f.Index < indexes[s.ID] {
 				return fmt.Errorf("shard %d is at index %d of %d", s.ID, f.Index, indexes[s.ID])
 			}
 		}
@@ -283,132 +267,28 @@ func (t *Processes) Close() error {
 		errs = append(errs, t.HTTP.Close())
 	}
 	for _, p := range t.Nodes {
-		errs = append(errs, p.crashed())
+		errs = append(errs, p.Crashed())
 		p.Client.Close()
 		p.Kill()
 	}
 	for _, proxy := range t.proxies {
 		proxy.close()
 	}
-	return errors.Join(append(errs, t.dir.remove())...)
+	return errors.Join(append(errs, t.dir.Remove())...)
 }
 
-// Start starts a stopped node and returns when it is ready.
-func (p *Process) Start(ctx context.Context) error {
-	cmd := exec.Command(p.command[0], p.command[1:]...)
-	// Variables for other commands must not change the node's settings.
-	cmd.Env = slices.DeleteFunc(cmd.Environ(), func(v string) bool { return strings.HasPrefix(v, "HOLDFAST_") })
-	n, err := child.StartCommand(ctx, cmd, nil)
-	if err != nil {
-		return fmt.Errorf("start %s with %s: %w", p.Name, p.command[0], err)
-	}
-	p.running.Store(n)
-	return nil
-}
-
-// Stop drains the node, as SIGTERM does.
-func (p *Process) Stop(ctx context.Context) error {
-	n := p.running.Swap(nil)
-	if n == nil {
-		return fmt.Errorf("stop %s: %w", p.Name, errNotRunning)
-	}
-	if code, _ := n.Stop(ctx); code != 0 {
-		return fmt.Errorf("stop %s: exit code %d\n%s", p.Name, code, n.Log())
-	}
-	return nil
-}
-
-// Kill sends SIGKILL and waits for the exit. It is idempotent.
-func (p *Process) Kill() {
-	if n := p.running.Swap(nil); n != nil {
-		n.Kill()
-	}
-}
-
-func (p *Process) crashed() error {
-	n := p.running.Load()
-	if n == nil {
-		return nil
-	}
-	select {
-	case <-n.Done():
-		return fmt.Errorf("%s exited unexpectedly with code %d\n%s", p.Name, n.ExitCode(), n.Log())
-	default:
-		return nil
-	}
-}
-
-// PID returns the process ID, or 0 while the node is stopped.
-func (p *Process) PID() int {
-	if n := p.running.Load(); n != nil {
-		return n.PID()
-	}
-	return 0
-}
-
-// CPUTime returns the user and system time since the node's last start, in steps of 10 ms. It needs
-// Linux.
-func (p *Process) CPUTime() (time.Duration, error) {
-	if runtime.GOOS != "linux" {
-		return 0, errors.New("measuring the processor time of a node needs Linux")
-	}
-	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", p.PID()))
-	if err != nil {
-		return 0, fmt.Errorf("processor time of %s: %w", p.Name, err)
-	}
-	// The fields follow the program's name, which is in parentheses and may contain spaces.
-	const userField, systemField, tick = 11, 12, 10 * time.Millisecond
-	fields := strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')')+1:]))
-	var user, system time.Duration
-	_, err = fmt.Sscan(fields[userField]+" "+fields[systemField], &user, &system)
-	return (user + system) * tick, err
-}
-
-// prepareCluster makes a new cluster ready for a run.
-func prepareCluster(ctx context.Context, c *client.Client, nodes int) error {
-	if err := waitForReplicas(ctx, c, nodes); err != nil {
+// prepare makes a new cluster ready for a run.
+func (t *Processes) prepare(ctx context.Context) error {
+	if err := t.WaitForReplicas(ctx); err != nil {
 		return err
 	}
 	// A long run leaves more orders open than any real sale.
-	err := retry(ctx, func(ctx context.Context) error {
-		_, err := operator.UpdateSettings(ctx, c, meta.SettingsPatch{MaxOpenOrders: new(int64(1 << 40))})
+	err := Retry(ctx, func(ctx context.Context) error {
+		_, err := operator.UpdateSettings(ctx, t.Nodes[0].Client, meta.SettingsPatch{MaxOpenOrders: new(int64(1 << 40))})
 		return err
 	})
 	if err != nil {
 		return fmt.Errorf("raise the limit of open orders: %w", err)
 	}
 	return nil
-}
-
-// waitForReplicas waits until all nodes are members, and every shard has a leader and its voters,
-// which have applied all entries committed before the call.
-func waitForReplicas(ctx context.Context, c *client.Client, nodes int) error {
-	want := meta.ReplicationFactor
-	if nodes < want {
-		want = 1 // a second node does not vote
-	}
-	committed := make(map[uint32]uint64)
-	return retry(ctx, func(ctx context.Context) error {
-		o, err := operator.Cluster(ctx, c)
-		if err != nil {
-			return err
-		}
-		if len(o.Nodes) < nodes || len(o.Changes) > 0 {
-			return fmt.Errorf("%d of %d nodes, %d membership changes in progress", len(o.Nodes), nodes, len(o.Changes))
-		}
-		shards, err := operator.Shards(ctx, c)
-		for _, s := range shards {
-			committed[s.ID] = cmp.Or(committed[s.ID], s.CommitIndex)
-			voters := 0
-			for _, r := range s.Replicas {
-				if r.Role == meta.Voter && r.Down == "" && r.AppliedIndex >= committed[s.ID] {
-					voters++
-				}
-			}
-			if s.Leader == "" || voters < want {
-				err = fmt.Errorf("shard %d has leader %q and %d of %d voters", s.ID, s.Leader, voters, want)
-			}
-		}
-		return err
-	})
 }

@@ -58,7 +58,7 @@ func OpenShadow(ctx context.Context, addrs []string, shadowKey string, opts Opti
 	}
 	cfg := client.Config{
 		Addr: addrs[0], Nodes: addrs, AdminAddr: admins[0], AdminNodes: admins, APIKey: opts.APIKey, RootCAs: opts.RootCAs,
-		MaxConns: parallelism + opts.Connections, Timeout: 3 * callTimeout,
+		MaxConns: parallelism + opts.Connections, Timeout: 3 * CallTimeout,
 	}
 	t.client, err = client.New(cfg)
 	if err != nil {
@@ -129,11 +129,11 @@ func (t *Shadow) LimitLookups(n int) { t.maxLookups = n }
 
 // Delete deletes shadow SKUs, and returns the SKUs that may remain.
 func (t *Shadow) Delete(ctx context.Context, skus []string) (remaining []string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, 3*callTimeout)
+	ctx, cancel := context.WithTimeout(ctx, 3*CallTimeout)
 	defer cancel()
 	errs := make([]error, len(skus))
 	// The errors go to errs, so that one failure does not stop the other deletions.
-	_ = parallel(context.WithoutCancel(ctx), len(skus), func(_ context.Context, i int) error {
+	_ = Parallel(context.WithoutCancel(ctx), len(skus), func(_ context.Context, i int) error {
 		errs[i] = t.deleteOne(ctx, skus[i])
 		return nil
 	})
@@ -149,8 +149,8 @@ func (t *Shadow) Delete(ctx context.Context, skus []string) (remaining []string,
 // deleteOne retries until the SKU is gone, or the key is rejected.
 func (t *Shadow) deleteOne(ctx context.Context, sku string) error {
 	var rejected error
-	err := retry(ctx, func(ctx context.Context) error {
-		ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	err := Retry(ctx, func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, CallTimeout)
 		defer cancel()
 		_, err := t.client.DeleteSKU(ctx, sku, false)
 		switch client.CodeOf(err) {

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast/bench/fleet"
 	"holdfast/cmd/holdfast/fleettest"
 	"holdfast/internal/testkit/longtest"
 )
@@ -113,7 +114,7 @@ func TestProxyReportsBrokenRules(t *testing.T) {
 		"no fence followed":            {{"delay", "a", false, long}, {"pass", "a", true, short}},
 	} {
 		var found report
-		p := startProxy(t, []*fleettest.Node{{Addrs: [3]string{node.Listener.Addr().String()}}}, &found)
+		p := startProxy(t, []*fleettest.Node{{Node: &fleet.Node{Addrs: [3]string{node.Listener.Addr().String()}}}}, &found)
 		for _, r := range requests {
 			r.send(t, p)
 		}

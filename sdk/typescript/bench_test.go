@@ -1,14 +1,12 @@
 package typescript
 
 import (
-	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 	"testing"
 
-	"holdfast/bench/fleet/child"
+	"holdfast/bench/fleet"
 	"holdfast/client"
 	"holdfast/internal/testkit/waittest"
 	"holdfast/sdk/sdktest"
@@ -56,28 +54,18 @@ func BenchmarkOrdersAgainstFetch(b *testing.B) {
 // startDefaultNodes returns the public listeners, separated by commas, and an admin client. It does
 // not use fleettest, whose flags suit tests and not measurements.
 func startDefaultNodes(b *testing.B) (string, *client.Client) {
-	addrs, err := child.FreeAddrs(9)
+	f, err := fleet.New(fleet.Config{
+		Program: "holdfast", Dir: b.TempDir(), Nodes: 3,
+		Flags: []string{"--disk-stall-exit", "1m", "--body-timeout", "1m"}, // for a busy machine
+	})
 	must(b, err)
-	public := addrs[:3]
-	admins := addrs[3:6]
-	peers := addrs[6:]
-	ctx, started := waittest.Context(b), make(chan error, len(peers))
-	for i := range peers {
-		args := []string{
-			"serve", "--node-id", fmt.Sprint("n", i+1), "--data-dir", b.TempDir(),
-			"--http", public[i], "--admin", admins[i], "--peer", peers[i], "--join", strings.Join(peers, ","),
-			"--disk-stall-exit", "1m", "--body-timeout", "1m", // tolerate a busy test machine
-		}
-		go func() {
-			node, err := child.Start(ctx, "holdfast", args, io.Discard)
-			if err == nil {
-				b.Cleanup(node.Kill)
-			}
-			started <- err
-		}()
+	b.Cleanup(f.Kill)
+	must(b, fleet.Start(waittest.Context(b), f.Nodes...))
+	var public []string
+	for _, n := range f.Nodes {
+		public = append(public, n.HTTP())
 	}
-	must(b, errors.Join(<-started, <-started, <-started))
-	admin, err := client.New(client.Config{AdminAddr: admins[0]})
+	admin, err := client.New(client.Config{AdminAddr: f.Nodes[0].Admin()})
 	must(b, err)
 	b.Cleanup(admin.Close)
 	return "http://" + strings.Join(public, ",http://"), admin.Retrying(client.RetryPolicy{})

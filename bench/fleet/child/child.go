@@ -1,5 +1,5 @@
-// Package child runs "holdfast serve" as a subprocess, for the demo, the benchmarks and tests that
-// kill it with SIGKILL. The subprocess never outlives its parent.
+// Package child runs "holdfast serve" as a subprocess, for package fleet and for tests of a single
+// process. The subprocess never outlives its parent.
 package child
 
 import (

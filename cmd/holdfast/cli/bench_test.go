@@ -2,56 +2,50 @@ package cli
 
 import (
 	"bytes"
-	"encoding/json"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"holdfast/bench"
-	"holdfast/bench/load"
 	"holdfast/bench/sale"
 )
 
 func TestBenchRejectsInvalidFlags(t *testing.T) {
 	none := filepath.Join(t.TempDir(), "none")
 	for args, want := range map[string]string{
-		"--scenario hott":                                "--scenario must be one of hot, soldout, zipf, lifecycle, flash, failover, queue, carts, raffle, dispatch, not \"hott\"",
-		"--target nowhere":                               "--target must be processes, in-process, http://A[,http://B...], redis://... or postgres://..., not \"nowhere\"",
-		"--target http://10.0.0.1:8080":                  "--admin-addr is missing",
-		"--rate -5":                                      "--rate",
-		"--rate lots":                                    `--rate: expected a number, got "lots"`,
-		"--storage orders.db":                            "--storage is for http targets",
-		"--nodes 8":                                      "--nodes must be between 1 and 7",
-		"--scenario queue --program holdfast":            "--program is for --target processes",
-		"--target in-process --nodes 2":                  "--nodes must be 1 or 3",
-		"--batch 8193":                                   "--batch must be between 1 and 8192",
-		"--batch 0":                                      "--batch must be between 1 and 8192",
-		"--clients 0":                                    "--clients must be at least 1",
-		"--max-outstanding 0":                            "--max-outstanding must be at least 1",
-		"--duration 0s":                                  "--duration must be positive",
-		"--duration 10":                                  "--duration",
-		"--threshold p99":                                "such as p99<5ms",
-		"--threshold p99<5":                              "needs a unit",
-		"--threshold p98<5ms":                            "use one of p50, p90, p99",
-		"--sink mysql":                                   "--sink",
-		"--program " + none:                              "--program must name a holdfast binary",
-		"compare --program " + none:                      "--program must name a holdfast binary",
-		"goals --baseline-program " + none:               "--baseline-program must name a holdfast binary",
-		"--baseline " + none:                             "--baseline",
-		"--report " + none + "/page.html":                "--report",
-		"--report " + filepath.Dir(none):                 "is a directory",
-		"--target http://127.0.0.1:8080 --nodes 1":       "--nodes is for --target processes or in-process",
-		"--target redis://localhost:1 --fsync-delay 1ms": "--fsync-delay is for --target in-process",
-		"--target http://127.0.0.1:8080 --ca " + none:    "--ca",
-		"--scenario failover --nodes 1":                  "needs --nodes 3",
-		"--scenario dispatch --buyers 5":                 "--buyers and --units are for --scenario queue or raffle",
-		"--scenario dispatch --batch 5":                  "has no --rate, --batch or --via",
-		"--scenario raffle --rate 5":                     "has no --rate or --skus",
-		"--scenario raffle --units 0":                    "--units and --buyers must be at least 1",
-		"--scenario raffle --buyers 1000001":             "--max-records-per-caller",
-		"--scenario raffle --target redis://localhost:1": "needs --target processes, in-process or http://",
-		"hot": `unexpected argument "hot"`,
+		"--scenario hott":               "--scenario must be one of hot, soldout, zipf, lifecycle, flash, failover, queue, carts, raffle, dispatch, not \"hott\"",
+		"--target nowhere":              "--target must be processes or http://A[,http://B...], not \"nowhere\"",
+		"--target http://10.0.0.1:8080": "--admin-addr is missing",
+		"--rate -5":                     "--rate",
+		"--rate lots":                   `--rate: expected a number, got "lots"`,
+		"--storage orders.db":           "--storage is for http targets",
+		"--nodes 8":                     "--nodes must be between 1 and 7",
+		"--target http://127.0.0.1:8080 --program x": "--program is for --target processes",
+		"--batch 8193":                                "--batch must be between 1 and 8192",
+		"--batch 0":                                   "--batch must be between 1 and 8192",
+		"--clients 0":                                 "--clients must be at least 1",
+		"--max-outstanding 0":                         "--max-outstanding must be at least 1",
+		"--duration 0s":                               "--duration must be positive",
+		"--duration 10":                               "--duration",
+		"--threshold p99":                             "such as p99<5ms",
+		"--threshold p99<5":                           "needs a unit",
+		"--threshold p98<5ms":                         "use one of p50, p90, p99",
+		"--sink mysql":                                "--sink",
+		"--program " + none:                           "--program must name a holdfast binary",
+		"capacity --program " + none:                  "--program must name a holdfast binary",
+		"--baseline " + none:                          "--baseline",
+		"--report " + none + "/page.html":             "--report",
+		"--report " + filepath.Dir(none):              "is a directory",
+		"--target http://127.0.0.1:8080 --nodes 1":    "--nodes is for --target processes",
+		"--target http://127.0.0.1:8080 --ca " + none: "--ca",
+		"--scenario failover --nodes 1":               "needs --nodes 3",
+		"--scenario dispatch --buyers 5":              "--buyers and --units are for --scenario queue or raffle",
+		"--scenario dispatch --batch 5":               "has no --rate, --batch or --via",
+		"--scenario raffle --rate 5":                  "has no --rate or --skus",
+		"--scenario raffle --units 0":                 "--units and --buyers must be at least 1",
+		"--scenario raffle --buyers 1000001":          "--max-records-per-caller",
+		"hot":                                         `unexpected argument "hot"`,
 	} {
 		t.Run(args, func(t *testing.T) {
 			code, out, errs := run(nil, append([]string{"bench"}, strings.Split(args, " ")...)...)
@@ -86,7 +80,7 @@ func TestBenchIgnoresVariablesOfOtherCommands(t *testing.T) {
 func TestDefaultListenerIsRecognized(t *testing.T) {
 	for target, want := range map[string]bool{
 		"http://127.0.0.1:8080": true, "http://localhost:8080": true, "http://127.0.0.1:9080": false, "http://127.0.0.1:8080,http://127.0.0.1:9080": false,
-		"https://127.0.0.1:8080": false, "in-process": false,
+		"https://127.0.0.1:8080": false, "processes": false,
 	} {
 		if isDefaultListener(target) != want {
 			t.Errorf("%s: %v", target, !want)
@@ -136,7 +130,7 @@ func TestBenchReportLeavesNoTemporaryFile(t *testing.T) {
 	if err != nil || code != ExitOK || !bytes.Contains(text, []byte("<html")) || !strings.Contains(out, "against old.json") || !strings.Contains(out, "better") {
 		t.Errorf("exit code %d, %v: %s%s", code, err, out, errs)
 	}
-	if err := writeReport(path, nil); err != nil {
+	if err := bench.WriteReport(path, nil); err != nil {
 		t.Fatal(err)
 	}
 	if left, err := os.ReadDir(dir); err != nil || len(left) != 1 {
@@ -144,34 +138,8 @@ func TestBenchReportLeavesNoTemporaryFile(t *testing.T) {
 	}
 }
 
-func TestBenchMeasuresOneNode(t *testing.T) {
-	t.Parallel()
-	dir := t.TempDir()
-	page := filepath.Join(dir, "sale.html")
-	args := []string{"bench", "--target", "in-process", "--nodes", "1", "--sink", "none", "--batch", "10", "--clients", "4", "--warmup", "0s", "--duration", "200ms", "--dir", dir}
-	code, out, errs := run(nil, append(args, "-o", "json", "--report", page, "--threshold", "accepted>0")...)
-	var r bench.Result
-	err := json.Unmarshal([]byte(out), &r)
-	if code != ExitOK || err != nil {
-		t.Fatalf("exit code %d, %v: %s%s", code, err, out, errs)
-	}
-	if r.Accepted == 0 || r.Loop != load.Closed || r.Audited < r.Accepted || r.Fsync.P50 <= 0 || !r.Audit.Passed() || len(r.Thresholds) != 1 {
-		t.Errorf("%+v", r)
-	}
-	if text, err := os.ReadFile(page); err != nil || !bytes.Contains(text, []byte("<html")) || !strings.Contains(errs, "closed loop") {
-		t.Errorf("%v: %s", err, errs)
-	}
-	code, out, errs = run(nil, append(args, "--rate", "1000", "--threshold", "p99<1ns", "--threshold", "errors<1")...)
-	if code != ExitThreshold || !strings.Contains(out, "open loop: 1,000 orders/s") || !strings.Contains(errs, "p99<1ns: measured") {
-		t.Errorf("exit code %d: %s%s", code, out, errs)
-	}
-	if left, err := os.ReadDir(dir); err != nil || len(left) != 1 {
-		t.Errorf("%v is left, %v", left, err)
-	}
-}
-
 func benchResult() *bench.Result {
-	return &bench.Result{Scenario: "hot", Target: "in-process", DurationS: 10, Accepted: 1000, AcceptedPerS: 100}
+	return &bench.Result{Scenario: "hot", Target: "processes", DurationS: 10, Accepted: 1000, AcceptedPerS: 100}
 }
 
 func printResult(t *testing.T, b *benchOptions, r *bench.Result) (code int, out, errs string) {
@@ -180,12 +148,4 @@ func printResult(t *testing.T, b *benchOptions, r *bench.Result) (code int, out,
 	a := &app{Process: Process{Out: &o, Err: &e}, output: "table"}
 	code = codeOf(a.printBench(b, r), true)
 	return code, o.String(), e.String()
-}
-
-func TestCompareChecksTheReportBeforeItMeasures(t *testing.T) {
-	t.Parallel()
-	err := new(app).runComparison(t.Context(), bench.CompareConfig{}, t.TempDir())
-	if err == nil || !strings.HasPrefix(err.Error(), "--report: ") {
-		t.Errorf("got %v", err)
-	}
 }

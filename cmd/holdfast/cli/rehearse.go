@@ -140,7 +140,7 @@ func (a *app) rehearse(ctx context.Context, o *rehearseOptions) error {
 		out = a.Err
 	}
 	fmt.Fprintf(out, "\n%s.\n  %s\n", verdict.Headline, strings.Join(append(verdict.Reasons, r.Findings...), "\n  "))
-	if err := writeReport(o.reportPath, r.WriteRehearsalHTML); err != nil {
+	if err := bench.WriteReport(o.reportPath, r.WriteRehearsalHTML); err != nil {
 		return errors.Join(fmt.Errorf("--report: %w", err), r.Err())
 	}
 	return r.Err()
@@ -194,7 +194,7 @@ within 15 minutes of its start.`,
 }
 
 func (a *app) record(ctx context.Context, c *client.Client, path string, skus []string, since time.Duration) error {
-	if err := writeReport(path, nil); err != nil {
+	if err := bench.WriteReport(path, nil); err != nil {
 		return fmt.Errorf("cannot write %s: %w", path, err)
 	}
 	sale, warnings, err := recording.Record(ctx, c, skus, since)
@@ -207,7 +207,7 @@ func (a *app) record(ctx context.Context, c *client.Client, path string, skus []
 	for _, text := range warnings {
 		a.note("warning: %s", text)
 	}
-	if err := writeReport(path, func(w io.Writer) error { return json.NewEncoder(w).Encode(sale) }); err != nil {
+	if err := bench.WriteReport(path, func(w io.Writer) error { return json.NewEncoder(w).Encode(sale) }); err != nil {
 		return err
 	}
 	t := newTable("SKU", "STOCK", "ORDERS", "SECONDS", "PAID", "CANCELLED")

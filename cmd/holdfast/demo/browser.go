@@ -81,9 +81,9 @@ func (s *shop) awaitOpening(ctx context.Context) error {
 		return err
 	}
 	// The leader will be killed, so another node serves the console if there is one.
-	for _, n := range d.cluster.nodes {
-		if s.consoleURL == "" || n.name != state.Leader {
-			s.consoleURL = "http://" + n.admin + "/"
+	for _, n := range d.cluster.Nodes {
+		if s.consoleURL == "" || n.ID != state.Leader {
+			s.consoleURL = "http://" + n.Admin() + "/"
 		}
 	}
 	s.listen()
@@ -129,22 +129,22 @@ func (d *Demo) killLeader(ctx context.Context) (report string, err error) {
 	if err != nil {
 		return "", err
 	}
-	for _, leader := range d.cluster.nodes {
-		if leader.name != state.Leader {
+	for _, leader := range d.cluster.Nodes {
+		if leader.ID != state.Leader {
 			continue
 		}
-		d.console.printf("a visitor kills leader %s", leader.name)
+		d.console.printf("a visitor kills leader %s", leader.ID)
 		killedAt := time.Now()
-		leader.kill()
+		leader.Kill()
 		if err := d.restart(ctx, leader, killedAt); err != nil {
 			d.cluster.abort(err)
 			return "", err
 		}
-		report = fmt.Sprintf("You killed %s. ", leader.name)
+		report = fmt.Sprintf("You killed %s. ", leader.ID)
 		if d.Nodes > 1 {
 			report += d.Successor + " took over. "
 		}
-		return report + fmt.Sprintf("%s was back after %.1fs.", leader.name, time.Since(killedAt).Seconds()), nil
+		return report + fmt.Sprintf("%s was back after %.1fs.", leader.ID, time.Since(killedAt).Seconds()), nil
 	}
 	return "", errors.New("there is no leader at the moment")
 }

@@ -5,11 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"net/http/httptrace"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -17,58 +15,41 @@ import (
 	"time"
 
 	"holdfast/api/operator"
-	"holdfast/bench/fleet/child"
+	"holdfast/bench/fleet"
 	"holdfast/client"
 	"holdfast/cluster/meta"
 )
 
-// cluster manages the node processes.
+// cluster is the fleet of a demo. A node that exits by itself ends the run.
 type cluster struct {
-	program  string
+	*fleet.Fleet
 	dir      string
-	nodes    []*process
 	abort    context.CancelCauseFunc // ends the current run
 	watchers sync.WaitGroup          // one per running process
 }
 
-// process is a node that can be restarted with the same files and ports.
-type process struct {
-	name, dir     string
-	public, admin string
-	args          []string
-	log           io.Writer                  // may be nil
-	running       atomic.Pointer[child.Node] // set to nil before a deliberate stop
-}
-
 func newCluster(cfg Config, out *console) (*cluster, error) {
-	addrs, err := child.FreeAddrs(3 * cfg.Nodes)
+	dir, err := os.MkdirTemp("", "holdfast-demo-")
 	if err != nil {
 		return nil, err
 	}
-	c := &cluster{program: cfg.Program}
-	c.dir, err = os.MkdirTemp("", "holdfast-demo-")
+	f, err := fleet.New(fleet.Config{Program: cfg.Program, Dir: dir, Nodes: cfg.Nodes, Flags: []string{
+		"--log-level", "warn",
+		// Verification needs a recent state hash and the whole log.
+		"--hash-every", "1s", "--snapshot-age", "1h",
+		// All nodes and buyers share one machine, which may be busy.
+		"--wal-segment-bytes", "8388608", "--disk-stall-exit", "2m",
+		"--join-timeout", "5m", "--drain-timeout", "1m", "--body-timeout", "1m", "--drain-grace", "0s",
+	}})
 	if err != nil {
-		return nil, err
+		return nil, errors.Join(err, os.Remove(dir))
 	}
-	peers := addrs[2*cfg.Nodes:]
-	for i := range cfg.Nodes {
-		name := fmt.Sprint("n", i+1)
-		p := &process{name: name, dir: filepath.Join(c.dir, name), public: addrs[2*i], admin: addrs[2*i+1]}
-		p.args = []string{
-			"serve", "--node-id", name, "--data-dir", p.dir, "--http", p.public, "--admin", p.admin, "--peer", peers[i],
-			"--join", strings.Join(peers, ","), "--bootstrap-wait", "0s", "--log-level", "warn",
-			// Verification needs a recent state hash and the whole log.
-			"--hash-every", "1s", "--snapshot-age", "1h",
-			// All nodes and buyers share one machine, which may be busy.
-			"--wal-segment-bytes", "8388608", "--disk-stall-exit", "2m",
-			"--join-timeout", "5m", "--drain-timeout", "1m", "--body-timeout", "1m", "--drain-grace", "0s",
+	if cfg.Verbose {
+		for _, n := range f.Nodes {
+			n.Stderr = &nodeLog{console: out, name: n.ID}
 		}
-		if cfg.Verbose {
-			p.log = &nodeLog{console: out, name: name}
-		}
-		c.nodes = append(c.nodes, p)
 	}
-	return c, nil
+	return &cluster{Fleet: f, dir: dir}, nil
 }
 
 // run starts all nodes, calls f, and kills the nodes that still run. If a node exits by itself, run
@@ -77,12 +58,8 @@ func (c *cluster) run(ctx context.Context, f func(context.Context) error) error 
 	ctx, c.abort = context.WithCancelCause(ctx)
 	defer c.abort(nil)
 	defer c.watchers.Wait()
-	var starts sync.WaitGroup
-	for _, p := range c.nodes {
-		defer p.kill()
-		starts.Go(func() { c.abortOn(c.start(ctx, p)) }) // A node is ready only with a quorum.
-	}
-	starts.Wait()
+	defer c.Kill()
+	c.abortOn(c.start(ctx, c.Nodes...))
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
@@ -98,35 +75,17 @@ func (c *cluster) abortOn(err error) {
 	}
 }
 
-func (c *cluster) start(ctx context.Context, p *process) error {
-	n, err := child.Start(ctx, c.program, p.args, p.log)
-	if err != nil {
-		return fmt.Errorf("start %s: %w", p.name, err)
+// start starts nodes and watches their processes.
+func (c *cluster) start(ctx context.Context, nodes ...*fleet.Node) error {
+	if err := fleet.Start(ctx, nodes...); err != nil {
+		return err
 	}
-	p.running.Store(n)
-	c.watchers.Go(func() {
-		<-n.Done()
-		if p.running.Load() == n {
-			c.abort(fmt.Errorf("%s exited unexpectedly with code %d\n%s", p.name, n.ExitCode(), n.Log()))
-		}
-	})
-	return nil
-}
-
-func (p *process) kill() {
-	if n := p.running.Swap(nil); n != nil {
-		n.Kill()
-	}
-}
-
-// drain stops the node gracefully, which flushes its orders to SQLite.
-func (p *process) drain(ctx context.Context) error {
-	n := p.running.Swap(nil)
-	if n == nil {
-		return fmt.Errorf("drain %s: not running", p.name)
-	}
-	if code, _ := n.Stop(ctx); code != 0 {
-		return fmt.Errorf("drain %s: exit code %d\n%s", p.name, code, n.Log())
+	for _, n := range nodes {
+		exited := n.Process().Done()
+		c.watchers.Go(func() {
+			<-exited
+			c.abortOn(n.Crashed())
+		})
 	}
 	return nil
 }
@@ -151,18 +110,8 @@ func (l *nodeLog) Write(p []byte) (int, error) {
 // awaitVoters waits until every node is a voter of every shard.
 func awaitVoters(ctx context.Context, c *client.Client, nodes int) error {
 	return await(ctx, "the cluster to form", func() error {
-		o, err := operator.Cluster(ctx, c)
-		if err != nil {
-			return err
-		}
-		if len(o.Nodes) < nodes || len(o.Changes) > 0 {
-			return fmt.Errorf("%d of %d nodes, %d membership changes in progress", len(o.Nodes), nodes, len(o.Changes))
-		}
-		shards, err := operator.Shards(ctx, c)
-		if err != nil {
-			return err
-		}
-		return inSync(shards, nodes)
+		_, err := fleet.CheckSettled(ctx, c, nodes)
+		return err
 	})
 }
 
@@ -213,17 +162,17 @@ func inSync(shards []meta.ShardStatus, nodes int) error {
 // balancer is an http.RoundTripper that sends requests round-robin to the running nodes. Orders
 // that follow a leader hint keep their address.
 type balancer struct {
-	nodes     []*process
+	nodes     []*fleet.Node
 	transport *http.Transport
 	next      atomic.Int64
-	victim    atomic.Pointer[process] // see killDuringNextRequest
-	kill      func(*process)
+	victim    atomic.Pointer[fleet.Node] // see killDuringNextRequest
+	kill      func(*fleet.Node)
 
 	answered, inFlight, unknown, retries atomic.Int64
 	retried                              sync.Map // requests counted in retries
 }
 
-func newBalancer(nodes []*process, conns int) *balancer {
+func newBalancer(nodes []*fleet.Node, conns int) *balancer {
 	// Idle connections close before a node would close them, which could race with a request.
 	transport := &http.Transport{MaxConnsPerHost: conns, MaxIdleConnsPerHost: conns, IdleConnTimeout: time.Second}
 	return &balancer{nodes: nodes, transport: transport}
@@ -237,7 +186,7 @@ func (b *balancer) client() (*client.Client, error) {
 	// The balancer counts unknown outcomes by HTTP status, so orders must not share a request.
 	cfg := client.Config{Addr: "http://public", AdminAddr: "http://admin", HTTP: &http.Client{Transport: b}, DisableGrouping: true}
 	for _, p := range b.nodes {
-		cfg.Nodes = append(cfg.Nodes, p.public)
+		cfg.Nodes = append(cfg.Nodes, p.HTTP())
 	}
 	c, err := client.New(cfg)
 	if err != nil {
@@ -249,7 +198,7 @@ func (b *balancer) client() (*client.Client, error) {
 // killDuringNextRequest sends the next POST to the named node and kills the node once the request
 // has a connection. At least that response is lost, however the others are scheduled.
 func (b *balancer) killDuringNextRequest(name string) error {
-	i := slices.IndexFunc(b.nodes, func(p *process) bool { return p.name == name })
+	i := slices.IndexFunc(b.nodes, func(p *fleet.Node) bool { return p.ID == name })
 	if i < 0 {
 		return fmt.Errorf("unknown node %q", name)
 	}
@@ -259,14 +208,14 @@ func (b *balancer) killDuringNextRequest(name string) error {
 
 // pick returns the node at host. Otherwise it returns the next running node, or any node if none is
 // running.
-func (b *balancer) pick(host string) (p *process) {
-	if i := slices.IndexFunc(b.nodes, func(p *process) bool { return p.public == host }); i >= 0 {
+func (b *balancer) pick(host string) (p *fleet.Node) {
+	if i := slices.IndexFunc(b.nodes, func(p *fleet.Node) bool { return p.HTTP() == host }); i >= 0 {
 		return b.nodes[i]
 	}
 	first := int(b.next.Add(1))
 	for i := range b.nodes {
 		p = b.nodes[(first+i)%len(b.nodes)]
-		if p.running.Load() != nil {
+		if p.Running() {
 			break
 		}
 	}
@@ -286,19 +235,22 @@ func (b *balancer) RoundTrip(req *http.Request) (*http.Response, error) {
 			req.GetBody = nil // prevents a silent retry inside the transport
 		}
 	}
-	addr, instance := p.public, p.running.Load()
+	addr := p.HTTP()
+	wasRunning := p.Running()
+	instance := p.Process()
 	if req.URL.Host == "admin" {
-		addr = p.admin
+		addr = p.Admin()
 	}
 	req.URL.Host, req.Host = addr, addr
 
 	resp, err := b.transport.RoundTrip(req)
+	survived := wasRunning && p.Running() && instance == p.Process()
 	if err == nil {
 		b.answered.Add(1)
 		if resp.StatusCode == http.StatusGatewayTimeout || resp.StatusCode == http.StatusInternalServerError {
 			b.unknown.Add(1)
 		}
-	} else if survived := instance != nil && instance == p.running.Load(); survived && !client.IsUnreachable(err) {
+	} else if survived && !client.IsUnreachable(err) {
 		b.unknown.Add(1)
 	}
 	return resp, err

@@ -12,7 +12,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"holdfast/bench/fleet/child"
+	"holdfast/bench/fleet"
 	"holdfast/client"
 	"holdfast/cluster/meta"
 	"holdfast/internal/testkit/waittest"
@@ -70,7 +70,7 @@ func TestAwaitHashesEndsOnAgreementOrDivergence(t *testing.T) {
 					t.Error(err)
 				}
 			})
-			c, err := client.New(client.Config{AdminAddr: at.admin})
+			c, err := client.New(client.Config{AdminAddr: at.Admin()})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -86,8 +86,8 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // scriptCluster has one node, which is a shell script that can call "ready".
 func scriptCluster(script string) *cluster {
-	args := []string{"-c", `ready() { echo '{"ready":true}'; }; ` + script}
-	return &cluster{program: "/bin/sh", nodes: []*process{{name: "n1", args: args}}}
+	prefix := []string{"/bin/sh", "-c", `ready() { echo '{"ready":true}'; }; ` + script}
+	return &cluster{Fleet: &fleet.Fleet{Nodes: []*fleet.Node{{ID: "n1", Prefix: prefix}}}}
 }
 
 func TestUnexpectedExitAbortsTheRun(t *testing.T) {
@@ -102,7 +102,7 @@ func TestUnexpectedExitAbortsTheRun(t *testing.T) {
 
 func TestFailedDrainIsReported(t *testing.T) {
 	c := scriptCluster("trap 'echo lost >&2; exit 4' TERM; ready; while :; do sleep 0.01; done")
-	if err := c.run(t.Context(), c.nodes[0].drain); fmt.Sprint(err) != "drain n1: exit code 4\nlost" {
+	if err := c.run(t.Context(), c.Nodes[0].Stop); fmt.Sprint(err) != "drain n1: exit code 4\nlost" {
 		t.Error(err)
 	}
 }
@@ -117,11 +117,15 @@ func TestNodeLogPrintsWholeLines(t *testing.T) {
 	}
 }
 
-func fakeNode(t *testing.T, handler http.HandlerFunc) *process {
+func fakeNode(t *testing.T, handler http.HandlerFunc) *fleet.Node {
 	s := httptest.NewServer(handler)
 	t.Cleanup(s.Close)
-	p := &process{public: s.Listener.Addr().String(), admin: s.Listener.Addr().String()}
-	p.running.Store(new(child.Node))
+	p := scriptCluster("ready; exec sleep 3600").Nodes[0]
+	p.Addrs = [3]string{s.Listener.Addr().String(), s.Listener.Addr().String()}
+	if err := p.Start(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(p.Kill)
 	return p
 }
 
@@ -141,9 +145,9 @@ func TestBalancerCountsUnknownOutcomes(t *testing.T) {
 			w.WriteHeader(test.status)
 		})
 		if test.killed {
-			p.running.Store(nil)
+			p.Kill()
 		}
-		b := newBalancer([]*process{p}, 4)
+		b := newBalancer([]*fleet.Node{p}, 4)
 		if resp, err := (&http.Client{Transport: b}).Post("http://public/v1/orders", "", nil); err == nil {
 			_ = resp.Body.Close()
 		}
@@ -154,14 +158,14 @@ func TestBalancerCountsUnknownOutcomes(t *testing.T) {
 }
 
 func TestLostResponseIsRetriedOnAnotherNode(t *testing.T) {
-	b := newBalancer([]*process{
+	b := newBalancer([]*fleet.Node{
 		fakeNode(t, func(w http.ResponseWriter, r *http.Request) {
 			w.WriteHeader(http.StatusCreated)
 			fmt.Fprintf(w, `{"id":"%s %s","state":"held"}`, r.Header.Get("Idempotency-Key"), r.Header.Get("Idempotency-Retry"))
 		}),
 		// picked first
 		fakeNode(t, func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }),
-		{name: "stopped"},
+		{ID: "stopped"},
 	}, 4)
 	c, err := b.client()
 	if err != nil {

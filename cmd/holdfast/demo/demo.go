@@ -22,6 +22,7 @@ import (
 	"sync"
 	"time"
 
+	"holdfast/bench/fleet"
 	"holdfast/bench/load"
 	"holdfast/client"
 )
@@ -102,7 +103,7 @@ func Run(ctx context.Context, cfg Config) (_ *Demo, err error) {
 	if err != nil {
 		return nil, err
 	}
-	d.Nodes, d.Addr, d.Database = cfg.Nodes, d.cluster.nodes[0].public, databasePath(d.cluster.nodes[0].dir)
+	d.Nodes, d.Addr, d.Database = cfg.Nodes, d.cluster.Nodes[0].HTTP(), databasePath(d.cluster.Nodes[0].DataDir)
 	if cfg.Browser != nil {
 		d.shop, err = newShop(d)
 		if err != nil {
@@ -142,7 +143,7 @@ func (d *Demo) Close() error {
 }
 
 func (d *Demo) sellAndVerify(ctx context.Context) (err error) {
-	d.balancer = newBalancer(d.cluster.nodes, 2*d.cfg.Callers)
+	d.balancer = newBalancer(d.cluster.Nodes, 2*d.cfg.Callers)
 	defer d.balancer.transport.CloseIdleConnections()
 	d.client, err = d.balancer.client()
 	if err != nil {
@@ -173,19 +174,19 @@ func (d *Demo) sellAndVerify(ctx context.Context) (err error) {
 		}
 	}
 	feeds := make([]*Feed, d.Nodes)
-	for i, n := range d.cluster.nodes {
+	for i, n := range d.cluster.Nodes {
 		feeds[i], err = readFeed(ctx, n, last, lastAccessory)
 		if err != nil {
 			return err
 		}
 	}
-	for i, n := range d.cluster.nodes {
-		if err := n.drain(ctx); err != nil {
+	for i, n := range d.cluster.Nodes {
+		if err := n.Stop(ctx); err != nil {
 			return err
 		}
-		files, err := readFiles(ctx, n.name, n.dir)
+		files, err := readFiles(ctx, n.ID, n.DataDir)
 		if err != nil {
-			return fmt.Errorf("%s: %w", n.name, err)
+			return fmt.Errorf("%s: %w", n.ID, err)
 		}
 		files.feed = feeds[i]
 		e.nodes = append(e.nodes, files)
@@ -238,10 +239,10 @@ func (d *Demo) sell(ctx context.Context) error {
 			return cmp.Or(err, d.balancer.killDuringNextRequest(s.Leader))
 		}))
 	}
-	d.balancer.kill = func(leader *process) {
-		d.console.printf("killing leader %s with SIGKILL, %d requests in flight", leader.name, d.balancer.inFlight.Load())
-		d.Killed, killedAt = leader.name, time.Now()
-		leader.kill()
+	d.balancer.kill = func(leader *fleet.Node) {
+		d.console.printf("killing leader %s with SIGKILL, %d requests in flight", leader.ID, d.balancer.inFlight.Load())
+		d.Killed, killedAt = leader.ID, time.Now()
+		leader.Kill()
 		failover.Go(func() {
 			defer d.killing.Unlock()
 			d.cluster.abortOn(d.restart(ctx, leader, killedAt))
@@ -261,12 +262,12 @@ func (d *Demo) sell(ctx context.Context) error {
 }
 
 // restart waits for a new leader, if there can be one, and then restarts the killed node.
-func (d *Demo) restart(ctx context.Context, killed *process, killedAt time.Time) error {
+func (d *Demo) restart(ctx context.Context, killed *fleet.Node, killedAt time.Time) error {
 	if d.Nodes > 1 {
 		err := await(ctx, "a new leader", func() error {
 			s, err := d.client.SKU(ctx, sku)
 			d.Successor = s.Leader
-			if err == nil && (s.Leader == "" || s.Leader == killed.name) {
+			if err == nil && (s.Leader == "" || s.Leader == killed.ID) {
 				return errors.New("none elected")
 			}
 			return err
@@ -284,7 +285,7 @@ func (d *Demo) restart(ctx context.Context, killed *process, killedAt time.Time)
 		return fmt.Errorf("after the kill: %w", err)
 	}
 	d.DownMS = time.Since(killedAt).Milliseconds()
-	d.console.printf("%s restarted from its log", killed.name)
+	d.console.printf("%s restarted from its log", killed.ID)
 	return nil
 }
 

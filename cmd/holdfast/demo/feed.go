@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"holdfast/bench/fleet"
 	"holdfast/bench/sale"
 	"holdfast/client"
 )
@@ -124,8 +125,8 @@ func (f *Feed) Source(name string) sale.Source {
 }
 
 // readFeed reads the events of the SKUs through one node, up to the given states.
-func readFeed(ctx context.Context, p *process, ends ...client.SKU) (*Feed, error) {
-	c, err := client.New(client.Config{AdminAddr: p.admin, Timeout: retryPolicy.AttemptTimeout})
+func readFeed(ctx context.Context, p *fleet.Node, ends ...client.SKU) (*Feed, error) {
+	c, err := client.New(client.Config{AdminAddr: p.Admin(), Timeout: retryPolicy.AttemptTimeout})
 	if err != nil {
 		return nil, err
 	}
@@ -133,7 +134,7 @@ func readFeed(ctx context.Context, p *process, ends ...client.SKU) (*Feed, error
 	f := NewCartFeed(nil)
 	for _, end := range ends {
 		if err := f.follow(ctx, c, end); err != nil {
-			return nil, fmt.Errorf("read the change feed of %s: %w", p.name, err)
+			return nil, fmt.Errorf("read the change feed of %s: %w", p.ID, err)
 		}
 	}
 	return f, nil

@@ -59,7 +59,7 @@ type verdict struct {
 }
 
 func newShop(d *Demo) (_ *shop, err error) {
-	s := &shop{demo: d, balancer: newBalancer(d.cluster.nodes, shopConns), opened: make(chan struct{})}
+	s := &shop{demo: d, balancer: newBalancer(d.cluster.Nodes, shopConns), opened: make(chan struct{})}
 	s.open = sync.OnceFunc(func() { close(s.opened) })
 	mux := http.NewServeMux()
 	for path, file := range web.Files(static) {
@@ -152,8 +152,8 @@ func (s *shop) status(visit) (any, error) {
 		}
 	}
 	var nodes []map[string]any
-	for _, n := range s.demo.cluster.nodes {
-		nodes = append(nodes, map[string]any{"name": n.name, "running": n.running.Load() != nil})
+	for _, n := range s.demo.cluster.Nodes {
+		nodes = append(nodes, map[string]any{"name": n.ID, "running": n.Running()})
 	}
 	status["nodes"] = nodes
 	return status, nil
@@ -250,8 +250,8 @@ func (l *callList) RoundTrip(req *http.Request) (*http.Response, error) {
 	_ = json.Unmarshal(body, &reply) // The client reports a malformed body.
 	c.Status, c.Code = resp.StatusCode, cmp.Or(reply.Code, reply.State)
 	for _, n := range l.balancer.nodes {
-		if n.public == resp.Request.URL.Host {
-			c.Node = n.name
+		if n.HTTP() == resp.Request.URL.Host {
+			c.Node = n.ID
 		}
 	}
 	resp.Body = io.NopCloser(bytes.NewReader(body))

@@ -15,7 +15,10 @@ import (
 
 	"holdfast/bench"
 	"holdfast/bench/adapter"
+	"holdfast/bench/benchtest"
+	"holdfast/bench/load"
 	"holdfast/bench/sale"
+	"holdfast/cmd/holdfast/cli"
 	"holdfast/internal/testkit/longtest"
 	"holdfast/internal/testkit/waittest"
 )
@@ -105,43 +108,50 @@ func nodeRunsIn(dir string) bool {
 	})
 }
 
-// The studies start real nodes, pass their audits and leave no files. Rates and latencies depend on
-// the machine, so the test checks only values that every run has.
-func TestStudiesRunOnProcesses(t *testing.T) {
+func TestBenchMeasuresOneNode(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	page := filepath.Join(dir, "sale.html")
+	args := []string{"bench", "--program", program(t), "--nodes", "1", "--sink", "none", "--batch", "10", "--clients", "4", "--warmup", "0s", "--duration", "200ms", "--dir", dir}
+	code, out, errs := runBench(append(args, "-o", "json", "--report", page, "--threshold", "accepted>0")...)
+	var r bench.Result
+	err := json.Unmarshal([]byte(out), &r)
+	if code != cli.ExitOK || err != nil {
+		t.Fatalf("exit code %d, %v: %s%s", code, err, out, errs)
+	}
+	if r.Accepted == 0 || r.Loop != load.Closed || r.Audited < r.Accepted || r.Fsync.P50 <= 0 || !r.Audit.Passed() || len(r.Thresholds) != 1 {
+		t.Errorf("%+v", r)
+	}
+	if text, err := os.ReadFile(page); err != nil || !bytes.Contains(text, []byte("<html")) || !strings.Contains(errs, "closed loop") {
+		t.Errorf("%v: %s", err, errs)
+	}
+	code, out, errs = runBench(append(args, "--rate", "1000", "--threshold", "p99<1ns", "--threshold", "errors<1")...)
+	if code != cli.ExitThreshold || !strings.Contains(out, "open loop: 1,000 orders/s") || !strings.Contains(errs, "p99<1ns: measured") {
+		t.Errorf("exit code %d: %s%s", code, out, errs)
+	}
+	if left, err := os.ReadDir(dir); err != nil || len(left) != 1 {
+		t.Errorf("%v is left, %v", left, err)
+	}
+}
+
+func runBench(args ...string) (code int, stdout, stderr string) {
+	var out, errs bytes.Buffer
+	code = cli.Run(cli.Process{Args: args, Out: &out, Err: &errs})
+	return code, out.String(), errs.String()
+}
+
+// Costs depend on the machine, so the test checks only that both sides ran and were audited.
+func TestCapacityRunsOnProcesses(t *testing.T) {
 	longtest.Skip(t, "starts clusters of processes; package bench checks the rounds and the figures")
 	t.Parallel()
-	for name, c := range map[string]struct {
-		args   string
-		trials int
-		value  string // of the first trial
-	}{
-		"burst":    {"goals --parts burst-batches --audit-sink", 2, "catch_up_s"},
-		"heap":     {"goals --parts heap --heap-orders 40", 1, "heap_bytes"},
-		"restart":  {"goals --parts restart --restart-orders 2500", 1, "restart_s"},
-		"refusals": {"goals --parts refusals", 2, "per_s"},
-		"flush":    {"capacity --parts flush", 2, "errors"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			dir := t.TempDir()
-			args := strings.Fields("bench " + c.args + " --rounds 1 --duration 20ms --warmup 0s -o json")
-			cmd := exec.CommandContext(t.Context(), program(t), slices.Concat(args, []string{"--dir", dir})...)
-			var progress bytes.Buffer
-			cmd.Stderr = &progress
-			out, err := cmd.Output()
-			if err != nil {
-				t.Fatalf("%v\n%s", err, &progress)
-			}
-			var s bench.Study
-			if err := json.Unmarshal(out, &s); err != nil || len(s.Parts) != 1 || len(s.Parts[0].Trials) != c.trials {
-				t.Fatalf("%v\n%s", err, out)
-			}
-			if _, ok := s.Parts[0].Trials[0].Values[c.value]; !ok || strings.Count(progress.String(), "audit PASS") != c.trials {
-				t.Errorf("want %s and %d audits:\n%s", c.value, c.trials, &progress)
-			}
-			if left, err := os.ReadDir(dir); len(left) > 0 || err != nil {
-				t.Errorf("files remain: %v, %v", left, err)
-			}
-		})
+	args := strings.Fields("bench capacity --parts flush --rounds 1 --duration 20ms --warmup 0s -o json")
+	code, out, progress := runBench(append(args, "--program", program(t), "--dir", benchtest.EmptyAfterTest(t))...)
+	var s bench.Study
+	err := json.Unmarshal([]byte(out), &s)
+	if code != cli.ExitOK || err != nil || len(s.Parts) != 1 || len(s.Parts[0].Trials) != 2 {
+		t.Fatalf("exit code %d, %v: %s%s", code, err, out, progress)
+	}
+	if _, ok := s.Parts[0].Trials[0].Values["errors"]; !ok || strings.Count(progress, "audit PASS") != 2 {
+		t.Error(progress)
 	}
 }

@@ -1,4 +1,4 @@
-// Package fleettest runs a cluster of real processes for tests.
+// Package fleettest adds faults, a load and an audit to package fleet, for tests.
 //
 // A test calls [Start], runs clients with [Fleet.Load], and kills, pauses or restarts nodes. At the
 // end, [Fleet.Audit] compares the clients' replies with every node and its database. The holdfast
@@ -13,15 +13,12 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"holdfast/api/operator"
-	"holdfast/bench/fleet/child"
+	"holdfast/bench/fleet"
 	"holdfast/bench/sale"
 	"holdfast/client"
 	"holdfast/cluster/meta"
@@ -54,6 +51,7 @@ type Fleet struct {
 
 	t           testing.TB
 	opts        Options
+	processes   *fleet.Fleet
 	dir         string
 	partitions  []uint32 // shard by partition
 	skus        []string
@@ -73,12 +71,18 @@ func Start(t testing.TB, opts Options) *Fleet {
 		Stats: newStats(), t: t, opts: opts, dir: cmp.Or(opts.Dir, t.TempDir()),
 		partitions: meta.Partitions(opts.Shards), log: sale.NewLog(1),
 	}
-	for range cmp.Or(opts.Nodes, 3) {
-		f.Add()
+	flags := []string{
+		"--shards", fmt.Sprint(opts.Shards),
+		"--hash-every", "500ms", // shortens the audit
+		"--wal-segment-bytes", "4194304", // a node fills its segments with zeros
+		"--disk-stall-exit", "1m", // tolerates a busy test machine
 	}
-	for _, n := range f.Nodes {
-		n.Join = f.Nodes[len(f.Nodes)-1].Join // the initial nodes share one --join list
-	}
+	var err error
+	f.processes, err = fleet.New(fleet.Config{
+		Program: cmp.Or(opts.Program, "holdfast"), Dir: f.dir, Nodes: cmp.Or(opts.Nodes, 3),
+		Flags: append(flags, opts.Args...), Configure: f.wrap,
+	})
+	f.must(err)
 	f.StartAll(f.Nodes...)
 	f.AwaitSettled()
 	return f
@@ -94,35 +98,44 @@ func (f *Fleet) must(err error) {
 // Add creates a node that joins the cluster when it is started.
 func (f *Fleet) Add() *Node {
 	f.t.Helper()
-	addrs, err := child.FreeAddrs(3)
+	n, err := f.processes.Add()
 	f.must(err)
-	id := fmt.Sprint("n", len(f.Nodes)+1)
-	n := &Node{ID: id, Index: len(f.Nodes), DataDir: filepath.Join(f.dir, id), Addrs: [3]string(addrs), fleet: f}
+	return f.Nodes[n.Index]
+}
+
+// wrap adds a new node to Nodes, with its log file and its clients.
+func (f *Fleet) wrap(node *fleet.Node) (err error) {
+	n := &Node{Node: node, fleet: f}
 	if f.opts.Configure != nil {
 		f.opts.Configure(n)
 	}
-	n.logFile, err = os.Create(filepath.Join(f.dir, id+".log"))
-	f.must(err)
+	n.logFile, err = os.Create(filepath.Join(f.dir, n.ID+".log"))
+	if err != nil {
+		return err
+	}
+	n.Stderr = n.logFile
 	// Without grouping, every caller's order is at the node when a fault hits.
-	n.Client, err = client.New(client.Config{Addr: n.Addrs[0], AdminAddr: n.Addrs[1], APIKey: f.opts.APIKey, DisableGrouping: true})
-	f.must(err)
+	n.Client, err = client.New(client.Config{Addr: n.HTTP(), AdminAddr: n.Admin(), APIKey: f.opts.APIKey, DisableGrouping: true})
+	if err != nil {
+		return err
+	}
 	n.Retrying = n.Client.Retrying(client.RetryPolicy{Backoff: 5 * time.Millisecond, MaxBackoff: 100 * time.Millisecond})
 	f.t.Cleanup(n.close)
 	f.Nodes = append(f.Nodes, n)
-	for _, peer := range f.Nodes {
-		n.Join = append(n.Join, peer.advertised())
-	}
-	return n
+	return nil
 }
 
 // StartAll starts nodes concurrently and waits until they are ready.
 func (f *Fleet) StartAll(nodes ...*Node) {
 	f.t.Helper()
-	var g errgroup.Group
+	var starting []*fleet.Node
 	for _, n := range nodes {
-		g.Go(func() error { return n.Start(waittest.Context(f.t)) })
+		starting = append(starting, n.Node)
 	}
-	f.must(g.Wait())
+	f.must(fleet.Start(waittest.Context(f.t), starting...))
+	for _, n := range nodes {
+		n.uptime.Store(new(time.Now()))
+	}
 }
 
 // KillAll kills all nodes at the same time.
@@ -131,11 +144,7 @@ func (f *Fleet) KillAll() {
 	for _, n := range f.Nodes {
 		n.MarkDown()
 	}
-	var wg sync.WaitGroup
-	for _, n := range f.Nodes {
-		wg.Go(n.Kill)
-	}
-	wg.Wait()
+	f.processes.Kill()
 }
 
 // Live returns the nodes that are neither down nor paused.
@@ -238,22 +247,13 @@ func (f *Fleet) AwaitSettled() {
 
 func (f *Fleet) checkSettled(c *client.Client, leaders map[uint32]string) error {
 	ctx := f.t.Context()
-	o, err := operator.Cluster(ctx, c)
-	metaVoters := min(5, len(o.Nodes)-1+len(o.Nodes)%2) // always odd
-	if err != nil || len(o.Changes) > 0 || o.Meta.Leader == "" || len(o.Meta.Voters) != metaVoters {
-		return fmt.Errorf("cluster %+v, error %v", o, err)
-	}
-	shards, err := operator.Shards(ctx, c)
+	shards, err := fleet.CheckSettled(ctx, c, 1)
 	if err != nil || len(shards) != f.opts.Shards {
 		return fmt.Errorf("%d shards, error %v", len(shards), err)
 	}
 	for _, s := range shards {
 		leaders[s.ID] = cmp.Or(leaders[s.ID], s.Leader)
-		degraded := slices.ContainsFunc(s.Replicas, func(r meta.ReplicaStatus) bool {
-			// the second of two is a learner
-			return r.Down != "" || r.Role != meta.Voter && len(o.Nodes) != 2
-		})
-		if degraded || len(s.Replicas) != min(3, len(o.Nodes)) || s.Leader == "" || s.Leader != leaders[s.ID] {
+		if s.Leader != leaders[s.ID] {
 			return fmt.Errorf("shard %+v", s)
 		}
 	}
@@ -263,59 +263,26 @@ func (f *Fleet) checkSettled(c *client.Client, leaders map[uint32]string) error 
 	return nil
 }
 
-// Node is one member of a fleet across all its restarts.
+// Node is a fleet.Node that the load avoids while it is down or paused.
 type Node struct {
-	ID      string
-	Index   int
-	DataDir string
-	Addrs   [3]string // public, admin and peer address
-	Prefix  []string  // command that execs the program, such as "ip netns exec NAME"
-	// Advertise is the address of a proxy for the peer address, or "".
-	Advertise string
-	Join      []string // by default, this node and all earlier ones
-	Flags     []string // in addition to Options.Args
+	*fleet.Node
 	// Client sends a call once. Retrying repeats it until the outcome is known.
 	Client, Retrying *client.Client
 
 	fleet   *Fleet
 	logFile *os.File
-	process atomic.Pointer[child.Node]
 	// uptime identifies the current period without a kill or pause. It is nil between periods.
 	uptime atomic.Pointer[time.Time]
-}
-
-func (n *Node) advertised() string { return cmp.Or(n.Advertise, n.Addrs[2]) }
-
-// Args returns the arguments of the program.
-func (n *Node) Args() []string {
-	return slices.Concat([]string{
-		"serve", "--node-id", n.ID, "--data-dir", n.DataDir, "--shards", fmt.Sprint(n.fleet.opts.Shards),
-		"--http", n.Addrs[0], "--admin", n.Addrs[1], "--peer", n.Addrs[2], "--advertise-peer", n.advertised(),
-		"--join", strings.Join(n.Join, ","), "--bootstrap-wait", "0s",
-		"--hash-every", "500ms", // shortens the audit
-		"--wal-segment-bytes", "4194304", // a node fills its segments with zeros
-		"--disk-stall-exit", "1m", // tolerates a busy test machine
-	}, n.fleet.opts.Args, n.Flags)
 }
 
 // Start starts the process and waits until it is ready. If ctx ends first, the process is killed.
 // Any goroutine may call Start.
 func (n *Node) Start(ctx context.Context) error {
-	err := n.launch(ctx)
+	err := n.Node.Start(ctx)
 	if err == nil {
 		n.uptime.Store(new(time.Now()))
 	}
 	return err
-}
-
-func (n *Node) launch(ctx context.Context) error {
-	line := slices.Concat(n.Prefix, []string{cmp.Or(n.fleet.opts.Program, "holdfast")}, n.Args())
-	p, err := child.Start(ctx, line[0], line[1:], n.logFile)
-	if err != nil {
-		return fmt.Errorf("%s: %w", n.ID, err)
-	}
-	n.process.Store(p)
-	return nil
 }
 
 // Restart starts a node that is down and returns how long it took to become ready.
@@ -331,15 +298,12 @@ func (n *Node) StartAndKillWhen(event string, condition func() bool) {
 	ctx, cancel := context.WithCancel(n.fleet.t.Context())
 	defer cancel()
 	launched := make(chan error, 1)
-	go func() { launched <- n.launch(ctx) }()
+	go func() { launched <- n.Node.Start(ctx) }()
 	waittest.Until(n.fleet.t, event, condition)
 	cancel()
 	n.fleet.t.Logf("killed %s when %s; ready: %t", n.ID, event, <-launched == nil)
 	n.Kill()
 }
-
-// Process returns the current or most recent process.
-func (n *Node) Process() *child.Node { return n.process.Load() }
 
 // MarkDown announces that the node is about to fail. Clients stop using it, and its failed calls
 // are expected.
@@ -348,9 +312,7 @@ func (n *Node) MarkDown() { n.uptime.Store(nil) }
 // Kill sends SIGKILL and waits for the exit. It does nothing if the node is down.
 func (n *Node) Kill() {
 	n.MarkDown()
-	if p := n.Process(); p != nil {
-		p.Kill()
-	}
+	n.Node.Kill()
 }
 
 // Pause sends SIGSTOP.
@@ -370,9 +332,7 @@ func (n *Node) Stop() time.Duration {
 	n.fleet.t.Helper()
 	start := time.Now()
 	n.MarkDown()
-	if code, err := n.Process().Stop(waittest.Context(n.fleet.t)); code != 0 || err != nil {
-		n.fleet.t.Fatalf("%s: drain: exit code %d, %v", n.ID, code, err)
-	}
+	n.fleet.must(n.Node.Stop(waittest.Context(n.fleet.t)))
 	return time.Since(start)
 }
 

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"holdfast/bench/fleet"
 	"holdfast/bench/sale"
 	"holdfast/client"
 )
@@ -72,7 +73,7 @@ func TestFailuresAreRetriedButRefusalsAreNot(t *testing.T) {
 	}
 	defer c.Close()
 	l := &Load{
-		cfg:   LoadConfig{Nodes: []*Node{{Client: c}}, IncludeDown: true},
+		cfg:   LoadConfig{Nodes: []*Node{{Node: new(fleet.Node), Client: c}}, IncludeDown: true},
 		fleet: &Fleet{t: t, Stats: newStats(), log: sale.NewLog(1)},
 	}
 	if r := l.retry(t.Context(), Op{Update: shoe}); r.Status != sale.Refused {

@@ -1,4 +1,4 @@
-package bench
+package main
 
 import (
 	"encoding/json"
@@ -12,10 +12,12 @@ import (
 	"testing"
 	"time"
 
+	"holdfast/bench"
 	"holdfast/bench/adapter"
+	"holdfast/bench/benchtest"
+	"holdfast/bench/fleet"
 	"holdfast/bench/load"
 	"holdfast/bench/sale"
-	"holdfast/internal/testkit/programtest"
 	"holdfast/internal/testkit/waittest"
 )
 
@@ -25,20 +27,20 @@ type scripted map[string][]float64
 
 func (s scripted) compare(parts string, rounds int) (c *Comparison, order []string, err error) {
 	cfg := CompareConfig{Parts: strings.Split(parts, ","), Rounds: rounds, Duration: time.Second, Sink: "none"}
-	c, err = compare(&cfg, func(name string, run Config) (*Result, error) {
+	c, err = compare(&cfg, func(name string, run bench.Config) (*bench.Result, error) {
 		order = append(order, name)
 		if err := run.Check(); err != nil || s[name] == nil {
 			return nil, fmt.Errorf("cannot run %s: %w", name, err)
 		}
-		r := &Result{Latency: load.Percentiles{P50: 1, P99: 2}, Fsync: Fsync{0.1, 0.2}}
+		r := &bench.Result{Latency: load.Percentiles{P50: 1, P99: 2}, Fsync: bench.Fsync{P50: 0.1, P99: 0.2}}
 		switch rate := s[name][run.Seed]; {
 		case rate == 0:
-			return nil, &adapter.MissingError{Program: name + "-server", Debian: name}
+			return nil, &fleet.MissingError{Program: name + "-server", Debian: name}
 		case rate < 0:
 			r.Audit.Lost, r.Findings = 1, []string{"an order is missing"}
 		default:
 			r.AcceptedPerS, r.DurationS = rate, 1
-			if run.Target == Processes {
+			if run.Target == bench.Processes {
 				r.CatchUpS = 3
 			}
 		}
@@ -61,23 +63,23 @@ func TestCompareAlternatesOrderAndPairsRounds(t *testing.T) {
 	if err != nil || !slices.Equal(order, []string{redisWait, holdfastHTTP, holdfastHTTP, redisWait, redisWait, holdfastHTTP}) {
 		t.Fatal(order, err)
 	}
-	if ours := c.Matches[0].Contestants[1]; ours.Rate != (Spread{180, 120, 200}) || ours.P50MS != 1 || ours.P99MS != 2 || ours.CatchUp.Median != 3 {
+	if ours := c.Matches[0].Contestants[1]; ours.Rate != (bench.Spread{Median: 180, Least: 120, Most: 200}) || ours.P50MS != 1 || ours.P99MS != 2 || ours.CatchUp.Median != 3 {
 		t.Errorf("%+v", ours)
 	}
 	want := []Ratio{{
-		Part: partHTTP, Of: holdfastHTTP, To: redisWait, SamePromise: true, Spread: Spread{2, 1.8, 4}, Goal: 1.5, Met: true,
-		Stored: Spread{0.5, 0.45, 1},
+		Part: partHTTP, Of: holdfastHTTP, To: redisWait, SamePromise: true, Spread: bench.Spread{Median: 2, Least: 1.8, Most: 4}, Goal: 1.5, Met: true,
+		Stored: bench.Spread{Median: 0.5, Least: 0.45, Most: 1},
 	}}
-	if !slices.Equal(c.Matches[0].Ratios, want) || c.Fsync != (Fsync{0.1, 0.2}) || !c.Audit.Passed() {
+	if !slices.Equal(c.Matches[0].Ratios, want) || c.Fsync != (bench.Fsync{P50: 0.1, P99: 0.2}) || !c.Audit.Passed() {
 		t.Errorf("%+v", c)
 	}
-	mustContain(t, c.Text(), "the same promise", ">= 1.5, met", "0.5 (0.45 to 1)", "3 (3 to 3)")
+	benchtest.MustContain(t, c.Text(), "the same promise", ">= 1.5, met", "0.5 (0.45 to 1)", "3 (3 to 3)")
 }
 
 func TestRivalWithoutASecondFsyncHasAWeakerPromise(t *testing.T) {
 	for rival, about := range map[string]adapter.About{redisWait: {UnsyncedReplica: true}, redisAlone: {}} {
 		r := Ratio{Of: holdfastHTTP, To: rival}
-		r.measure(map[string][]*Result{holdfastHTTP: {{}}, rival: {{About: about}}})
+		r.measure(map[string][]*bench.Result{holdfastHTTP: {{}}, rival: {{About: about}}})
 		text := (&Comparison{Matches: []Match{{Ratios: []Ratio{r}}}}).Text()
 		if strings.Contains(text, "the same promise") || !strings.Contains(text, "a weaker promise") {
 			t.Error(text)
@@ -108,7 +110,7 @@ func TestCompareSkipsMissingServers(t *testing.T) {
 	if m := c.Matches[0]; len(c.Skipped) != 1 || len(m.Contestants) != 3 || len(m.Ratios) != 2 || m.Ratios[0].Median != 2 {
 		t.Errorf("%+v", c)
 	}
-	mustContain(t, c.Text(), "Skipped: redis-3: redis-3-server is not installed; on Debian: apt-get install redis-3.")
+	benchtest.MustContain(t, c.Text(), "Skipped: redis-3: redis-3-server is not installed; on Debian: apt-get install redis-3.")
 }
 
 func TestCompareSumsViolations(t *testing.T) {
@@ -120,10 +122,10 @@ func TestCompareSumsViolations(t *testing.T) {
 
 func TestRoundWithoutTheRivalsOrdersHasNoRatio(t *testing.T) {
 	c := scripted{holdfastHTTP: {80, 80}, redisWait: {40, -1}}.mustCompare(t, partHTTP, 2)
-	if _, err := json.Marshal(c); err != nil || c.Matches[0].Ratios[0].Spread != (Spread{2, 2, 2}) {
+	if _, err := json.Marshal(c); err != nil || c.Matches[0].Ratios[0].Spread != (bench.Spread{Median: 2, Least: 2, Most: 2}) {
 		t.Errorf("%+v, %v", c, err)
 	}
-	mustContain(t, c.Text(), "redis-3: accepted no order in round 2 of single-64")
+	benchtest.MustContain(t, c.Text(), "redis-3: accepted no order in round 2 of single-64")
 
 	c = scripted{holdfastHTTP: {80}, redisWait: {-1}}.mustCompare(t, partHTTP, 1)
 	if err := c.WriteHTML(io.Discard); err != nil || len(c.Matches[0].Ratios) > 0 {
@@ -143,7 +145,7 @@ func TestCompareStopsAtErrors(t *testing.T) {
 		"--duration": {Rounds: 1, Sink: "none"},
 		"--sink":     {Rounds: 1, Sink: "mysql://here"},
 	} {
-		if _, err := Compare(t.Context(), cfg); !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), flag) {
+		if _, err := Compare(t.Context(), cfg); !errors.Is(err, bench.ErrConfig) || !strings.Contains(err.Error(), flag) {
 			t.Errorf("%s: %v", flag, err)
 		}
 	}
@@ -152,7 +154,7 @@ func TestCompareStopsAtErrors(t *testing.T) {
 func TestPublishedComparisonRoundTrips(t *testing.T) {
 	var c Comparison
 	var want, got any
-	text, err := os.ReadFile("results/compare.json")
+	text, err := os.ReadFile("../results/compare.json")
 	err = errors.Join(err, json.Unmarshal(text, &c), json.Unmarshal(text, &want))
 	text, _ = json.Marshal(c)
 	err = errors.Join(err, json.Unmarshal(text, &got))
@@ -168,18 +170,17 @@ func TestContestantsPassTheAudit(t *testing.T) {
 			t.Parallel()
 			cfg := CompareConfig{Sink: "none", Dir: t.TempDir(), Duration: 300 * time.Millisecond}
 			run := cfg.runConfig(&Match{Batch: batch, Clients: 8}, name, 0)
-			run.Scenario, run.SegmentBytes = soldout, 4<<20
-			if run.Target == Processes { // needs the holdfast binary, so cmd/holdfast tests it
-				run.Target = InProcess
+			run.Scenario = "soldout"
+			if run.Target == bench.Processes {
+				run.Program = benchtest.Program(t)
+				run.ServeFlags = benchtest.SmallLog
 			}
-			var r *Result
+			var r *bench.Result
 			waittest.Until(t, "a run accepts orders", func() bool { // an election can outlast a run
 				var err error
-				r, err = Run(t.Context(), run)
-				if _, missing := errors.AsType[*adapter.MissingError](err); missing {
-					programtest.Missing(t, err.Error())
-				}
-				if err != nil || r.Err() != nil || r.Unresolved > 0 {
+				r, err = bench.Run(t.Context(), run)
+				benchtest.Must(t, err)
+				if r.Err() != nil || r.Unresolved > 0 {
 					t.Fatalf("%+v, %v", r, err)
 				}
 				return r.Accepted > 0

@@ -1,6 +1,6 @@
 //go:build !linux
 
-package adapter
+package rival
 
 import "syscall"
 

@@ -1,23 +1,27 @@
-package adapter
+package rival
 
 import (
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"go.uber.org/goleak"
+
+	"holdfast/bench/adapter"
+	"holdfast/bench/benchtest"
 	"holdfast/bench/sale"
 )
 
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
 // testContract checks that a compared system sells correctly. A wrong sale could be fast for free.
-func testContract(t *testing.T, target Target) {
+func testContract(t *testing.T, target adapter.Target) {
 	for name, test := range map[string]func(*testing.T, shop){
 		"stock": sellsExactlyN, "limit": keepsLimit, "idempotency": replaysKeys, "fences": resolves, "units": countsUnits,
 	} {
@@ -35,16 +39,16 @@ func testContract(t *testing.T, target Target) {
 
 func TestRedisSellsCorrectlyAndCleansUp(t *testing.T) {
 	ctx := t.Context()
-	host, err := OpenRedis(ctx, "", Options{Dir: emptyAfterTest(t), Connections: 8})
-	closeAfterTest(t, host, err)
+	host, err := OpenRedis(ctx, "", Options{Dir: benchtest.EmptyAfterTest(t), Connections: 8})
+	benchtest.CloseAfterTest(t, host, err)
 	t.Run("existing server", func(t *testing.T) {
 		guest, err := OpenRedis(ctx, "redis://"+host.client.Options().Addr, Options{Connections: 8})
-		closeAfterTest(t, guest, err)
+		benchtest.CloseAfterTest(t, guest, err)
 		testContract(t, guest)
 	})
 	t.Run("whole orders", func(t *testing.T) {
 		guest, err := OpenRedisOrders(ctx, "redis://"+host.client.Options().Addr, Options{Connections: 8})
-		closeAfterTest(t, guest, err)
+		benchtest.CloseAfterTest(t, guest, err)
 		testContract(t, guest)
 		testRedisCarts(t, guest)
 	})
@@ -78,18 +82,18 @@ func testRedisCarts(t *testing.T, target *RedisOrders) {
 	accepted := sale.Reply{Status: sale.Accepted, ID: "k"}
 	for i, c := range []struct{ got, want sale.Reply }{
 		{place("k", "ann", cart.Lines), accepted},
-		{place("k", "ann", lines(2, 1, 1)), refused("idempotency_key_reused")},
-		{place("l", "ann", cart.Lines[:1]), refused("limit_exceeded")},
-		{place("m", "bob", lines(1, 2, 1)[:2]), refused("insufficient_stock")},
-		{change(1, lines(2, 1, 1)), refused("limit_exceeded")},
+		{place("k", "ann", lines(2, 1, 1)), adapter.Refused("idempotency_key_reused")},
+		{place("l", "ann", cart.Lines[:1]), adapter.Refused("limit_exceeded")},
+		{place("m", "bob", lines(1, 2, 1)[:2]), adapter.Refused("insufficient_stock")},
+		{change(1, lines(2, 1, 1)), adapter.Refused("limit_exceeded")},
 		{change(1, lines(2, 1, 1)[:2]), accepted},
-		{change(1, cart.Lines), refused("revision_mismatch")},
-		{update(sale.Return, 0), refused("invalid_state")},
-		{update(sale.Pay, 1), refused("revision_mismatch")},
+		{change(1, cart.Lines), adapter.Refused("revision_mismatch")},
+		{update(sale.Return, 0), adapter.Refused("invalid_state")},
+		{update(sale.Pay, 1), adapter.Refused("revision_mismatch")},
 		{update(sale.Pay, 2), accepted},
 		{update(sale.Pay, 2), accepted},
-		{update(sale.Cancel, 0), refused("invalid_state")},
-		{change(2, cart.Lines), refused("invalid_state")},
+		{update(sale.Cancel, 0), adapter.Refused("invalid_state")},
+		{change(2, cart.Lines), adapter.Refused("invalid_state")},
 	} {
 		if c.got != c.want {
 			t.Errorf("request %d: got %+v, want %+v", i, c.got, c.want)
@@ -104,11 +108,10 @@ func TestPostgresSellsCorrectlyAndCleansUp(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
 	host, err := OpenPostgres(ctx, "", Options{Connections: 8})
-	closeAfterTest(t, host, err)
-	testContract(t, host)
-	t.Run("one statement", func(t *testing.T) {
-		guest, err := OpenPostgres(ctx, host.pool.Config().ConnString(), Options{Connections: 8, OneStatement: true})
-		closeAfterTest(t, guest, err)
+	benchtest.CloseAfterTest(t, host, err)
+	t.Run("existing server", func(t *testing.T) {
+		guest, err := OpenPostgres(ctx, host.pool.Config().ConnString(), Options{Connections: 8})
+		benchtest.CloseAfterTest(t, guest, err)
 		testContract(t, guest)
 	})
 	var n int
@@ -119,8 +122,8 @@ func TestPostgresSellsCorrectlyAndCleansUp(t *testing.T) {
 }
 
 func TestRedisAcknowledgesOnlyReplicatedOrders(t *testing.T) {
-	target, err := OpenRedis(t.Context(), "", Options{Dir: emptyAfterTest(t), Connections: 8, Replicated: true, AutoPipeline: true})
-	closeAfterTest(t, target, err)
+	target, err := OpenRedis(t.Context(), "", Options{Dir: benchtest.EmptyAfterTest(t), Connections: 8, Replicated: true, AutoPipeline: true})
+	benchtest.CloseAfterTest(t, target, err)
 	s := shop{t, target, ""}
 	sellsExactlyN(t, s)
 	want := "fsync on 2 of 3 nodes (WAITAOF 1 1)"
@@ -136,15 +139,15 @@ func TestRedisAcknowledgesOnlyReplicatedOrders(t *testing.T) {
 		t.Fatal(err)
 	}
 	target.waitTimeout = time.Millisecond
-	if r := s.place(sale.Order{Key: "k", SKU: sku, User: "u", Qty: 1})[0]; r != unknown("not_replicated") {
+	if r := s.place(sale.Order{Key: "k", SKU: sku, User: "u", Qty: 1})[0]; r != adapter.Unknown("not_replicated") {
 		t.Errorf("without replicas: %+v", r)
 	}
 }
 
 func TestPostgresWaitsForItsStandby(t *testing.T) {
 	t.Parallel()
-	target, err := OpenPostgres(t.Context(), "", Options{Connections: 8, Replicated: true, OneStatement: true})
-	closeAfterTest(t, target, err)
+	target, err := OpenPostgres(t.Context(), "", Options{Connections: 8, Replicated: true})
+	benchtest.CloseAfterTest(t, target, err)
 	countsUnits(t, shop{t, target, ""})
 	var state string
 	err = target.pool.QueryRow(t.Context(), "select sync_state from pg_stat_replication").Scan(&state)
@@ -166,7 +169,7 @@ func TestUnreachableServerFailsToOpen(t *testing.T) {
 
 func TestFailedServerStartReportsItsOutput(t *testing.T) {
 	var s server
-	if err := s.makeDir(emptyAfterTest(t), ""); err != nil {
+	if err := s.makeDir(benchtest.EmptyAfterTest(t), ""); err != nil {
 		t.Fatal(err)
 	}
 	_, err := s.start(t.Context(), func(context.Context, string) error { return io.EOF }, "sh", "-c", "echo bad option")
@@ -175,31 +178,9 @@ func TestFailedServerStartReportsItsOutput(t *testing.T) {
 	}
 }
 
-func TestFindProgramPrefersNewestVersion(t *testing.T) {
-	parent := t.TempDir()
-	for _, version := range []string{"9", "15"} {
-		dir := filepath.Join(parent, version, "bin")
-		if err := os.MkdirAll(dir, 0o755); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(filepath.Join(dir, "holdfast-test-server"), []byte("#!/bin/sh\n"), 0o755); err != nil {
-			t.Fatal(err)
-		}
-	}
-	path, err := findProgram("holdfast-test-server", "none", filepath.Join(parent, "*/bin"))
-	if err != nil || path != filepath.Join(parent, "15", "bin", "holdfast-test-server") {
-		t.Errorf("found %s, %v", path, err)
-	}
-	_, err = findProgram("holdfast-no-such-server", "some-package", "")
-	missing, ok := errors.AsType[*MissingError](err)
-	if !ok || missing.Debian != "some-package" {
-		t.Errorf("%v", err)
-	}
-}
-
 type shop struct {
 	*testing.T
-	target Target
+	target adapter.Target
 	prefix string
 }
 

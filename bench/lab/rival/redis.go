@@ -1,4 +1,4 @@
-package adapter
+package rival
 
 import (
 	"cmp"
@@ -18,6 +18,8 @@ import (
 	"github.com/redis/go-redis/v9"
 	"github.com/redis/go-redis/v9/maintnotifications"
 
+	"holdfast/bench/adapter"
+	"holdfast/bench/fleet"
 	"holdfast/bench/sale"
 )
 
@@ -53,7 +55,7 @@ type Redis struct {
 	replicas    []server   // if there are any, each pipeline ends by waiting for one
 	waitAOF     bool       // the server has WAITAOF, which also waits for the replica's fsync
 	pipeliner   *pipeliner // set if Options.AutoPipeline
-	about       About
+	about       adapter.About
 	prefix      string // separates this run's keys from other data
 	scriptSHA   string
 	skus        []sale.SKU
@@ -67,7 +69,7 @@ func OpenRedis(ctx context.Context, url string, opts Options) (*Redis, error) {
 }
 
 func openRedis(ctx context.Context, url string, opts Options, script string) (*Redis, error) {
-	t := &Redis{prefix: "holdfast-bench:" + rand.Text() + ":", waitTimeout: callTimeout}
+	t := &Redis{prefix: "holdfast-bench:" + rand.Text() + ":", waitTimeout: adapter.CallTimeout}
 	if err := t.open(ctx, url, opts, script); err != nil {
 		return nil, errors.Join(err, t.Close())
 	}
@@ -117,14 +119,14 @@ func (t *Redis) fillPool(ctx context.Context, connections int) (err error) {
 		// Close returns the connection to the pool.
 		defer func() { err = errors.Join(err, conns[i].Close()) }()
 	}
-	return parallel(ctx, connections, func(ctx context.Context, i int) error { return conns[i].Ping(ctx).Err() })
+	return adapter.Parallel(ctx, connections, func(ctx context.Context, i int) error { return conns[i].Ping(ctx).Err() })
 }
 
 func startRedis(ctx context.Context, s *server, dir string, options ...string) (addr string, err error) {
 	// Every Valkey has WAITAOF, whereas Redis has it only since 7.2.
-	program, err := findProgram("valkey-server", "valkey-server", "")
+	program, err := fleet.FindProgram("valkey-server", "valkey-server", "")
 	if err != nil {
-		program, err = findProgram("redis-server", "redis-server", "")
+		program, err = fleet.FindProgram("redis-server", "redis-server", "")
 	}
 	if err != nil {
 		return "", err
@@ -164,7 +166,7 @@ func (t *Redis) startReplicas(ctx context.Context, dir string) error {
 	t.waitAOF = len(known) == 1 && known[0] != nil
 	host, port, _ := net.SplitHostPort(t.client.Options().Addr)
 	t.replicas = make([]server, 2)
-	return parallel(ctx, len(t.replicas), func(ctx context.Context, i int) error {
+	return adapter.Parallel(ctx, len(t.replicas), func(ctx context.Context, i int) error {
 		_, err := startRedis(ctx, &t.replicas[i], dir, "--replicaof", host, port)
 		return err
 	})
@@ -172,7 +174,7 @@ func (t *Redis) startReplicas(ctx context.Context, dir string) error {
 
 // newRedisClient disables retries, and client features that would only slow Redis down.
 func newRedisClient(o *redis.Options, connections int) *redis.Client {
-	const timeout = 3 * callTimeout
+	const timeout = 3 * adapter.CallTimeout
 	o.PoolSize, o.MaxActiveConns = connections, connections
 	o.PipelinePoolSize = -1 // pipelines use the same pool
 	// Few connections carry long pipelines; many connections carry single orders.
@@ -211,16 +213,16 @@ func (t *Redis) describe(ctx context.Context) error {
 		version = "Valkey " + v
 	}
 	nodes := 1 + len(t.replicas)
-	t.about = About{Name: "redis", Version: version, Durability: durability, UnsyncedReplica: unsynced, Replicas: nodes, Nodes: nodes}
+	t.about = adapter.About{Name: "redis", Version: version, Durability: durability, UnsyncedReplica: unsynced, Replicas: nodes, Nodes: nodes}
 	return info.Err()
 }
 
-// About implements Target.
-func (t *Redis) About() About { return t.about }
+// adapter.About implements adapter.Target.
+func (t *Redis) About() adapter.About { return t.about }
 
 func (t *Redis) key(sku, table string) string { return t.prefix + "{" + sku + "}:" + table }
 
-// Create implements Target.
+// Create implements adapter.Target.
 func (t *Redis) Create(ctx context.Context, skus []sale.SKU) error {
 	t.skus = append(t.skus, skus...)
 	pipe := t.client.Pipeline()
@@ -231,7 +233,7 @@ func (t *Redis) Create(ctx context.Context, skus []sale.SKU) error {
 	return err
 }
 
-// Place implements Target. A batch is one pipeline.
+// Place implements adapter.Target. A batch is one pipeline.
 func (t *Redis) Place(ctx context.Context, orders []sale.Order, replies []sale.Reply) {
 	var sku string
 	var keys [3]any // of sku; built once for each run of orders with the same SKU
@@ -298,38 +300,38 @@ func redisReply(cmd *redis.IntCmd, id string, replicated bool) sale.Reply {
 	case err != nil || code == 0:
 		return redisFailure(err)
 	case code > 0 && !replicated:
-		return unknown("not_replicated")
+		return adapter.Unknown("not_replicated")
 	case code > 0:
 		return sale.Reply{Status: sale.Accepted, ID: id}
 	default:
-		return refused(redisRefusals[code])
+		return adapter.Refused(redisRefusals[code])
 	}
 }
 
 func redisFailure(err error) sale.Reply {
 	if errors.Is(err, redis.ErrPoolTimeout) || errors.Is(err, redis.ErrPoolExhausted) || errors.Is(err, redis.ErrClosed) {
-		return failed("overloaded")
+		return adapter.Failed("overloaded")
 	}
 	serverErr, ok := errors.AsType[redis.Error](err)
 	if !ok {
-		return unknown("connection")
+		return adapter.Unknown("connection")
 	}
 	if code, _, _ := strings.Cut(serverErr.Error(), " "); slices.Contains(redisNotExecuted, code) {
-		return failed(strings.ToLower(code))
+		return adapter.Failed(strings.ToLower(code))
 	}
-	return unknown("server")
+	return adapter.Unknown("server")
 }
 
-// Resolve implements Target.
+// Resolve implements adapter.Target.
 func (t *Redis) Resolve(ctx context.Context, o sale.Order) (sale.Reply, error) {
 	code, err := t.client.Eval(ctx, resolveScript, []string{t.key(o.SKU, "orders")}, o.Key, o.User, o.Qty).Int()
 	if code > 0 {
 		return sale.Reply{Status: sale.Accepted, ID: o.Key}, err
 	}
-	return fenced, err
+	return adapter.Fenced, err
 }
 
-// Counters implements Target.
+// Counters implements adapter.Target.
 func (t *Redis) Counters(ctx context.Context, sku string) (sale.Counters, error) {
 	var c struct {
 		Stock     int64 `redis:"stock"`
@@ -344,7 +346,7 @@ func (t *Redis) Counters(ctx context.Context, sku string) (sale.Counters, error)
 	return sale.Counters{Stock: c.Stock, Available: c.Available, Held: c.Stock - c.Available - c.Sold, Sold: c.Sold}, err
 }
 
-// Sources implements Target.
+// Sources implements adapter.Target.
 func (t *Redis) Sources(ctx context.Context, skus []string) []sale.Source {
 	return []sale.Source{{Name: "redis", Orders: func(visit func(sale.Record)) error {
 		return t.scanOrders(ctx, skus, func(sku, key, text string) error {

@@ -1,4 +1,4 @@
-package adapter
+package rival
 
 import (
 	"context"
@@ -14,6 +14,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"holdfast/bench/adapter"
+	"holdfast/bench/fleet"
 	"holdfast/bench/sale"
 )
 
@@ -28,11 +30,6 @@ create table orders(
 	sku text, idempotency_key text, user_id text not null, qty bigint not null, one_per_user boolean not null,
 	fenced boolean not null default false, primary key (sku, idempotency_key));
 create unique index one_per_user on orders(sku, user_id) where one_per_user;`
-
-	insertOrder = `
-insert into orders(sku, idempotency_key, user_id, qty, one_per_user)
-select sku, $2, $3, $4, one_per_user from skus where sku = $1 and not (one_per_user and $4 > 1::bigint)
-on conflict do nothing`
 
 	takeStockAndInsert = `
 with taken as (
@@ -61,20 +58,19 @@ from (values (1)) request left join skus s on s.sku = $1 left join orders o on o
 // maxPostgresConnections bounds concurrent transactions. More would only wait for the hot row.
 const maxPostgresConnections = 32
 
-// Postgres sells with one transaction per order. An order's ID is its key, and its state is always
+// Postgres sells with one statement per order. An order's ID is its key, and its state is always
 // held. The only supported per-user limit is one unit.
 type Postgres struct {
-	pool         *pgxpool.Pool
-	server       server
-	standby      server // started if Options.Replicated
-	about        About
-	schema       string // separates this run's tables from other data
-	oneStatement bool
+	pool    *pgxpool.Pool
+	server  server
+	standby server // started if Options.Replicated
+	about   adapter.About
+	schema  string // separates this run's tables from other data
 }
 
 // OpenPostgres connects to a server and creates the tables. If url is empty, it starts a server.
 func OpenPostgres(ctx context.Context, url string, opts Options) (*Postgres, error) {
-	t := &Postgres{oneStatement: opts.OneStatement}
+	t := new(Postgres)
 	if err := t.open(ctx, url, opts); err != nil {
 		return nil, errors.Join(err, t.Close())
 	}
@@ -103,7 +99,7 @@ func (t *Postgres) open(ctx context.Context, url string, opts Options) (err erro
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, adminTimeout) // a commit may wait for a standby
+	ctx, cancel := context.WithTimeout(ctx, adapter.AdminTimeout) // a commit may wait for a standby
 	defer cancel()
 	if _, err := t.pool.Exec(ctx, "create schema "+schema+";"+createTables); err != nil {
 		return fmt.Errorf("create tables: %w", err)
@@ -114,22 +110,22 @@ func (t *Postgres) open(ctx context.Context, url string, opts Options) (err erro
 
 func (t *Postgres) startServers(ctx context.Context, opts Options) (url string, err error) {
 	const debianDirs = "/usr/lib/postgresql/*/bin"
-	initdb, err := findProgram("initdb", "postgresql", debianDirs)
+	initdb, err := fleet.FindProgram("initdb", "postgresql", debianDirs)
 	if err != nil {
 		return "", err
 	}
-	program, err := findProgram("postgres", "postgresql", debianDirs)
+	program, err := fleet.FindProgram("postgres", "postgresql", debianDirs)
 	if err != nil {
 		return "", err
 	}
 	// PostgreSQL refuses to run as root.
 	if err := t.server.makeDir(opts.Dir, "postgres"); errors.Is(err, user.UnknownUserError("postgres")) {
-		return "", &MissingError{Program: "the user postgres", Debian: "postgresql"}
+		return "", &fleet.MissingError{Program: "the user postgres", Debian: "postgresql"}
 	} else if err != nil {
 		return "", err
 	}
 	password := rand.Text() // only the owner can enter the directory
-	if err := os.WriteFile(filepath.Join(t.server.dir.path, "password"), []byte(password), 0o644); err != nil {
+	if err := os.WriteFile(filepath.Join(t.server.dir.Path, "password"), []byte(password), 0o644); err != nil {
 		return "", err
 	}
 	out, err := t.server.command(ctx, initdb, "--pgdata", "db", "--username", "postgres", "--pwfile", "password",
@@ -169,10 +165,10 @@ func (t *Postgres) copyToStandby(ctx context.Context, dir string) error {
 	if err := t.standby.makeDir(dir, "postgres"); err != nil {
 		return err
 	}
-	if out, err := t.standby.command(ctx, "cp", "-Rp", filepath.Join(t.server.dir.path, "db"), "db").CombinedOutput(); err != nil {
+	if out, err := t.standby.command(ctx, "cp", "-Rp", filepath.Join(t.server.dir.Path, "db"), "db").CombinedOutput(); err != nil {
 		return fmt.Errorf("copy the database: %w\n%s", err, out)
 	}
-	return os.WriteFile(filepath.Join(t.standby.dir.path, "db", "standby.signal"), nil, 0o644)
+	return os.WriteFile(filepath.Join(t.standby.dir.Path, "db", "standby.signal"), nil, 0o644)
 }
 
 func (t *Postgres) describe(ctx context.Context) error {
@@ -192,17 +188,14 @@ func (t *Postgres) describe(ctx context.Context) error {
 	} else {
 		durability += "; no replica"
 	}
-	t.about = About{Name: "postgres", Version: version, Durability: durability, Replicas: nodes, Nodes: nodes}
-	if t.oneStatement {
-		t.about.Name += ", one statement"
-	}
+	t.about = adapter.About{Name: "postgres", Version: version, Durability: durability, Replicas: nodes, Nodes: nodes}
 	return err
 }
 
-// About implements Target.
-func (t *Postgres) About() About { return t.about }
+// adapter.About implements adapter.Target.
+func (t *Postgres) About() adapter.About { return t.about }
 
-// Create implements Target.
+// Create implements adapter.Target.
 func (t *Postgres) Create(ctx context.Context, skus []sale.SKU) error {
 	var batch pgx.Batch
 	for _, s := range skus {
@@ -211,42 +204,17 @@ func (t *Postgres) Create(ctx context.Context, skus []sale.SKU) error {
 	return t.pool.SendBatch(ctx, &batch).Close()
 }
 
-// Place implements Target. The orders of a batch run one after another on one connection.
+// Place implements adapter.Target. The orders of a batch run one after another on one connection.
 func (t *Postgres) Place(ctx context.Context, orders []sale.Order, replies []sale.Reply) {
 	c, err := t.pool.Acquire(ctx)
 	if err != nil {
-		fill(replies, failed("no_connection"))
+		adapter.Fill(replies, adapter.Failed("no_connection"))
 		return
 	}
 	defer c.Release()
-	place := placeInTransaction
-	if t.oneStatement {
-		place = placeInOneStatement
-	}
 	for i := range orders {
-		replies[i] = place(ctx, c, &orders[i])
+		replies[i] = placeInOneStatement(ctx, c, &orders[i])
 	}
-}
-
-// placeInTransaction inserts first, so that the hot row is locked only from the update to the
-// commit.
-func placeInTransaction(ctx context.Context, c *pgxpool.Conn, o *sale.Order) sale.Reply {
-	tx, err := c.Begin(ctx)
-	if err != nil {
-		return postgresFailure(err)
-	}
-	tag, err := tx.Exec(ctx, insertOrder, o.SKU, o.Key, o.User, o.Qty)
-	if err == nil && tag.RowsAffected() == 1 {
-		tag, err = tx.Exec(ctx, "update skus set available = available - $2 where sku = $1 and available >= $2", o.SKU, o.Qty)
-	}
-	if err == nil && tag.RowsAffected() == 1 {
-		return commitReply(o, tx.Commit(ctx))
-	}
-	err = errors.Join(err, tx.Rollback(ctx))
-	if err != nil {
-		return postgresFailure(err)
-	}
-	return explainRefusal(ctx, c, o)
 }
 
 func placeInOneStatement(ctx context.Context, c *pgxpool.Conn, o *sale.Order) sale.Reply {
@@ -267,9 +235,9 @@ func explainRefusal(ctx context.Context, c *pgxpool.Conn, o *sale.Order) sale.Re
 	case code == "accepted": // a replay
 		return sale.Reply{Status: sale.Accepted, ID: o.Key}
 	case code == "conflict": // with a transaction that has since rolled back
-		return failed(code)
+		return adapter.Failed(code)
 	}
-	return refused(code)
+	return adapter.Refused(code)
 }
 
 // commitReply classifies the result of a commit. A lost connection leaves the outcome unknown.
@@ -278,21 +246,21 @@ func commitReply(o *sale.Order, err error) sale.Reply {
 		return sale.Reply{Status: sale.Accepted, ID: o.Key}
 	}
 	pgErr, ok := errors.AsType[*pgconn.PgError](err)
-	if ok && pgErr.SeverityUnlocalized == "ERROR" || errors.Is(err, pgx.ErrTxCommitRollback) || pgconn.SafeToRetry(err) {
+	if ok && pgErr.SeverityUnlocalized == "ERROR" || pgconn.SafeToRetry(err) {
 		return postgresFailure(err)
 	}
-	return unknown("connection")
+	return adapter.Unknown("connection")
 }
 
 // postgresFailure is the reply if nothing can have been committed.
 func postgresFailure(err error) sale.Reply {
 	if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok {
-		return failed("sqlstate_" + pgErr.Code)
+		return adapter.Failed("sqlstate_" + pgErr.Code)
 	}
-	return failed("connection")
+	return adapter.Failed("connection")
 }
 
-// Resolve implements Target. The insert waits for any open transaction with the same key.
+// Resolve implements adapter.Target. The insert waits for any open transaction with the same key.
 func (t *Postgres) Resolve(ctx context.Context, o sale.Order) (sale.Reply, error) {
 	const insertFence = "insert into orders values ($1, $2, '', 0, false, true) on conflict do nothing"
 	if _, err := t.pool.Exec(ctx, insertFence, o.SKU, o.Key); err != nil {
@@ -303,17 +271,17 @@ func (t *Postgres) Resolve(ctx context.Context, o sale.Order) (sale.Reply, error
 	if code == "accepted" {
 		return sale.Reply{Status: sale.Accepted, ID: o.Key}, err
 	}
-	return fenced, err
+	return adapter.Fenced, err
 }
 
-// Counters implements Target.
+// Counters implements adapter.Target.
 func (t *Postgres) Counters(ctx context.Context, sku string) (c sale.Counters, err error) {
 	const query = "select stock, available, stock - available from skus where sku = $1"
 	err = t.pool.QueryRow(ctx, query, sku).Scan(&c.Stock, &c.Available, &c.Held)
 	return c, err
 }
 
-// Sources implements Target.
+// Sources implements adapter.Target.
 func (t *Postgres) Sources(ctx context.Context, skus []string) []sale.Source {
 	const query = "select sku, idempotency_key, user_id, qty from orders where sku = any($1) and not fenced"
 	return []sale.Source{{Name: "postgres", Orders: func(visit func(sale.Record)) error {
@@ -331,7 +299,7 @@ func (t *Postgres) Sources(ctx context.Context, skus []string) []sale.Source {
 // Close stops the temporary server, or drops this run's schema from an existing server.
 func (t *Postgres) Close() (err error) {
 	if t.schema != "" && !t.server.started() {
-		ctx, cancel := context.WithTimeout(context.Background(), adminTimeout)
+		ctx, cancel := context.WithTimeout(context.Background(), adapter.AdminTimeout)
 		defer cancel()
 		_, err = t.pool.Exec(ctx, "drop schema "+t.schema+" cascade")
 	}

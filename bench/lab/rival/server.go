@@ -1,88 +1,29 @@
-package adapter
+package rival
 
 import (
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"os"
 	"os/exec"
 	"os/user"
 	"path/filepath"
 	"runtime"
-	"slices"
 	"strconv"
 	"time"
+
+	"holdfast/bench/adapter"
+	"holdfast/bench/fleet"
 )
 
-// MissingError reports that a server program is not installed.
-type MissingError struct {
-	Program string
-	Debian  string // package that provides the program
-}
-
-// Error includes the command that installs the program.
-func (e *MissingError) Error() string {
-	return fmt.Sprintf("%s is not installed; on Debian: apt-get install %s", e.Program, e.Debian)
-}
-
 var errReplicasNeedOwnServer = errors.New("cannot add replicas to an existing server")
-
-// findProgram searches PATH and then the directories that match a pattern, newest version first.
-func findProgram(name, debian, pattern string) (string, error) {
-	paths, _ := filepath.Glob(filepath.Join(pattern, name)) // fails only for a malformed pattern
-	slices.SortFunc(paths, func(a, b string) int { return cmp.Or(len(b)-len(a), cmp.Compare(b, a)) })
-	for _, path := range append([]string{name}, paths...) {
-		if path, err := exec.LookPath(path); err == nil {
-			return path, nil
-		}
-	}
-	return "", &MissingError{Program: name, Debian: debian}
-}
-
-// tempDir is a directory that disappears even if this process is killed. The zero value has nothing
-// to remove.
-type tempDir struct {
-	path    string
-	janitor *exec.Cmd // nil on a system without a shell
-	alive   io.Closer // the janitor's input, which the system closes when this process exits
-}
-
-// janitorScript removes the directory twice, because a dying server may still create a file.
-const janitorScript = `trap '' HUP INT QUIT TERM; read -r _; rm -rf -- "$0"; sleep 1; rm -rf -- "$0"`
-
-func makeTempDir(parent, pattern string) (d tempDir, err error) {
-	d.path, err = os.MkdirTemp(parent, pattern)
-	if err != nil {
-		return tempDir{}, err
-	}
-	janitor := exec.Command("sh", "-c", janitorScript, d.path)
-	d.alive, err = janitor.StdinPipe()
-	if err == nil {
-		err = janitor.Start()
-	}
-	if err == nil {
-		d.janitor = janitor
-	}
-	return d, nil
-}
-
-// remove is idempotent.
-func (d tempDir) remove() error {
-	err := os.RemoveAll(d.path)
-	if d.janitor != nil {
-		_ = d.janitor.Process.Kill() // fails the second time
-		_ = d.janitor.Wait()         // reports the kill
-	}
-	return err
-}
 
 // server is a temporary Redis or PostgreSQL process. The zero value has nothing to close. On Linux
 // the process also exits when this process dies.
 type server struct {
-	dir      tempDir
+	dir      fleet.TempDir
 	uid, gid int // owner of the process and the directory; 0 means the current user
 	stop     context.CancelFunc
 	exited   chan struct{}
@@ -95,7 +36,7 @@ func (s *server) makeDir(parent, owner string) (err error) {
 	if err != nil {
 		return err
 	}
-	s.dir, err = makeTempDir(parent, "holdfast-server-")
+	s.dir, err = fleet.MakeTempDir(parent, "holdfast-server-")
 	if err != nil || owner == "" || os.Geteuid() != 0 {
 		return err
 	}
@@ -106,14 +47,14 @@ func (s *server) makeDir(parent, owner string) (err error) {
 	if _, err := fmt.Sscan(u.Uid+" "+u.Gid, &s.uid, &s.gid); err != nil {
 		return fmt.Errorf("user %s: %w", owner, err)
 	}
-	return os.Chown(s.dir.path, s.uid, s.gid)
+	return os.Chown(s.dir.Path, s.uid, s.gid)
 }
 
 // command runs in the server's directory and ignores settings in the environment. When ctx ends,
 // the process gets SIGINT, and SIGKILL if it does not exit in time.
 func (s *server) command(ctx context.Context, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
-	cmd.Dir, cmd.Env = s.dir.path, []string{"PATH=" + os.Getenv("PATH"), "LC_ALL=C", "TZ=UTC"}
+	cmd.Dir, cmd.Env = s.dir.Path, []string{"PATH=" + os.Getenv("PATH"), "LC_ALL=C", "TZ=UTC"}
 	cmd.SysProcAttr = s.processAttributes()
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
 	if runtime.GOOS == "windows" { // It has no SIGINT to send.
@@ -157,7 +98,7 @@ func (s *server) launch(ctx context.Context, ping func(context.Context) error, a
 		stopWaiting()
 		close(s.exited)
 	}()
-	if err := retry(ctx, ping); err != nil {
+	if err := adapter.Retry(ctx, ping); err != nil {
 		s.stop()
 		<-s.exited
 		return fmt.Errorf("start %s: %w\n%s", args[0], errors.Join(exitErr, err), output)
@@ -173,5 +114,5 @@ func (s *server) close() error {
 		s.stop()
 		<-s.exited
 	}
-	return s.dir.remove()
+	return s.dir.Remove()
 }

@@ -1,4 +1,4 @@
-package adapter
+package rival
 
 import (
 	"context"
@@ -10,6 +10,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"holdfast/bench/adapter"
 	"holdfast/bench/load"
 	"holdfast/bench/sale"
 )
@@ -62,14 +63,14 @@ func (t *RedisOrders) sweep(ctx context.Context) error {
 	return nil
 }
 
-// Close implements Target.
+// Close implements adapter.Target.
 func (t *RedisOrders) Close() error {
 	t.stop()
 	err := <-t.swept
 	return errors.Join(err, t.Redis.Close())
 }
 
-// Create implements Target.
+// Create implements adapter.Target.
 func (t *RedisOrders) Create(ctx context.Context, skus []sale.SKU) error {
 	for _, s := range skus {
 		t.specs[s.Name] = s
@@ -112,7 +113,7 @@ func (t *RedisOrders) request(ctx context.Context, id string, cmd *redis.IntCmd)
 	return redisReply(cmd, id, replicated)
 }
 
-// Place implements Target.
+// Place implements adapter.Target.
 func (t *RedisOrders) Place(ctx context.Context, orders []sale.Order, replies []sale.Reply) {
 	t.placeWith(ctx, orders, replies, func(o *sale.Order) *redis.IntCmd {
 		return t.placement(ctx, *o, sale.Line{SKU: o.SKU, Qty: o.Qty})
@@ -131,34 +132,34 @@ func (t *RedisOrders) Update(ctx context.Context, u sale.Update) sale.Reply {
 	}
 }
 
-// Carts returns the target's interface for carts.
-func (t *RedisOrders) Carts() Carts { return redisCarts{t} }
+// adapter.Carts returns the target's interface for carts.
+func (t *RedisOrders) Carts() adapter.Carts { return redisCarts{t} }
 
 // redisCarts accepts all lines of a request or none, so a reply's lines are the requested ones.
 type redisCarts struct{ *RedisOrders }
 
-// Place implements Carts.
+// Place implements adapter.Carts.
 func (c redisCarts) Place(ctx context.Context, cart sale.Cart) (sale.Reply, []sale.Line) {
 	return c.request(ctx, cart.Key, c.placement(ctx, cart.Order(), cart.Lines...)), cart.Lines
 }
 
-// Change implements Carts.
+// Change implements adapter.Carts.
 func (c redisCarts) Change(ctx context.Context, change sale.Change) (sale.Reply, []sale.Line) {
 	cmd := c.step(ctx, "change", change.Order.SKU, change.ID, change.Revision, c.units(change.Lines...))
 	return c.request(ctx, change.ID, cmd), change.Lines
 }
 
-// Resolve implements Target.
+// Resolve implements adapter.Target.
 func (t *RedisOrders) Resolve(ctx context.Context, o sale.Order) (sale.Reply, error) {
 	cmd := t.step(ctx, "resolve", o.SKU, o.Key, o.User)
 	err := t.client.Process(ctx, cmd)
 	if cmd.Val() > 0 {
 		return sale.Reply{Status: sale.Accepted, ID: o.Key}, err
 	}
-	return fenced, err
+	return adapter.Fenced, err
 }
 
-// Sources implements Target.
+// Sources implements adapter.Target.
 func (t *RedisOrders) Sources(ctx context.Context, skus []string) []sale.Source {
 	return []sale.Source{{Name: "redis", Payments: true, Orders: func(visit func(sale.Record)) error {
 		return t.scanOrders(ctx, skus, func(_, key, text string) error { return t.visitRows(key, text, visit) })
