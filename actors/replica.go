@@ -131,7 +131,7 @@ type ReplicaConfig struct {
 	// OnFault is called once, on a new goroutine, when the replica fails at an entry.
 	OnFault func(index uint64, err error)
 
-	// Unbatched limits each entry to one command. Benchmarks use it to measure what batching gains.
+	// Unbatched limits each entry to one command. Tests use it to get a long log.
 	Unbatched bool
 
 	// Tests lower these limits.

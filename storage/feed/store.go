@@ -81,7 +81,6 @@ type Store struct {
 	cfg          Config
 	segmentBytes int64
 	pendingBytes atomic.Int64
-	drops        atomic.Int64
 	gaps         *prometheus.CounterVec
 
 	mu       sync.Mutex // guards the fields below and those of the segments
@@ -202,19 +201,8 @@ func (s *Store) retention() time.Duration {
 	return s.cfg.Age
 }
 
-// Drops returns how often the store has dropped events because its disk was too slow or failed.
-func (s *Store) Drops() int {
-	if s == nil {
-		return 0
-	}
-	return int(s.drops.Load())
-}
-
 func (s *Store) countGap(cause string) {
 	s.gaps.WithLabelValues(cause).Inc()
-	if cause == causeMemory || cause == causeDisk {
-		s.drops.Add(1)
-	}
 }
 
 // Writer returns the writer of a shard and starts it if necessary. It outlives a replica that is
