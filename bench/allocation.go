@@ -124,14 +124,16 @@ func newAllocationSale(ctx context.Context, w *workload, r *Result) (*allocation
 	if err != nil {
 		return nil, fmt.Errorf("the audit needs the change feed: %w", err)
 	}
-	r.Allocation, r.WarmupS = &Allocation{MemoryMB: make(map[string]float64)}, 0
+	r.Allocation = &Allocation{MemoryMB: make(map[string]float64)}
+	r.WarmupS = 0
 	return &allocationSale{workload: w, api: api, client: api.Client(), result: r, cursor: end.NextCursor, replay: sale.NewReplay()}, nil
 }
 
 // phase times run and samples the nodes' memory meanwhile. run may set Other and DurationS.
 func (s *allocationSale) phase(ctx context.Context, name string, run func(*Phase) error) error {
 	s.cfg.Progress.Printf("phase %s", name)
-	p, a := Phase{Name: name}, s.result.Allocation
+	p := Phase{Name: name}
+	a := s.result.Allocation
 	sampling, stop := context.WithCancel(context.WithoutCancel(ctx))
 	var sampler sync.WaitGroup
 	sampler.Go(func() {
@@ -142,7 +144,8 @@ func (s *allocationSale) phase(ctx context.Context, name string, run func(*Phase
 			cancel()
 			for _, n := range overview.Nodes {
 				used := math.Round(float64(n.MemoryUsedBytes) / 1e6)
-				p.MemoryMB, a.MemoryMB[n.ID] = max(p.MemoryMB, used), max(a.MemoryMB[n.ID], used)
+				p.MemoryMB = max(p.MemoryMB, used)
+				a.MemoryMB[n.ID] = max(a.MemoryMB[n.ID], used)
 			}
 		}
 	})
@@ -164,7 +167,9 @@ func (s *allocationSale) runCalls(
 	ctx context.Context, n int, limit time.Duration, call func(ctx context.Context, client, i int, r *load.CallResult),
 ) *load.Report {
 	cfg := s.cfg.load()
-	cfg.Warmup, cfg.Duration, cfg.Clients = 0, limit, min(cfg.Clients, n)
+	cfg.Warmup = 0
+	cfg.Duration = limit
+	cfg.Clients = min(cfg.Clients, n)
 	var started, ended atomic.Int64
 	cfg.OnInterval = func(i load.Interval) {
 		i.Left = time.Duration(int64(n) - ended.Load()) // The bar shows calls instead of time.
@@ -186,7 +191,8 @@ func (s *allocationSale) runCalls(
 			stop()
 		}
 	})
-	report.Within, report.Interrupted = report.Totals, ctx.Err() != nil
+	report.Within = report.Totals
+	report.Interrupted = ctx.Err() != nil
 	return report
 }
 

@@ -18,7 +18,10 @@ import (
 
 func entriesConfig(scenario string) *Config {
 	cfg := DefaultConfig()
-	cfg.Scenario, cfg.Buyers, cfg.Units, cfg.Clients = scenario, 95, 4, 4
+	cfg.Scenario = scenario
+	cfg.Buyers = 95
+	cfg.Units = 4
+	cfg.Clients = 4
 	cfg.Duration, cfg.holdTTL = 50*time.Millisecond, 500*time.Millisecond
 	if scenario == raffle {
 		cfg.Batch = 100 // One call has all entries, so they are in time however slow it is.
@@ -54,7 +57,7 @@ func TestRaffleScenarioPassesUnpaidUnitsOn(t *testing.T) {
 		t.Errorf("%+v, %+v", r, a)
 	}
 	// On a slow machine, payments are late and all entries may get their turn.
-	if p.Won < min(p.Entries, cfg.Units+1) || a.Sold != cfg.Units && p.Lost > 0 {
+	if p.Won < min(p.Entries, cfg.Units+1) || (a.Sold != cfg.Units && p.Lost > 0) {
 		t.Errorf("%d sold: %+v", a.Sold, p)
 	}
 	if got := phaseNames(r); got != "alone entries wait draw payments losses replay" || a.MemoryMB["n1"] == 0 {

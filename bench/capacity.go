@@ -155,9 +155,11 @@ func (rig *Rig) delayed(ctx context.Context, delay time.Duration) error {
 		if err != nil {
 			return err
 		}
-		decided, latency := r.Within.Accepted, r.Latency
+		decided := r.Within.Accepted
+		latency := r.Latency
 		if c.SoldOut {
-			decided, latency = r.Within.Refused, r.Refusals
+			decided = r.Within.Refused
+			latency = r.Refusals
 		}
 		rig.Set(c.name+"/per_s", float64(decided)/r.Window.Seconds())
 		rig.Set(c.name+"/p50_ms", load.PercentilesOf(latency).P50)
@@ -185,7 +187,8 @@ func (u *Use) MicrosPerOrder(node *adapter.Process, idle *Use) float64 {
 }
 
 func useDuring(cluster *adapter.Processes, work func() error) (*Use, error) {
-	u, start := &Use{cpu: make(map[*adapter.Process]float64)}, time.Now()
+	u := &Use{cpu: make(map[*adapter.Process]float64)}
+	start := time.Now()
 	add := func(sign float64) error {
 		for _, p := range cluster.Nodes {
 			cpu, err := p.CPUTime()
@@ -231,7 +234,8 @@ func (rig *Rig) MeasureUse(ctx context.Context, cluster *adapter.Processes, c Cr
 		if err != nil {
 			return nil, err
 		}
-		u.Roles, u.Entry = roles, node
+		u.Roles = roles
+		u.Entry = node
 		after, err := cluster.Roles(ctx, o.skus[0])
 		if err := errors.Join(err, o.Audit(ctx, false)); err != nil || after.Term == roles.Term {
 			return u, err

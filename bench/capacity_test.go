@@ -187,7 +187,13 @@ func (c costs) delaysTable() string {
 }
 
 func (c costs) example() string {
-	const all, accepted, units, kept, nodes = 50_000.0, 5000.0, 100_000.0, 5e6, 3
+	const (
+		all      = 50_000.0
+		accepted = 5000.0
+		units    = 100_000.0
+		kept     = 5e6
+		nodes    = 3
+	)
 	refusal, order := c.perOrder(nodes, "refusal/single"), c.perOrder(nodes, "order/single")
 	cores := c.cores(nodes, "single", all, accepted)
 	busiest := slices.Index(cores[:], max(cores[0], cores[1]))

@@ -64,7 +64,11 @@ func (s *cartScenario) place(ctx context.Context, client int) sale.Reply {
 	}
 
 	// Percentages of accepted orders. The orders that are neither paid nor cancelled expire.
-	const changed, paid, cancelled = 30, 60, 20
+	const (
+		changed   = 30
+		paid      = 60
+		cancelled = 20
+	)
 	b := cartBuyer{cart: cart, id: reply.ID, revision: 1, changes: c.random.below(100) < changed}
 	switch percent := c.random.below(100); {
 	case percent < paid:

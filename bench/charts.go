@@ -21,7 +21,8 @@ import (
 func (r *Result) chart() (string, error) {
 	// The last interval can be so short that its rate is noise.
 	intervals := slices.DeleteFunc(slices.Clone(r.Intervals), func(i IntervalResult) bool {
-		return i.DurationS == 0 || i.DurationS < 0.5 && i.StartS > 0.5
+		shortEnd := i.DurationS < 0.5 && i.StartS > 0.5
+		return i.DurationS == 0 || shortEnd
 	})
 	if len(intervals) == 0 {
 		return "", nil

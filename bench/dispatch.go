@@ -102,7 +102,8 @@ func (s *dispatchSale) runJobs(ctx, work context.Context) error {
 
 // runJob creates job i, collects its entries and closes it as soon as a winner has confirmed.
 func (s *dispatchSale) runJob(ctx context.Context, i int, r *load.CallResult) error {
-	name, random := s.skus[i], new(random)
+	name := s.skus[i]
+	random := new(random)
 	random.Seed(s.cfg.Seed, uint64(i))
 	events, err := s.create(ctx, name)
 	if err != nil {
@@ -186,7 +187,8 @@ func await(ctx context.Context, events <-chan stock.Event, t stock.EventType) (s
 // accepted. An entry that misses the window joins the waitlist.
 func (s *dispatchSale) enter(ctx context.Context, name string, waves int, r *load.CallResult) (accepted int64) {
 	const scores = 20 // few enough that the lot often decides
-	orders, replies := make([]sale.Order, jobEntries), make([]sale.Reply, jobEntries)
+	orders := make([]sale.Order, jobEntries)
+	replies := make([]sale.Reply, jobEntries)
 	for i := range orders {
 		driver := "d" + strconv.Itoa(i)
 		orders[i] = sale.Order{Key: name + "-" + driver, SKU: name, User: s.prefix + driver, Qty: 1}
@@ -223,12 +225,14 @@ func (s *dispatchSale) visit(e *stock.Event) {
 		default: // The job is closed, or the replay reports the surplus event.
 		}
 	case stock.EventUpdated:
-		j.events, j.closesAt = nil, e.Spec.ClosesAt
+		j.events = nil
+		j.closesAt = e.Spec.ClosesAt
 	case stock.EventDeleted:
 		if j.closesAt == 0 || e.Time < j.closesAt.Add(jobDeleteAfterMS) {
 			s.log.Contradict("job %s was deleted too early", e.SKU)
 		}
-		j.Index, j.Counters = e.Index, sale.Counters{Stock: e.Stock, Available: e.Available, Held: e.Held, Sold: e.Sold}
+		j.Index = e.Index
+		j.Counters = sale.Counters{Stock: e.Stock, Available: e.Available, Held: e.Held, Sold: e.Sold}
 		s.live--
 	}
 }

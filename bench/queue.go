@@ -59,7 +59,8 @@ func runQueue(ctx context.Context, w *workload, r *Result) (err error) {
 		Think: cmp.Or(cfg.queueThink, queueThink),
 		SKU:   client.SKUSpec{SKU: w.skus[0], Stock: cfg.Units, LimitPerUser: 1, HoldTTLMS: ttl.Milliseconds(), Hot: true},
 	})
-	r.Reasons, r.WarmupS = make(map[string]int64), 0
+	r.Reasons = make(map[string]int64)
+	r.WarmupS = 0
 	stop := s.showProgress(ctx, crowd)
 	report, err := crowd.Run(ctx)
 	stop()
@@ -69,9 +70,12 @@ func runQueue(ctx context.Context, w *workload, r *Result) (err error) {
 	if report.Moved+report.Stranded > 0 {
 		w.log.Contradict("%d positions changed, and %d polls kept a user from idle stock", report.Moved, report.Stranded)
 	}
-	r.Queue, r.DurationS = &report, report.DurationS
-	r.AcceptedPerS, r.RefusedPerS = r.perSecond(r.Accepted), r.perSecond(r.Refused)
-	r.Latency, r.RefusedLatency = load.PercentilesOf(s.latency), load.PercentilesOf(s.refusals)
+	r.Queue = &report
+	r.DurationS = report.DurationS
+	r.AcceptedPerS = r.perSecond(r.Accepted)
+	r.RefusedPerS = r.perSecond(r.Refused)
+	r.Latency = load.PercentilesOf(s.latency)
+	r.RefusedLatency = load.PercentilesOf(s.refusals)
 	r.Thresholds = []ThresholdResult{
 		{"unsold<1", float64(report.Unsold), report.Unsold == 0},
 		{fmt.Sprintf("taken_90<=%ds", ninetyWithinS), report.NinetyS, report.NinetyS > 0 && report.NinetyS <= ninetyWithinS},
@@ -97,7 +101,8 @@ func (s *queueSale) showProgress(ctx context.Context, crowd *visitors.Crowd) (st
 
 // order is visitors.Config.Order. All orders of a visitor have one key.
 func (s *queueSale) order(ctx context.Context, n int, ticket string) (accepted bool) {
-	c, start := s.nodes[n%len(s.nodes)], time.Now()
+	c := s.nodes[n%len(s.nodes)]
+	start := time.Now()
 	o := sale.Order{Key: s.prefix + strconv.Itoa(n), SKU: s.skus[0], User: visitors.User(n), Qty: 1}
 	placed, err := c.PlaceOrder(ctx, o.Key, client.NewOrder{SKU: o.SKU, User: o.User, Ticket: ticket})
 	reply := sale.Reply{Status: sale.Accepted, ID: placed.ID}

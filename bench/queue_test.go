@@ -13,8 +13,15 @@ func TestQueueScenarioSellsEveryUnit(t *testing.T) {
 	longtest.Skip(t, "visitors wait for the opening and between polls")
 	t.Parallel()
 	cfg := DefaultConfig()
-	cfg.Scenario, cfg.Buyers, cfg.Units, cfg.Nodes, cfg.Clients = queue, 200, 10, 1, 4
-	cfg.Dir, cfg.Program, cfg.ServeFlags, cfg.SkipProbes = t.TempDir(), benchtest.Program(t), benchtest.SmallLog, true
+	cfg.Scenario = queue
+	cfg.Buyers = 200
+	cfg.Units = 10
+	cfg.Nodes = 1
+	cfg.Clients = 4
+	cfg.Dir = t.TempDir()
+	cfg.Program = benchtest.Program(t)
+	cfg.ServeFlags = benchtest.SmallLog
+	cfg.SkipProbes = true
 	cfg.holdTTL, cfg.queueThink = time.Second, time.Millisecond
 	r, err := Run(t.Context(), cfg)
 	if err != nil {

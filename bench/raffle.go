@@ -74,7 +74,8 @@ func runRaffle(ctx context.Context, w *workload, r *Result) error {
 			return err
 		}
 	}
-	w.skus, r.SKUs = append(w.skus, s.sku), 2
+	w.skus = append(w.skus, s.sku)
+	r.SKUs = 2
 	entries := r.Allocation.Replay.Entries
 	r.Thresholds = []ThresholdResult{{fmt.Sprintf("entries>=%d", w.cfg.Buyers), float64(entries), entries >= int64(w.cfg.Buyers)}}
 	return nil
@@ -97,9 +98,13 @@ func (s *raffleSale) prepare(ctx context.Context) error {
 		return fmt.Errorf("create the other SKU: %w", err)
 	}
 	cfg := *s.cfg
-	cfg.Rate, cfg.Batch, cfg.Warmup, cfg.Progress = otherRate, 1, 0, nil
+	cfg.Rate = otherRate
+	cfg.Batch = 1
+	cfg.Warmup = 0
+	cfg.Progress = nil
 	s.other = newWorkload(&cfg, s.target)
-	s.other.log, s.other.skus = s.log, s.skus
+	s.other.log = s.log
+	s.other.skus = s.skus
 
 	calls := max(1, s.cfg.Buyers/trialShare/s.cfg.Batch)
 	trial := s.runCalls(ctx, calls, maxSale, func(ctx context.Context, client, _ int, r *load.CallResult) { s.call(ctx, client, r) })
@@ -164,7 +169,8 @@ func (s *raffleSale) awaitDatabase(ctx context.Context) (err error) {
 
 // enter is the measured load. An order after the entry period is refused, because the draw waits.
 func (s *raffleSale) enter(ctx context.Context, _ *Phase) error {
-	buyers, batch := s.cfg.Buyers, s.cfg.Batch
+	buyers := s.cfg.Buyers
+	batch := s.cfg.Batch
 	report := s.runCalls(ctx, (buyers+batch-1)/batch, s.window, func(ctx context.Context, client, i int, r *load.CallResult) {
 		orders, replies := s.nextBatch(client)
 		n := min(batch, buyers-i*batch)
@@ -200,7 +206,8 @@ func (s *raffleSale) wait(ctx context.Context, _ *Phase) error {
 func (s *raffleSale) catchUp(ctx context.Context) (err error) {
 	for more := true; more; {
 		more, err = s.readFeed(ctx, s.sku, func(e *stock.Event) {
-			s.last, s.closed = *e, s.closed || e.Type == stock.EventUpdated
+			s.last = *e
+			s.closed = s.closed || e.Type == stock.EventUpdated
 			switch e.Type {
 			case stock.EventHeld:
 				s.wins++
@@ -249,7 +256,8 @@ func (s *raffleSale) pay(ctx context.Context, _ *Phase) error {
 		if err := cmp.Or(s.catchUp(ctx), s.payWinners(ctx)); err != nil {
 			return err
 		}
-		if s.last.Sold >= s.cfg.Units || s.last.Held == 0 && s.wins >= s.entries.Load() {
+		noEntryLeft := s.last.Held == 0 && s.wins >= s.entries.Load()
+		if s.last.Sold >= s.cfg.Units || noEntryLeft {
 			return nil
 		}
 		if s.wins > before {

@@ -162,7 +162,8 @@ func (h *rehearser) guarded(ctx context.Context) error {
 	}
 	switch cause := context.Cause(ctx); {
 	case errors.Is(cause, errGuard):
-		h.Stopped, h.cause = stoppedGuard, cause.Error()
+		h.Stopped = stoppedGuard
+		h.cause = cause.Error()
 	case h.Stopped != stoppedFinished:
 	case cause != nil:
 		h.Stopped = stoppedInterrupted

@@ -191,7 +191,8 @@ func (p *loadPlan) offered(start, end time.Duration) (orders float64) {
 func (p *loadPlan) schedule(seed uint64, batch int64) iter.Seq[load.Arrival] {
 	callsFor := func(orders int64) int64 { return (orders + batch - 1) / batch }
 	return func(yield func(load.Arrival) bool) {
-		random, left := rand.New(rand.NewPCG(seed, math.MaxUint64)), make([]int64, len(p.skus))
+		random := rand.New(rand.NewPCG(seed, math.MaxUint64))
+		left := make([]int64, len(p.skus))
 		for slot := range p.totals {
 			var calls int64
 			for i, s := range p.skus {

@@ -54,7 +54,8 @@ func (r *Result) rehearsalTotals() (t rehearsalTotals) {
 		t.updates += s.updates.Load()
 		t.failedUpdates += s.failedUpdates.Load()
 	}
-	t.unserved, t.p99MS = t.planned-r.Accepted-r.Refused, max(r.Latency.P99, r.RefusedLatency.P99)
+	t.unserved = t.planned - r.Accepted - r.Refused
+	t.p99MS = max(r.Latency.P99, r.RefusedLatency.P99)
 	for _, s := range h.guard.seconds {
 		t.realP99MS = max(t.realP99MS, s.p99MS)
 		if s != (realSecond{}) {
@@ -70,7 +71,8 @@ func (r *Result) rehearsalTotals() (t rehearsalTotals) {
 // RehearsalVerdict judges a result of Rehearse. Apart from a ramp, which is meant to reach the
 // limit, the cluster held only if it served every planned request.
 func (r *Result) RehearsalVerdict() (v RehearsalVerdict) {
-	h, t := r.Rehearsal, r.rehearsalTotals()
+	h := r.Rehearsal
+	t := r.rehearsalTotals()
 	v.Kind, v.Headline = r.headline(t)
 	add := func(applies bool, format string, args ...any) {
 		if applies {
@@ -168,10 +170,12 @@ func (h *Rehearsal) panels() []chart.Panel {
 		}
 		for _, i := range s.intervals {
 			// The last interval can be so short that its rate is noise.
-			if i.Phase != load.Measuring || i.At > 0 && i.Length < time.Second/4 {
+			shortEnd := i.At > 0 && i.Length < time.Second/4
+			if i.Phase != load.Measuring || shortEnd {
 				continue
 			}
-			length, offered := i.Length.Seconds(), s.plan.offered(i.At, min(i.At+i.Length, s.window))
+			length := i.Length.Seconds()
+			offered := s.plan.offered(i.At, min(i.At+i.Length, s.window))
 			for _, at := range []time.Duration{i.At, i.At + i.Length} {
 				add(orders, at, offered/length, float64(i.Accepted)/length, float64(i.Refused)/length, float64(i.Failed+i.Unknown)/length)
 				add(p99, at, gapIfZero(max(i.Latency.P99, i.Refusals.P99)))

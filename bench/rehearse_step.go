@@ -54,7 +54,10 @@ func newRehearsalStep(cfg *RehearsalConfig, t *adapter.Shadow, clones []client.S
 	s := &rehearsalStep{shadow: t, clones: clones, plan: cfg.plan(rate), units: make([]unitsSample, 1)}
 	s.rate = cmp.Or(rate, float64(s.plan.orders())/s.plan.duration.Seconds())
 	loop := *cfg.Config
-	loop.Rate, loop.Warmup, loop.Duration, loop.SKUs = s.rate, 0, s.plan.duration, len(clones)
+	loop.Rate = s.rate
+	loop.Warmup = 0
+	loop.Duration = s.plan.duration
+	loop.SKUs = len(clones)
 	s.workload = newWorkload(&loop, t)
 	for i, c := range clones {
 		s.skus[i] = c.SKU
@@ -90,7 +93,8 @@ func (s *rehearsalStep) run(ctx context.Context) *load.Report {
 		m.Interrupted = !load.Sleep(ctx, s.plan.duration)
 		m.Window = min(time.Since(s.started), s.plan.duration)
 	}
-	s.window, s.intervals = m.Window, m.Intervals
+	s.window = m.Window
+	s.intervals = m.Intervals
 	s.p99MS = max(load.PercentilesOf(m.Latency).P99, load.PercentilesOf(m.Refusals).P99)
 	s.failed = m.Totals.Failed + m.Totals.Unknown + int64(m.Abandoned)
 	return m
@@ -117,7 +121,8 @@ func (s *rehearsalStep) generate(ctx context.Context) *load.Report {
 
 func (s *rehearsalStep) call(ctx context.Context, client int, r *load.CallResult) {
 	orders, replies := s.nextBatch(client)
-	orders, replies = orders[:r.Arrival.Orders], replies[:r.Arrival.Orders]
+	orders = orders[:r.Arrival.Orders]
+	replies = replies[:r.Arrival.Orders]
 	demand := &s.plan.skus[r.Arrival.SKU]
 	for i := range orders {
 		orders[i].SKU = demand.SKU
@@ -192,7 +197,8 @@ func (s *rehearsalStep) sampleUnits(ctx context.Context) {
 
 // judge returns stoppedFinished if a step of a ramp has passed.
 func (s *rehearsalStep) judge(p99 time.Duration) (stopped, cause string) {
-	at, failedUpdates := "at "+format.Number(s.rate)+" orders/s", s.failedUpdates.Load()
+	at := "at " + format.Number(s.rate) + " orders/s"
+	failedUpdates := s.failedUpdates.Load()
 	switch {
 	case 100*s.failed >= s.plan.orders():
 		return stoppedErrors, fmt.Sprintf("%s, %s orders were shed, failed or not sent", at, shareOf(s.failed, s.plan.orders()))

@@ -97,12 +97,17 @@ func (r *Result) loopText() string {
 // Diff compares the result with an earlier result, as a text table.
 func (r *Result) Diff(base *Result) string {
 	const tolerance = 0.10 // the noise of a shared machine
-	const higher, neither, lower = 1, 0, -1
+	const (
+		higher  = 1
+		neither = 0
+		lower   = -1
+	)
 	var b strings.Builder
 	if notes := r.differentConditions(base); len(notes) > 0 {
 		fmt.Fprintf(&b, "NOT COMPARABLE with the baseline:\n  %s\n", strings.Join(notes, "\n  "))
 	}
-	w, worse := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0), 0
+	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
+	worse := 0
 	fmt.Fprintln(w, "metric\tunit\tbaseline\tthis run\tratio\t")
 	row := func(name, unit string, before, now float64, better int) {
 		var verdict string
@@ -214,7 +219,8 @@ func (p *Progress) write(text string, bar bool) {
 }
 
 func (p *Progress) interval(i load.Interval, total time.Duration) {
-	if p == nil || i.Phase == load.Draining && i.Length < 100*time.Millisecond {
+	shortDrain := i.Phase == load.Draining && i.Length < 100*time.Millisecond
+	if p == nil || shortDrain {
 		return
 	}
 	rate := func(n int64) string { return format.Number(math.Round(float64(n) / i.Length.Seconds())) }

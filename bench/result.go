@@ -196,7 +196,10 @@ func (r *Result) addProbes(sortedFsyncs []time.Duration, ceiling float64) {
 
 func (r *Result) addTarget(about adapter.About, skus int) {
 	about.Sink = Redact(about.Sink)
-	r.About, r.Nodes, r.Sink, r.SKUs = about, about.Nodes, about.Sink, skus
+	r.About = about
+	r.Nodes = about.Nodes
+	r.Sink = about.Sink
+	r.SKUs = skus
 }
 
 var quantiles = []float64{
@@ -204,13 +207,22 @@ var quantiles = []float64{
 }
 
 func (r *Result) addLoad(m *load.Report) {
-	r.DurationS, r.Interrupted = seconds(m.Window), m.Interrupted
-	r.Accepted, r.Refused, r.Errors, r.Unknown = m.Totals.Accepted, m.Totals.Refused, m.Totals.Failed, m.Totals.Unknown
+	r.DurationS = seconds(m.Window)
+	r.Interrupted = m.Interrupted
+	r.Accepted = m.Totals.Accepted
+	r.Refused = m.Totals.Refused
+	r.Errors = m.Totals.Failed
+	r.Unknown = m.Totals.Unknown
 	r.AcceptedPerS = math.Round(10*r.perSecond(m.Within.Accepted)) / 10
 	r.RefusedPerS = math.Round(10*r.perSecond(m.Within.Refused)) / 10
-	r.Latency, r.RefusedLatency = load.PercentilesOf(m.Latency), load.PercentilesOf(m.Refusals)
-	r.FailedLatency, r.Lag = load.PercentilesOf(m.Failures), load.PercentilesOf(m.Lag)
-	r.Reasons, r.Late, r.Delayed, r.Abandoned = m.Reasons, m.Late, m.Delayed, m.Abandoned
+	r.Latency = load.PercentilesOf(m.Latency)
+	r.RefusedLatency = load.PercentilesOf(m.Refusals)
+	r.FailedLatency = load.PercentilesOf(m.Failures)
+	r.Lag = load.PercentilesOf(m.Lag)
+	r.Reasons = m.Reasons
+	r.Late = m.Late
+	r.Delayed = m.Delayed
+	r.Abandoned = m.Abandoned
 	if m.Latency.TotalCount() > 0 {
 		for _, q := range quantiles {
 			latency := time.Duration(m.Latency.ValueAtPercentile(100 * q))
@@ -228,7 +240,10 @@ func (r *Result) addLoad(m *load.Report) {
 }
 
 func (r *Result) addVerdict(v *sale.Verdict) {
-	r.Audit, r.Audited, r.Unresolved, r.Findings = v.Violations, v.Checked, v.Unresolved, v.Findings
+	r.Audit = v.Violations
+	r.Audited = v.Checked
+	r.Unresolved = v.Unresolved
+	r.Findings = v.Findings
 	if len(v.Sources) > 1 {
 		r.Stored = v.Sources[1].Orders
 	}
@@ -277,7 +292,8 @@ type metric struct {
 }
 
 func (r *Result) metrics() []metric {
-	accepted, refused := &r.Latency, &r.RefusedLatency
+	accepted := &r.Latency
+	refused := &r.RefusedLatency
 	return []metric{
 		{"p50", accepted.P50, accepted},
 		{"p90", accepted.P90, accepted},
@@ -307,7 +323,9 @@ func ParseThreshold(text string) (t Threshold, err error) {
 	if parts == nil {
 		return t, Invalidf("--threshold %q must be a metric, one of < <= > >=, and a limit, such as p99<5ms", text)
 	}
-	name, unit, metrics := strings.ReplaceAll(parts[1], ".", "_"), parts[4], new(Result).metrics()
+	name := strings.ReplaceAll(parts[1], ".", "_")
+	unit := parts[4]
+	metrics := new(Result).metrics()
 	var names []string
 	for _, m := range metrics {
 		names = append(names, m.name)

@@ -25,7 +25,10 @@ const goldenResult = "testdata/result.golden.json"
 
 func sampleResult(t *testing.T) *Result {
 	cfg := DefaultConfig()
-	cfg.Scenario, cfg.Target, cfg.Rate, cfg.Batch = zipf, "http://127.0.0.1:8080", 1000, 10
+	cfg.Scenario = zipf
+	cfg.Target = "http://127.0.0.1:8080"
+	cfg.Rate = 1000
+	cfg.Batch = 10
 	h, empty := hdrhistogram.New(64, int64(time.Hour), 3), hdrhistogram.New(64, int64(time.Hour), 3)
 	for i := range int64(1000) {
 		if err := h.RecordValue((i + 1) * int64(time.Millisecond) / 100); err != nil {
@@ -89,7 +92,9 @@ func page(t *testing.T, r, baseline *Result) string {
 
 func TestReportShowsFiguresAndConditions(t *testing.T) {
 	r := sampleResult(t)
-	r.Interrupted, r.Gaps, r.Commit = true, []Gap{{3, 1180}}, "0123456789abcdef-dirty"
+	r.Interrupted = true
+	r.Gaps = []Gap{{3, 1180}}
+	r.Commit = "0123456789abcdef-dirty"
 	benchtest.MustContain(t, page(t, r, r),
 		"AUDIT FAILED", "order 1 of thing is lost", "zipf, 1 SKU, 10 orders per call, seed 1", "INTERRUPTED",
 		"open loop: 1,000 orders/s, at most 1024 calls", "3 replicas, fsync on 2 of 3 nodes, version 0.1.0, sink sqlite",
@@ -182,7 +187,10 @@ func threshold(t *testing.T, text string) Threshold {
 
 func TestThresholdsAreEvaluated(t *testing.T) {
 	r := &Result{Accepted: 100, AcceptedPerS: 1000, Errors: 2}
-	r.Latency.P50, r.Latency.P99, r.Latency.P999, r.Latency.Max = 0.5, 5, 7, 9
+	r.Latency.P50 = 0.5
+	r.Latency.P99 = 5
+	r.Latency.P999 = 7
+	r.Latency.Max = 9
 	for text, want := range map[string]struct {
 		passed bool
 		value  float64

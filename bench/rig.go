@@ -109,8 +109,14 @@ func (rig *Rig) Close() error { return rig.opened.close() }
 // Plan returns an offer that is not yet connected, and whose SKUs do not yet exist.
 func (rig *Rig) Plan(c Crowd) *Offer {
 	cfg := DefaultConfig()
-	cfg.Via, cfg.Clients, cfg.Batch, cfg.Rate, cfg.SKUs = c.Via, c.Clients, c.Batch, c.Rate, c.SKUs
-	cfg.Warmup, cfg.Duration, cfg.Seed = rig.cfg.Warmup, rig.Duration, uint64(rig.Round)
+	cfg.Via = c.Via
+	cfg.Clients = c.Clients
+	cfg.Batch = c.Batch
+	cfg.Rate = c.Rate
+	cfg.SKUs = c.SKUs
+	cfg.Warmup = rig.cfg.Warmup
+	cfg.Duration = rig.Duration
+	cfg.Seed = uint64(rig.Round)
 	if c.NoWarmup {
 		cfg.Warmup = 0
 	}
@@ -130,7 +136,8 @@ func (rig *Rig) Plan(c Crowd) *Offer {
 func (rig *Rig) connect(ctx context.Context, o *Offer, cluster *adapter.Processes, nodes ...*adapter.Process) (err error) {
 	o.http, err = cluster.Connect(ctx, adapter.Options{Via: o.cfg.Via, Connections: o.cfg.load().Clients}, nodes...)
 	if err == nil {
-		o.target, rig.opened = o.http, append(rig.opened, o.http)
+		o.target = o.http
+		rig.opened = append(rig.opened, o.http)
 	}
 	return err
 }

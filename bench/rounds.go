@@ -43,7 +43,8 @@ type Spread struct {
 
 // SpreadOf returns the zero value if there are no values.
 func SpreadOf(values []float64) Spread {
-	sorted, n := slices.Sorted(slices.Values(values)), len(values)
+	sorted := slices.Sorted(slices.Values(values))
+	n := len(values)
 	if n == 0 {
 		return Spread{}
 	}

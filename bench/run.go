@@ -47,7 +47,8 @@ func Run(ctx context.Context, cfg Config) (_ *Result, err error) {
 		return nil, err
 	}
 	r := newResult(&cfg)
-	r.Started, r.Machine = time.Now().UTC().Truncate(time.Millisecond), thisMachine()
+	r.Started = time.Now().UTC().Truncate(time.Millisecond)
+	r.Machine = thisMachine()
 	build, _ := debug.ReadBuildInfo()
 	r.Commit = CommitOf(build)
 
@@ -148,7 +149,12 @@ func play(ctx context.Context, w *workload, r *Result) (s scenario, err error) {
 // probeDisk returns the sorted durations of durable 4 KiB writes. Like the log, it writes into a
 // file that already has its final size.
 func probeDisk(ctx context.Context, parent string) (durations []time.Duration, err error) {
-	const blockBytes, blocks, maxSamples, maxTime = 4096, 1024, 2000, 500 * time.Millisecond
+	const (
+		blockBytes = 4096
+		blocks     = 1024
+		maxSamples = 2000
+		maxTime    = 500 * time.Millisecond
+	)
 	dir, err := os.MkdirTemp(parent, "holdfast-probe-")
 	if err != nil {
 		return nil, err

@@ -82,7 +82,10 @@ func (f *fakeTarget) Sources(context.Context, []string) []sale.Source {
 func measureFake(t *testing.T, fault string, interruptAfter time.Duration, thresholds ...Threshold) (r *Result, err error) {
 	synctest.Test(t, func(t *testing.T) {
 		cfg := DefaultConfig()
-		cfg.Scenario, cfg.Clients, cfg.Batch, cfg.Thresholds = soldout, 2, 10, thresholds
+		cfg.Scenario = soldout
+		cfg.Clients = 2
+		cfg.Batch = 10
+		cfg.Thresholds = thresholds
 		cfg.Warmup, cfg.Duration = 10*time.Millisecond, 100*time.Millisecond
 		ctx, cancel := context.WithTimeout(t.Context(), interruptAfter)
 		defer cancel()
@@ -116,7 +119,10 @@ func TestInterruptedStartNamesTheInterruption(t *testing.T) {
 	ctx, cancel := context.WithCancelCause(t.Context())
 	cancel(cause)
 	cfg := DefaultConfig()
-	cfg.Target, cfg.Program, cfg.Dir, cfg.SkipProbes = Processes, "no-such-program", t.TempDir(), true
+	cfg.Target = Processes
+	cfg.Program = "no-such-program"
+	cfg.Dir = t.TempDir()
+	cfg.SkipProbes = true
 	if _, err := Run(ctx, cfg); !errors.Is(err, cause) {
 		t.Error(err)
 	}
@@ -198,7 +204,11 @@ func TestInvalidConfigNamesTheFlag(t *testing.T) {
 		"carts in batches":     {func(c *Config) { c.Scenario, c.Batch = carts, 2 }, "carts has no --batch"},
 		"carts of all SKUs":    {func(c *Config) { c.Scenario, c.SKUs = carts, 3 }, "--skus above 3"},
 		"failover of one":      {func(c *Config) { c.Scenario, c.Nodes = failover, 1 }, "needs --nodes 3"},
-		"failover by address":  {func(c *Config) { c.Scenario, c.Target, c.AdminAddr = failover, addr, addr }, "failover needs --target processes"},
+		"failover by address": {func(c *Config) {
+			c.Scenario = failover
+			c.Target = addr
+			c.AdminAddr = addr
+		}, "failover needs --target processes"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg := DefaultConfig()

@@ -39,7 +39,11 @@ func (s *lifecycleScenario) call(ctx context.Context, client int, r *load.CallRe
 	s.workload.call(ctx, client, r)
 
 	// Percentages of accepted orders. The remaining orders expire.
-	const paid, cancelled, returned = 60, 15, 10
+	const (
+		paid      = 60
+		cancelled = 15
+		returned  = 10
+	)
 	c := &s.clients[client]
 	for i, reply := range c.replies {
 		if reply.Status != sale.Accepted {
@@ -52,7 +56,8 @@ func (s *lifecycleScenario) call(ctx context.Context, client int, r *load.CallRe
 		case percent < paid+cancelled:
 			u.Step = sale.Cancel
 		case percent < paid+cancelled+returned:
-			u.Step, u.thenReturn = sale.Pay, true
+			u.Step = sale.Pay
+			u.thenReturn = true
 		default:
 			continue
 		}
@@ -63,7 +68,8 @@ func (s *lifecycleScenario) call(ctx context.Context, client int, r *load.CallRe
 func (s *lifecycleScenario) sendUpdates(ctx context.Context, client int, r *load.CallResult) {
 	// The updates of a batch are single calls. In sequence, each would wait for its own commit.
 	const maxWorkers = 16
-	due, rest := s.planned[client][:s.cfg.Batch], s.planned[client][s.cfg.Batch:]
+	due := s.planned[client][:s.cfg.Batch]
+	rest := s.planned[client][s.cfg.Batch:]
 	replies := s.clients[client].replies
 	send := func(worker int) {
 		for i := worker; i < len(due); i += maxWorkers {
@@ -78,7 +84,8 @@ func (s *lifecycleScenario) sendUpdates(ctx context.Context, client int, r *load
 	wg.Wait()
 	for i, u := range due {
 		if s.log.Updated(u.Update, replies[i].Status) && u.thenReturn {
-			u.Step, u.thenReturn = sale.Return, false
+			u.Step = sale.Return
+			u.thenReturn = false
 			rest = append(rest, u)
 		}
 	}
@@ -98,7 +105,8 @@ func (w *workload) awaitExpiry(ctx context.Context) {
 	for _, sku := range w.skusAndPools() {
 		for {
 			c, err := w.target.Counters(ctx, sku)
-			if err == nil && c.Held == 0 || !load.Sleep(ctx, 50*time.Millisecond) {
+			expired := err == nil && c.Held == 0
+			if expired || !load.Sleep(ctx, 50*time.Millisecond) {
 				break
 			}
 		}
@@ -230,7 +238,8 @@ func (p *pauseTracker) accepted(now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if now.After(p.last) {
-		p.last, p.longest = now, max(p.longest, now.Sub(p.last))
+		p.longest = max(p.longest, now.Sub(p.last))
+		p.last = now
 	}
 }
 
@@ -244,6 +253,7 @@ func (p *pauseTracker) acceptedAfter(t time.Time) bool {
 func (p *pauseTracker) reset() (longest time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	longest, p.longest = p.longest, 0
+	longest = p.longest
+	p.longest = 0
 	return longest
 }

@@ -22,7 +22,10 @@ import (
 
 func testWorkload(scenario string, seed uint64, t adapter.Target) *workload {
 	cfg := DefaultConfig()
-	cfg.Scenario, cfg.Seed, cfg.Clients, cfg.Batch = scenario, seed, 4, 10
+	cfg.Scenario = scenario
+	cfg.Seed = seed
+	cfg.Clients = 4
+	cfg.Batch = 10
 	return newWorkload(&cfg, t)
 }
 
@@ -39,7 +42,9 @@ func generate(w *workload) (all []sale.Order) {
 }
 
 func TestOrdersDependOnlyOnTheSeed(t *testing.T) {
-	a, b, other := testWorkload(zipf, 7, nil), testWorkload(zipf, 7, nil), testWorkload(zipf, 8, nil)
+	a := testWorkload(zipf, 7, nil)
+	b := testWorkload(zipf, 7, nil)
+	other := testWorkload(zipf, 8, nil)
 	if orders := generate(a); !slices.Equal(orders, generate(b)) || slices.Equal(orders, generate(other)) {
 		t.Error("the seed does not determine the orders")
 	}
@@ -109,7 +114,9 @@ func playUntil(t *testing.T, w *workload, done func(scenario, *load.CallResult) 
 	if err != nil || v.Err() != nil || v.Unresolved != 0 || v.Checked != w.log.Accepted() || v.Sources[len(v.Sources)-1].Orders != v.Checked {
 		t.Fatalf("%+v, %+v, %v", sum, v, err)
 	}
-	r.Reasons, r.Errors, r.Unknown = sum.Reasons, sum.Failed, sum.Unknown
+	r.Reasons = sum.Reasons
+	r.Errors = sum.Failed
+	r.Unknown = sum.Unknown
 	return r, v.Sources[len(v.Sources)-1]
 }
 

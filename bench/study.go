@@ -252,7 +252,8 @@ func (p *Part) writeValues(w *tabwriter.Writer) {
 		if !slices.Contains(sides, t.Side) {
 			sides = append(sides, t.Side)
 		}
-		names, alerts = slices.AppendSeq(names, maps.Keys(t.Values)), append(alerts, t.Alerts...)
+		names = slices.AppendSeq(names, maps.Keys(t.Values))
+		alerts = append(alerts, t.Alerts...)
 	}
 	slices.Sort(names)
 	slices.Sort(alerts)

@@ -68,7 +68,8 @@ type clientState struct {
 }
 
 func newWorkload(cfg *Config, t adapter.Target) *workload {
-	clients, skus := cfg.load().Clients, cmp.Or(cfg.SKUs, 1)
+	clients := cfg.load().Clients
+	skus := cmp.Or(cfg.SKUs, 1)
 	w := &workload{
 		cfg: cfg, target: t, log: sale.NewLog(clients), clients: make([]clientState, clients), ordersPerUser: 1,
 		prefix: "b" + strconv.FormatUint(cfg.Seed, 36) + "-" + strconv.FormatUint(uint64(rand.Uint32()), 36) + "-",
@@ -78,16 +79,19 @@ func newWorkload(cfg *Config, t adapter.Target) *workload {
 	case soldout:
 		w.spec.Stock = 1000
 	case flash:
-		w.spec.Stock, w.ordersPerUser = 10_000, 2
+		w.spec.Stock = 10_000
+		w.ordersPerUser = 2
 	case zipf:
 		skus = cmp.Or(cfg.SKUs, 1000)
 		w.popularity = newZipfTable(skus, cfg.Skew)
 	case lifecycle:
 		skus = cmp.Or(cfg.SKUs, 16)
-		w.spec.HoldTTL, w.repeatOneIn = 2*time.Second, 8
+		w.spec.HoldTTL = 2 * time.Second
+		w.repeatOneIn = 8
 	case carts:
 		skus = cmp.Or(cfg.SKUs, 1000)
-		w.spec.HoldTTL, w.spec.Pools = 2*time.Second, []string{w.prefix + "total"}
+		w.spec.HoldTTL = 2 * time.Second
+		w.spec.Pools = []string{w.prefix + "total"}
 	case raffle:
 		w.spec.HoldTTL = 24 * time.Hour // of the other SKU, however long the raffle takes
 	case dispatch:
@@ -146,9 +150,12 @@ func (*workload) finish(context.Context, *Result) error { return nil }
 // nextBatch fills the client's buffers with new orders. All keys and users of a batch share one
 // newly allocated string, which a target may retain.
 func (w *workload) nextBatch(client int) ([]sale.Order, []sale.Reply) {
-	c, n := &w.clients[client], w.cfg.Batch
+	c := &w.clients[client]
+	n := w.cfg.Batch
 	if c.orders == nil {
-		c.orders, c.replies, c.ends = make([]sale.Order, n), make([]sale.Reply, n), make([]int, 2*n)
+		c.orders = make([]sale.Order, n)
+		c.replies = make([]sale.Reply, n)
+		c.ends = make([]int, 2*n)
 	}
 	c.names = c.names[:0]
 	appendName := func(kind byte, number uint64) (end int) {
@@ -162,9 +169,11 @@ func (w *workload) nextBatch(client int) ([]sale.Order, []sale.Reply) {
 		c.ends[2*i+1] = appendName('u', w.pickUser(c))
 		c.placed++
 	}
-	names, start := string(c.names), 0
+	names := string(c.names)
+	start := 0
 	for i := range n {
-		keyEnd, userEnd := c.ends[2*i], c.ends[2*i+1]
+		keyEnd := c.ends[2*i]
+		userEnd := c.ends[2*i+1]
 		c.orders[i] = sale.Order{Key: names[start:keyEnd], SKU: w.pickSKU(c), User: names[keyEnd:userEnd], Qty: 1}
 		start = userEnd
 	}
@@ -250,7 +259,8 @@ func newZipfTable(n int, skew float64) *zipfTable {
 		}
 	}
 	for len(small) > 0 && len(large) > 0 {
-		s, l := small[len(small)-1], large[len(large)-1]
+		s := small[len(small)-1]
+		l := large[len(large)-1]
 		small = small[:len(small)-1]
 		p.alias[s] = l
 		p.keep[l] -= 1 - p.keep[s]

@@ -87,7 +87,10 @@ func (p *delayProxy) forward(ctx context.Context, front net.Conn, backend string
 // CopyDelayed keeps reading while earlier bytes wait, so the delay does not limit the bandwidth. It
 // returns after a read has failed.
 func CopyDelayed(to io.Writer, from io.Reader, delay time.Duration) {
-	const maxChunks, chunkBytes = 256, 64 << 10 // A full queue slows the sender down.
+	const (
+		maxChunks  = 256 // A full queue slows the sender down.
+		chunkBytes = 64 << 10
+	)
 	type chunk struct {
 		data []byte
 		due  time.Time

@@ -57,7 +57,8 @@ func OpenHTTP(ctx context.Context, addrs []string, opts Options) (*HTTP, error) 
 		}
 		t.about, err = describeCluster(ctx, c)
 		if err == nil {
-			t.client, t.retrying = c, c.Retrying(client.RetryPolicy{})
+			t.client = c
+			t.retrying = c.Retrying(client.RetryPolicy{})
 			return t, nil
 		}
 		c.Close()
@@ -92,7 +93,7 @@ func newHTTP(addrs []string, opts Options) (*HTTP, error) {
 // ParseListener parses the URL of a public listener.
 func ParseListener(addr string) (*url.URL, error) {
 	u, err := url.Parse(addr)
-	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.RequestURI() != "/" {
+	if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" || u.RequestURI() != "/" {
 		return nil, fmt.Errorf("%q is not the address of a public listener, such as http://127.0.0.1:8080", addr)
 	}
 	return u, nil
@@ -202,7 +203,8 @@ func (t *HTTP) createEach(ctx context.Context, skus []sale.SKU) error {
 			SKU: s.Name, Stock: s.Stock, Mode: "hold", HoldTTLMS: s.HoldTTL.Milliseconds(),
 			LimitPerUser: s.LimitPerUser, MaxQty: maxQty, Hot: s.Hot, Pools: s.Pools,
 		})
-		if client.CodeOf(err) == "sku_exists" || err == nil && created.Available != created.Stock {
+		hasOrders := err == nil && created.Available != created.Stock
+		if client.CodeOf(err) == "sku_exists" || hasOrders {
 			return fmt.Errorf("%s: %w", s.Name, errSKUExists)
 		}
 		return err
@@ -261,9 +263,11 @@ func (t *HTTP) placeViaHTTP(ctx context.Context, orders []sale.Order, replies []
 		return
 	}
 	defer pool.put(c)
-	path, key := "/v1/orders:batch", ""
+	path := "/v1/orders:batch"
+	key := ""
 	if len(orders) == 1 {
-		path, key = "/v1/orders", orders[0].Key
+		path = "/v1/orders"
+		key = orders[0].Key
 	}
 	c.body = appendOrders(c.body[:0], orders)
 	status, body, err := c.post(ctx, path, key)
@@ -295,7 +299,8 @@ func (t *HTTP) trackIDs(orders []sale.Order, replies []sale.Reply) {
 			}
 		}
 		sku := orders[i].SKU
-		if highest.Counter == 0 || i+1 < len(orders) && orders[i+1].SKU == sku {
+		runContinues := i+1 < len(orders) && orders[i+1].SKU == sku
+		if highest.Counter == 0 || runContinues {
 			continue
 		}
 		t.mu.Lock()

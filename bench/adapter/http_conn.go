@@ -122,7 +122,9 @@ func (c *conn) close() {
 // After an error the request may have been executed.
 func (c *conn) post(ctx context.Context, path, key string) (status int, body []byte, err error) {
 	const slack = 100 * time.Millisecond
-	c.lastUsed, c.reusable, c.hints = time.Now(), false, hints{}
+	c.lastUsed = time.Now()
+	c.reusable = false
+	c.hints = hints{}
 	deadline, ok := ctx.Deadline()
 	if !ok {
 		deadline = c.lastUsed.Add(CallTimeout)
@@ -171,11 +173,13 @@ func (c *conn) readResponse() (status int, body []byte, err error) {
 	if length > maxBodyBytes {
 		return 0, nil, errTooLong
 	}
-	received, missing := len(c.in), length-len(body)
+	received := len(c.in)
+	missing := length - len(body)
 	c.in = slices.Grow(c.in, missing)[:received+missing]
 	_, err = io.ReadFull(c.socket, c.in[received:])
 	if err == nil {
-		c.reusable, c.hints = true, h
+		c.reusable = true
+		c.hints = h
 	}
 	return status, c.in[len(c.in)-length:], err
 }

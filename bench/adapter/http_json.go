@@ -76,7 +76,8 @@ func internCode(code []byte) string {
 // parse reads a body that consists of one order or problem.
 func (r *orderResponse) parse(body []byte) error {
 	rest, err := r.scan(body)
-	if err == nil && (len(bytes.TrimSpace(rest)) > 0 || r.status == http.StatusCreated && len(r.id) == 0) {
+	lacksID := r.status == http.StatusCreated && len(r.id) == 0
+	if err == nil && (len(bytes.TrimSpace(rest)) > 0 || lacksID) {
 		err = errMalformed
 	}
 	return err
@@ -132,7 +133,8 @@ func scanResult(item []byte) (r orderResponse, rest []byte, err error) {
 		}
 		return rest, err
 	})
-	if err == nil && r.status == http.StatusCreated && len(r.id) == 0 {
+	lacksID := r.status == http.StatusCreated && len(r.id) == 0
+	if err == nil && lacksID {
 		err = errMalformed
 	}
 	return r, rest, err

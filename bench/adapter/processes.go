@@ -123,7 +123,8 @@ func (t *Processes) writeCredentials() (flags []string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	keys, token := filepath.Join(t.dir.Path, "keys.yaml"), filepath.Join(t.dir.Path, "join.token")
+	keys := filepath.Join(t.dir.Path, "keys.yaml")
+	token := filepath.Join(t.dir.Path, "join.token")
 	err = errors.Join(os.WriteFile(keys, []byte(entry), 0o600), os.WriteFile(token, []byte(peer.NewToken()), 0o600))
 	return []string{"--api-keys", keys, "--join-token-file", token}, err
 }
@@ -133,7 +134,8 @@ func (t *Processes) writeCredentials() (flags []string, err error) {
 func (t *Processes) Connect(ctx context.Context, opts Options, nodes ...*Process) (*HTTP, error) {
 	var public, admin []string
 	for _, p := range nodes {
-		public, admin = append(public, "http://"+p.HTTP()), append(admin, p.Admin())
+		public = append(public, "http://"+p.HTTP())
+		admin = append(admin, p.Admin())
 	}
 	h, err := OpenHTTP(ctx, public, Options{
 		Via: opts.Via, Connections: opts.Connections, AdminAddr: strings.Join(admin, ","), APIKey: t.APIKey,
@@ -141,7 +143,8 @@ func (t *Processes) Connect(ctx context.Context, opts Options, nodes ...*Process
 	if err != nil {
 		return nil, err
 	}
-	h.about.Name, h.sinkOf = "processes", t.sinkOf
+	h.about.Name = "processes"
+	h.sinkOf = t.sinkOf
 	if h.about.Sink != "none" {
 		h.maxLookups = 5000 // The audit reads every order from the sink, which is much faster.
 	}
@@ -227,7 +230,8 @@ func (t *Processes) WaitForReplicas(ctx context.Context) error {
 // and returns how long that took. It reads the status of every node, because reports about other
 // nodes can be a second old.
 func (t *Processes) CatchUp(ctx context.Context) (time.Duration, error) {
-	start, committed := time.Now(), make(map[uint32]uint64)
+	start := time.Now()
+	committed := make(map[uint32]uint64)
 	for _, p := range t.running() {
 		shards, err := operator.Shards(ctx, p.Client.Retrying(client.RetryPolicy{}))
 		if err != nil {

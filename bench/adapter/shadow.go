@@ -34,7 +34,8 @@ type Shadow struct {
 // Each node has its own keys file, and a node that lacks the mark would sell real stock. So the
 // target uses only listeners that have confirmed the mark, and then demands it in every request.
 func OpenShadow(ctx context.Context, addrs []string, shadowKey string, opts Options) (*Shadow, error) {
-	t, realKey := &Shadow{}, opts.APIKey
+	t := &Shadow{}
+	realKey := opts.APIKey
 	opts.APIKey = shadowKey
 	admins, err := t.confirmed(ctx, strings.Split(opts.AdminAddr, ","), opts, func(c *client.Client) error {
 		_, err := c.SKU(ctx, "probe")
@@ -69,7 +70,9 @@ func OpenShadow(ctx context.Context, addrs []string, shadowKey string, opts Opti
 	if err != nil {
 		return nil, err
 	}
-	t.retrying, t.Real, t.Admin = t.client.Retrying(client.RetryPolicy{}), reader.Retrying(client.RetryPolicy{}), admins[0]
+	t.retrying = t.client.Retrying(client.RetryPolicy{})
+	t.Real = reader.Retrying(client.RetryPolicy{})
+	t.Admin = admins[0]
 	t.about, err = describeCluster(ctx, t.Real)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("read the cluster with --api-key-file, which needs a real key: %w", err), t.Close())
@@ -189,7 +192,8 @@ type headerTransport struct {
 func (t *headerTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	resp, err := t.Transport.RoundTrip(req)
 	if err == nil {
-		t.status, t.header = resp.StatusCode, resp.Header
+		t.status = resp.StatusCode
+		t.header = resp.Header
 	}
 	return resp, err
 }

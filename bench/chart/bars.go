@@ -26,7 +26,8 @@ const (
 func Bars(alt string, heading []string, axis string, groups []Group) (string, error) {
 	const axisHeight = 48
 	top := margin + len(heading)*lineHeight
-	height, most := top+axisHeight+margin, 0.0
+	height := top + axisHeight + margin
+	most := 0.0
 	for _, g := range groups {
 		height += lineHeight + len(g.Bars)*barStep + groupGap
 		for _, b := range g.Bars {
@@ -72,17 +73,23 @@ func (s barSeries) Render(r chartdraw.Renderer, canvas chartdraw.Box, scale, _ c
 
 // draw puts the label behind the whisker, or into the bar if the image ends there.
 func (b Bar) draw(r chartdraw.Renderer, color, left, top int, scale chartdraw.Range) {
-	const gap, whiskerEnd = 6, 4
+	const (
+		gap        = 6
+		whiskerEnd = 4
+	)
 	box := chartdraw.Box{Left: left, Top: top, Right: left + scale.Translate(b.Median), Bottom: top + barHeight}
 	chartdraw.Draw.Box(r, box, chartdraw.Style{FillColor: palette[color]})
 
 	whisker := chartdraw.Style{StrokeColor: ink, StrokeWidth: 1.5}
-	from, to, middle := left+scale.Translate(b.Least), left+scale.Translate(b.Most), top+barHeight/2
+	from := left + scale.Translate(b.Least)
+	to := left + scale.Translate(b.Most)
+	middle := top + barHeight/2
 	stroke(r, whisker, from, middle, to, middle)
 	stroke(r, whisker, from, middle-whiskerEnd, from, middle+whiskerEnd)
 	stroke(r, whisker, to, middle-whiskerEnd, to, middle+whiskerEnd)
 
-	style, x := textStyle(), to+gap
+	style := textStyle()
+	x := to + gap
 	if x+chartdraw.Draw.MeasureText(r, b.Label, style).Width() > width-margin {
 		x = left + gap
 		if color == 0 { // Only the blue is too dark for ink.

@@ -48,7 +48,8 @@ func stack(alt string, plots ...chartdraw.Chart) (string, error) {
 	var body strings.Builder
 	height := 0
 	for _, p := range plots {
-		p.Width, p.DPI = width, dpi
+		p.Width = width
+		p.DPI = dpi
 		var svg strings.Builder
 		if err := p.Render(chartdraw.SVG, &svg); err != nil {
 			return "", fmt.Errorf("draw a chart: %w", err)
@@ -94,7 +95,8 @@ func ticks(most float64, n int64) (all []chartdraw.Tick) {
 	if most <= 0 {
 		most = 1
 	}
-	limit, step := max(int64(min(most, 1e12)*1000), 1), int64(1)
+	limit := max(int64(min(most, 1e12)*1000), 1)
+	step := int64(1)
 	for i := 0; step*n < limit; i++ {
 		step = step * [...]int64{4, 5, 4}[i%3] / 2
 	}

@@ -22,7 +22,8 @@ type Line struct {
 
 // Add appends a point.
 func (l *Line) Add(time, value float64) {
-	l.Times, l.Values = append(l.Times, time), append(l.Values, value)
+	l.Times = append(l.Times, time)
+	l.Values = append(l.Values, value)
 }
 
 var dashes = [][]float64{nil, {6, 3}, {2, 2}, {8, 2, 2, 2}}
@@ -46,15 +47,19 @@ func OverTime(alt string, panels ...Panel) (string, error) {
 
 func (p Panel) plot(end float64) chartdraw.Chart {
 	// The library needs a series even if nothing was measured.
-	series, most := []chartdraw.Series{chartdraw.ContinuousSeries{YAxis: chartdraw.YAxisSecondary}}, 0.0
+	series := []chartdraw.Series{chartdraw.ContinuousSeries{YAxis: chartdraw.YAxisSecondary}}
+	most := 0.0
 	for i, line := range p.Lines {
 		for _, part := range line.parts() {
-			part.YAxis, part.Style = chartdraw.YAxisSecondary, lineStyle(i)
+			part.YAxis = chartdraw.YAxisSecondary
+			part.Style = lineStyle(i)
 			if len(part.XValues) == 1 {
-				part.Style.DotColor, part.Style.DotWidth = palette[i], 3
+				part.Style.DotColor = palette[i]
+				part.Style.DotWidth = 3
 			}
 			_, top := chartdraw.MinMax(part.YValues...)
-			series, most = append(series, part), max(most, top)
+			series = append(series, part)
+			most = max(most, top)
 		}
 	}
 	// The blank label is wider than all others, so the time axes of all panels line up.
@@ -100,7 +105,8 @@ func lineStyle(i int) chartdraw.Style {
 // drawHeading draws the title, and the legend below it.
 func (p Panel) drawHeading(r chartdraw.Renderer, _ chartdraw.Box, _ chartdraw.Style) {
 	const sample = 24 // length of a line in the legend
-	x, y := margin, margin+fontSize/2
+	x := margin
+	y := margin + fontSize/2
 	write(r, p.Title, x, y)
 	y += lineHeight
 	for i, line := range p.Lines {

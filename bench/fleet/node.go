@@ -123,7 +123,11 @@ func (n *Node) CPUTime() (time.Duration, error) {
 		return 0, fmt.Errorf("processor time of %s: %w", n.ID, err)
 	}
 	// The fields follow the program's name, which is in parentheses and may contain spaces.
-	const userField, systemField, tick = 11, 12, 10 * time.Millisecond
+	const (
+		userField   = 11
+		systemField = 12
+		tick        = 10 * time.Millisecond
+	)
 	fields := strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')')+1:]))
 	var user, system time.Duration
 	_, err = fmt.Sscan(fields[userField]+" "+fields[systemField], &user, &system)

@@ -134,7 +134,8 @@ func compare(cfg *CompareConfig, run runFunc) (*Comparison, error) {
 	}
 	var p50, p99 []float64
 	for _, probe := range c.probes {
-		p50, p99 = append(p50, probe.P50), append(p99, probe.P99)
+		p50 = append(p50, probe.P50)
+		p99 = append(p99, probe.P99)
 	}
 	c.Fsync = bench.Fsync{P50: bench.SpreadOf(p50).Median, P99: bench.SpreadOf(p99).Median}
 	return c, nil
@@ -156,8 +157,10 @@ func (cfg *CompareConfig) check() error {
 func (cfg *CompareConfig) runConfig(m *Match, contestant string, round int) bench.Config {
 	run := bench.DefaultConfig()
 	run.Scenario = cmp.Or(m.Scenario, run.Scenario)
-	run.Batch, run.Clients = m.Batch, m.Clients
-	run.Warmup, run.Duration = cfg.Warmup, cfg.Duration
+	run.Batch = m.Batch
+	run.Clients = m.Clients
+	run.Warmup = cfg.Warmup
+	run.Duration = cfg.Duration
 	run.Seed = cfg.Seed + uint64(round)
 	run.Dir = cfg.Dir
 
@@ -215,7 +218,8 @@ func (c *Comparison) runMatch(cfg *CompareConfig, m *Match, run runFunc) error {
 		if c.skipped(name) {
 			continue
 		}
-		config, start := cfg.runConfig(m, name, round), time.Now()
+		config := cfg.runConfig(m, name, round)
+		start := time.Now()
 		config.SkipProbes = len(runs) > 0
 		r, err := run(name, config)
 		if missing, ok := errors.AsType[*fleet.MissingError](err); ok && config.Target != bench.Processes {
@@ -277,10 +281,12 @@ func (c *Comparison) addRun(name string, r *bench.Result) {
 func (r *Ratio) measure(runs map[string][]*bench.Result) {
 	var accepted, stored, theirs []float64
 	for round, ours := range runs[r.Of] {
-		accepted, stored = append(accepted, ours.AcceptedPerS), append(stored, ours.StoredPerS())
+		accepted = append(accepted, ours.AcceptedPerS)
+		stored = append(stored, ours.StoredPerS())
 		theirs = append(theirs, runs[r.To][round].AcceptedPerS)
 	}
-	r.Spread, r.Stored = bench.SpreadOf(bench.Ratios(accepted, theirs)), bench.SpreadOf(bench.Ratios(stored, theirs))
+	r.Spread = bench.SpreadOf(bench.Ratios(accepted, theirs))
+	r.Stored = bench.SpreadOf(bench.Ratios(stored, theirs))
 	r.SamePromise = copies(r.Of) == copies(r.To) && !runs[r.To][0].About.UnsyncedReplica
 	r.Met = r.Goal > 0 && r.Median >= r.Goal
 }
@@ -290,11 +296,15 @@ func (m *Match) addContestant(name string, runs []*bench.Result) {
 	var p50, p99, catchUp []float64
 	for _, r := range runs {
 		catchUp = append(catchUp, r.CatchUpS)
-		c.PerS, p50, p99 = append(c.PerS, r.AcceptedPerS), append(p50, r.Latency.P50), append(p99, r.Latency.P99)
+		c.PerS = append(c.PerS, r.AcceptedPerS)
+		p50 = append(p50, r.Latency.P50)
+		p99 = append(p99, r.Latency.P99)
 		c.Errors += r.Errors
 		c.Unknown += r.Unknown
 	}
-	c.Rate, c.P50MS, c.P99MS = bench.SpreadOf(c.PerS), bench.SpreadOf(p50).Median, bench.SpreadOf(p99).Median
+	c.Rate = bench.SpreadOf(c.PerS)
+	c.P50MS = bench.SpreadOf(p50).Median
+	c.P99MS = bench.SpreadOf(p99).Median
 	c.CatchUp = bench.SpreadOf(catchUp)
 	m.Contestants = append(m.Contestants, c)
 }

@@ -98,7 +98,7 @@ func TestCompareRunsEachContestantOncePerWorkload(t *testing.T) {
 	}
 	for _, m := range c.Matches {
 		for _, r := range m.Ratios {
-			if r.Goal > 0 && (!r.SamePromise || r.Part == partOthers) || r.Met != (r.Goal == 1) {
+			if (r.Goal > 0 && (!r.SamePromise || r.Part == partOthers)) || r.Met != (r.Goal == 1) {
 				t.Errorf("%s: %+v", m.Name, r)
 			}
 		}

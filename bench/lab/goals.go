@@ -61,7 +61,8 @@ func burstPart(cfg *goalsConfig, name string, c bench.Crowd) bench.Part {
 // sustainedPart begins with a burst, so it has the figure of the burst too.
 func sustainedPart(cfg *goalsConfig, name string, c bench.Crowd) bench.Part {
 	p := burstPart(cfg, name, c)
-	p.DurationS, p.Optional = 180, true
+	p.DurationS = 180
+	p.Optional = true
 	p.Figures = append(p.Figures, bench.Figure{
 		Name: "sustained, against no sink", Of: bench.Value{Side: "default", Name: "per_s"}, To: bench.Value{Side: "no-sink", Name: "per_s"}, Goal: 0.75,
 	})
@@ -106,7 +107,8 @@ func addRates(rig *bench.Rig, r *load.Report) {
 		}
 		rig.PerS = append(rig.PerS, int64(math.Round(float64(i.Accepted)/i.Length.Seconds())))
 		if i.At+i.Length/2 < burstLength {
-			accepted, length = accepted+i.Accepted, length+i.Length
+			accepted += i.Accepted
+			length += i.Length
 		}
 	}
 	rig.Set("burst_per_s", float64(accepted)/length.Seconds())
@@ -193,7 +195,8 @@ func quietSKU(ctx context.Context, rig *bench.Rig, flooded bool) error {
 	if err != nil {
 		return err
 	}
-	quiet, flood := rig.Plan(bench.Crowd{Rate: 500, Batch: 1}), rig.Plan(bench.BatchCrowd)
+	quiet := rig.Plan(bench.Crowd{Rate: 500, Batch: 1})
+	flood := rig.Plan(bench.BatchCrowd)
 	quiet.ColdBeside(flood)
 	if err := errors.Join(rig.Prepare(ctx, quiet, cluster), rig.Prepare(ctx, flood, cluster)); err != nil {
 		return err
@@ -262,7 +265,10 @@ func acceptedPerS(r *load.Report) float64 { return float64(r.Within.Accepted) / 
 // observe samples the nodes until stop is called, which records the flush lag, the highest values
 // and the alerts.
 func observe(ctx context.Context, rig *bench.Rig, cluster *adapter.Processes) (stop func()) {
-	const interval, megabyte = time.Second, 1e6
+	const (
+		interval = time.Second
+		megabyte = 1e6
+	)
 	var lag, heap, resident, missed float64
 	var alerts []string
 	var samples []bench.LagSample
@@ -278,7 +284,8 @@ func observe(ctx context.Context, rig *bench.Rig, cluster *adapter.Processes) (s
 			heap = max(heap, m["holdfast_memory_used_bytes"].Most)
 			resident = max(resident, m["process_resident_memory_bytes"].Most)
 		}
-		lag, samples = max(lag, now.LagS), append(samples, now)
+		lag = max(lag, now.LagS)
+		samples = append(samples, now)
 		firing, err := cluster.Alerts(ctx)
 		alerts = slices.Compact(slices.Sorted(slices.Values(append(alerts, firing...))))
 		return err
@@ -296,7 +303,8 @@ func observe(ctx context.Context, rig *bench.Rig, cluster *adapter.Processes) (s
 	return func() {
 		cancel()
 		sampler.Wait()
-		rig.Alerts, rig.FlushLag = alerts, samples
+		rig.Alerts = alerts
+		rig.FlushLag = samples
 		rig.Set("flush_lag_s", lag)
 		rig.Set("memory_used_mb", heap/megabyte)
 		rig.Set("resident_mb", resident/megabyte)

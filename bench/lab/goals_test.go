@@ -14,7 +14,9 @@ import (
 func TestBurstIsTheBeginningOfALongSale(t *testing.T) {
 	t.Parallel()
 	r := load.Run(t.Context(), load.Config{Clients: 1, Batch: 1}, nil) // an empty report
-	r.Window, r.Within.Accepted, r.Intervals = 30*time.Second, 2400, nil
+	r.Window = 30 * time.Second
+	r.Within.Accepted = 2400
+	r.Intervals = nil
 	for second := range 31 {
 		i := load.Interval{Phase: load.Measuring, At: time.Duration(second) * time.Second, Length: time.Second}
 		i.Accepted = 100

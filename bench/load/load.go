@@ -240,9 +240,11 @@ func (g *generator) schedule(yield func(Arrival) bool) {
 		g.Schedule(yield)
 		return
 	}
-	from, until := time.Duration(0), g.end()
+	from := time.Duration(0)
+	until := g.end()
 	if g.Burst > 0 {
-		from, until = g.Warmup, g.Warmup+g.Burst
+		from = g.Warmup
+		until = g.Warmup + g.Burst
 	}
 	for due := range arrivals(g.Seed, g.Rate/float64(g.Batch), from, until) {
 		if !yield(Arrival{Due: due, Orders: g.Batch}) {
@@ -263,7 +265,8 @@ func (s *clientStack) pop() (client int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if n := len(s.idle); n > 0 {
-		client, s.idle = s.idle[n-1], s.idle[:n-1]
+		client = s.idle[n-1]
+		s.idle = s.idle[:n-1]
 		return client
 	}
 	s.next++

@@ -15,7 +15,9 @@ import (
 
 // run must be called in a synctest bubble.
 func run(ctx context.Context, cfg Config, call Call) *Report {
-	cfg.Batch, cfg.Clients, cfg.sleep = cmp.Or(cfg.Batch, 1), cmp.Or(cfg.Clients, 1024), sleep
+	cfg.Batch = cmp.Or(cfg.Batch, 1)
+	cfg.Clients = cmp.Or(cfg.Clients, 1024)
+	cfg.sleep = sleep
 	return Run(ctx, cfg, call)
 }
 
@@ -113,7 +115,7 @@ func TestWarmupIsNotMeasured(t *testing.T) {
 				if warm := sent.Load() - r.Totals.Calls; warm < 400 || warm > 1100 || r.Totals.Calls < 1800 {
 					t.Errorf("%d of %d calls were measured", r.Totals.Calls, sent.Load())
 				}
-				if p := durationsOf(r.Latency); cfg.Loop() == Closed && p.Max > 1100*time.Microsecond || r.Latency.TotalCount() != r.Totals.Calls {
+				if p := durationsOf(r.Latency); (cfg.Loop() == Closed && p.Max > 1100*time.Microsecond) || r.Latency.TotalCount() != r.Totals.Calls {
 					t.Errorf("%+v of %d", p, r.Latency.TotalCount())
 				}
 			})
@@ -298,7 +300,9 @@ func TestArrivalsArePoisson(t *testing.T) {
 		}
 		return all
 	}
-	first, again, other := times(1), times(1), times(2)
+	first := times(1)
+	again := times(1)
+	other := times(2)
 	if fmt.Sprint(first) != fmt.Sprint(again) || fmt.Sprint(first) == fmt.Sprint(other) {
 		t.Error("the seed does not decide")
 	}

@@ -151,13 +151,15 @@ func newRecorders(clients int) []recorder {
 	const maxRecorders = 8 // each has eight histograms of 220 KB
 	all := make([]recorder, min(clients, maxRecorders))
 	for i := range all {
-		all[i].measured, all[i].interval = newStats(), newStats()
+		all[i].measured = newStats()
+		all[i].interval = newStats()
 	}
 	return all
 }
 
 func (g *generator) record(client int, c Counts, due, lag time.Duration) {
-	now, r := g.elapsed(), &g.recorders[client%len(g.recorders)]
+	now := g.elapsed()
+	r := &g.recorders[client%len(g.recorders)]
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.interval.add(c, now-due)
@@ -192,11 +194,14 @@ func (g *generator) abandon(a Arrival) {
 func (g *generator) collectIntervals(done <-chan struct{}) (intervals []Interval) {
 	spare := newStats()
 	for from, running := time.Duration(0), true; running; {
-		phase, until := Draining, from+time.Second
+		phase := Draining
+		until := from + time.Second
 		if from < g.Warmup {
-			phase, until = Warming, min(until, g.Warmup)
+			phase = Warming
+			until = min(until, g.Warmup)
 		} else if from < g.end() {
-			phase, until = Measuring, min(until, g.end())
+			phase = Measuring
+			until = min(until, g.end())
 		}
 		select {
 		case <-time.After(until - g.elapsed()):
@@ -204,7 +209,8 @@ func (g *generator) collectIntervals(done <-chan struct{}) (intervals []Interval
 			running = false
 		}
 
-		now, sum := g.elapsed(), newStats()
+		now := g.elapsed()
+		sum := newStats()
 		for i := range g.recorders {
 			r := &g.recorders[i]
 			r.mu.Lock()
@@ -217,7 +223,8 @@ func (g *generator) collectIntervals(done <-chan struct{}) (intervals []Interval
 			Latency: PercentilesOf(sum.Latency), Refusals: PercentilesOf(sum.Refusals),
 		}
 		from = now
-		if i.Length == 0 || phase == Draining && i.Calls == 0 {
+		emptyDrain := phase == Draining && i.Calls == 0
+		if i.Length == 0 || emptyDrain {
 			continue
 		}
 		intervals = append(intervals, i)

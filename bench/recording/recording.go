@@ -147,7 +147,8 @@ func Record(ctx context.Context, c *client.Client, skus []string, period time.Du
 				return nil, nil, err
 			}
 		}
-		q.Cursor, more = page.NextCursor, page.More
+		q.Cursor = page.NextCursor
+		more = page.More
 	}
 	if len(r.skus) == 0 {
 		return nil, nil, fmt.Errorf("the change feed has no such order in the last %v; check --sku, or raise --since", period)
@@ -237,7 +238,8 @@ func (r *saleRecorder) busy() (first, end int) {
 	for _, d := range r.skus {
 		for i, n := range d.arrivals {
 			if n > 0 {
-				first, end = min(first, i), max(end, i+1)
+				first = min(first, i)
+				end = max(end, i+1)
 			}
 		}
 	}

@@ -34,7 +34,8 @@ const (
 	retryPause = 2100 * time.Millisecond
 	// After maxIdle without a sale of available stock, every ticket must be active. Run ends after
 	// giveUpIdle, when even visitors with the verdict unlikely have polled again.
-	maxIdle, giveUpIdle = time.Minute, 150 * time.Second
+	maxIdle    = time.Minute
+	giveUpIdle = 150 * time.Second
 	// maxStale is far above the age of the queue state with which a node responds.
 	maxStale = 10 * time.Second
 	// watchInterval is the resolution of the measured times of the sale.
@@ -116,7 +117,9 @@ func New(cfg Config) *Crowd {
 	r := rand.New(rand.NewPCG(cfg.Seed, 0))
 	for n := range c.visitors {
 		v := &c.visitors[n]
-		v.n, v.present, v.patient = n, r.Float64() < presentShare, r.Float64() < stayShare
+		v.n = n
+		v.present = r.Float64() < presentShare
+		v.patient = r.Float64() < stayShare
 		v.think = time.Duration(float64(cfg.Think) * (0.3 + 0.7*r.ExpFloat64()))
 	}
 	return c
@@ -159,14 +162,17 @@ func (c *Crowd) Run(ctx context.Context) (r Report, err error) {
 		}
 	}
 	r.Joined, r.Polls, r.Activated = c.Status()
-	r.Moved, r.Stranded = c.moved.Load(), c.stranded.Load()
+	r.Moved = c.moved.Load()
+	r.Stranded = c.stranded.Load()
 	return r, err
 }
 
 // prepare creates the SKU and lets it open when all visitors will have joined.
 func (c *Crowd) prepare(ctx context.Context) error {
-	admin, spec := c.cfg.Clients[0], c.cfg.SKU
-	spec.Queue, spec.OpensAt = true, new(time.Now().Add(24*time.Hour).Truncate(time.Second))
+	admin := c.cfg.Clients[0]
+	spec := c.cfg.SKU
+	spec.Queue = true
+	spec.OpensAt = new(time.Now().Add(24 * time.Hour).Truncate(time.Second))
 	if _, err := admin.CreateSKU(ctx, spec); err != nil {
 		return fmt.Errorf("create the SKU: %w", err)
 	}
@@ -298,7 +304,8 @@ func (c *Crowd) follow(v *visitor, p *client.Position) {
 	switch {
 	case p.Ahead == nil:
 	case v.polledAt.IsZero():
-		v.ahead, v.polledAt = *p.Ahead, time.Now()
+		v.ahead = *p.Ahead
+		v.polledAt = time.Now()
 	case *p.Ahead > v.ahead && time.Since(v.polledAt) > maxStale:
 		c.moved.Add(1)
 	}
@@ -338,7 +345,8 @@ func (c *Crowd) watch(ctx context.Context, r *Report) error {
 		c.watchedAt.Store(now.UnixMilli())
 		idle := now.Sub(time.UnixMilli(c.idleSince.Load()))
 		r.LongestIdleS = max(r.LongestIdleS, idle.Round(time.Millisecond).Seconds())
-		r.DurationS, r.Unsold = now.Sub(c.opensAt).Round(time.Millisecond).Seconds(), s.Stock-s.Sold
+		r.DurationS = now.Sub(c.opensAt).Round(time.Millisecond).Seconds()
+		r.Unsold = s.Stock - s.Sold
 		if r.NinetyS == 0 && 10*(s.Held+s.Sold) >= 9*s.Stock {
 			r.NinetyS = r.DurationS
 		}

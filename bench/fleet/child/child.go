@@ -62,9 +62,12 @@ func StartCommand(ctx context.Context, cmd *exec.Cmd, log io.Writer) (*Node, err
 	}
 	defer stdout.Close() // A node prints nothing after the ready line.
 	n := &Node{cmd: cmd, stderr: tail{copyTo: log}, done: make(chan struct{})}
-	n.cmd.Stdout, n.cmd.Stderr, n.cmd.SysProcAttr = w, &n.stderr, sysProcAttr
+	n.cmd.Stdout = w
+	n.cmd.Stderr = &n.stderr
+	n.cmd.SysProcAttr = sysProcAttr
 	n.cmd.WaitDelay = 10 * time.Second // in case a grandchild keeps standard error open
-	begin, started := time.Now(), make(chan error)
+	begin := time.Now()
+	started := make(chan error)
 	go n.run(started)
 	if err := errors.Join(<-started, w.Close()); err != nil {
 		return nil, fmt.Errorf("child: start %s: %w", cmd.Args[0], err)

@@ -182,7 +182,8 @@ func (t *Postgres) describe(ctx context.Context) error {
 	}
 	nodes := 1
 	if t.standby.started() {
-		nodes, durability = 2, "fsync on 2 of 2 nodes (synchronous standby)"
+		nodes = 2
+		durability = "fsync on 2 of 2 nodes (synchronous standby)"
 	} else if standbys != "" {
 		durability += "; synchronous standbys " + standbys
 	} else {
@@ -221,7 +222,9 @@ func placeInOneStatement(ctx context.Context, c *pgxpool.Conn, o *sale.Order) sa
 	const uniqueViolation = "23505"
 	tag, err := c.Exec(ctx, takeStockAndInsert, o.SKU, o.Key, o.User, o.Qty)
 	pgErr, ok := errors.AsType[*pgconn.PgError](err)
-	if ok && pgErr.Code == uniqueViolation || err == nil && tag.RowsAffected() == 0 {
+	duplicate := ok && pgErr.Code == uniqueViolation
+	tookNothing := err == nil && tag.RowsAffected() == 0
+	if duplicate || tookNothing {
 		return explainRefusal(ctx, c, o)
 	}
 	return commitReply(o, err)
@@ -246,7 +249,8 @@ func commitReply(o *sale.Order, err error) sale.Reply {
 		return sale.Reply{Status: sale.Accepted, ID: o.Key}
 	}
 	pgErr, ok := errors.AsType[*pgconn.PgError](err)
-	if ok && pgErr.SeverityUnlocalized == "ERROR" || pgconn.SafeToRetry(err) {
+	rolledBack := ok && pgErr.SeverityUnlocalized == "ERROR"
+	if rolledBack || pgconn.SafeToRetry(err) {
 		return postgresFailure(err)
 	}
 	return adapter.Unknown("connection")

@@ -175,15 +175,19 @@ func (t *Redis) startReplicas(ctx context.Context, dir string) error {
 // newRedisClient disables retries, and client features that would only slow Redis down.
 func newRedisClient(o *redis.Options, connections int) *redis.Client {
 	const timeout = 3 * adapter.CallTimeout
-	o.PoolSize, o.MaxActiveConns = connections, connections
+	o.PoolSize = connections
+	o.MaxActiveConns = connections
 	o.PipelinePoolSize = -1 // pipelines use the same pool
 	// Few connections carry long pipelines; many connections carry single orders.
 	o.ReadBufferSize = min(max(2<<20/max(connections, 1), 4<<10), 128<<10)
 	o.WriteBufferSize = o.ReadBufferSize
 	o.MaxRetries = -1
-	o.ReadTimeout, o.WriteTimeout, o.PoolTimeout = timeout, timeout, timeout
+	o.ReadTimeout = timeout
+	o.WriteTimeout = timeout
+	o.PoolTimeout = timeout
 	o.ContextTimeoutEnabled = true
-	o.DisableIdentity, o.Protocol = true, 2 // RESP3 checks every reply for push messages
+	o.DisableIdentity = true
+	o.Protocol = 2 // RESP3 checks every reply for push messages
 	o.MaintNotificationsConfig = &maintnotifications.Config{Mode: maintnotifications.ModeDisabled}
 	return redis.NewClient(o)
 }
@@ -239,7 +243,8 @@ func (t *Redis) Place(ctx context.Context, orders []sale.Order, replies []sale.R
 	var keys [3]any // of sku; built once for each run of orders with the same SKU
 	t.placeWith(ctx, orders, replies, func(o *sale.Order) *redis.IntCmd {
 		if keys[0] == nil || o.SKU != sku {
-			sku, keys = o.SKU, [3]any{t.key(o.SKU, "sku"), t.key(o.SKU, "users"), t.key(o.SKU, "orders")}
+			sku = o.SKU
+			keys = [3]any{t.key(o.SKU, "sku"), t.key(o.SKU, "users"), t.key(o.SKU, "orders")}
 		}
 		return redis.NewIntCmd(ctx, "evalsha", t.scriptSHA, 3, keys[0], keys[1], keys[2], o.Key, o.User, o.Qty)
 	})
@@ -386,7 +391,8 @@ func (t *Redis) Close() (err error) {
 		return t.server.close()
 	}
 	if !t.server.started() {
-		ctx, pipe := context.Background(), t.client.Pipeline()
+		ctx := context.Background()
+		pipe := t.client.Pipeline()
 		pipe.Unlink(ctx, t.prefix+"deadlines")
 		for _, s := range t.skus {
 			pipe.Unlink(ctx, t.key(s.Name, "sku"), t.key(s.Name, "users"), t.key(s.Name, "orders"))
@@ -446,7 +452,8 @@ func (p *pipeliner) drain(ctx context.Context, next *pipeline) {
 		p.mu.Lock()
 		next = nil
 		if p.senders == 1 {
-			next, p.next = p.next, nil
+			next = p.next
+			p.next = nil
 		}
 		if next == nil {
 			p.senders--

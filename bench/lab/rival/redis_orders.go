@@ -180,7 +180,10 @@ func (t *RedisOrders) visitRows(key, text string, visit func(sale.Record)) error
 	for sku, qty := range o.Units {
 		r := sale.Record{ID: key, Key: key, SKU: sku, User: o.User, Qty: qty, State: o.State, Payment: o.Payment}
 		if len(o.Units) > 1 || o.Revision > 1 {
-			r.Cart, r.Rows, r.Pool, r.Revision = key, len(o.Units), t.pools[sku], o.Revision
+			r.Cart = key
+			r.Rows = len(o.Units)
+			r.Pool = t.pools[sku]
+			r.Revision = o.Revision
 		}
 		if o.State == "returned" {
 			r.Returned = qty

@@ -54,7 +54,8 @@ func (s *server) makeDir(parent, owner string) (err error) {
 // the process gets SIGINT, and SIGKILL if it does not exit in time.
 func (s *server) command(ctx context.Context, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
-	cmd.Dir, cmd.Env = s.dir.Path, []string{"PATH=" + os.Getenv("PATH"), "LC_ALL=C", "TZ=UTC"}
+	cmd.Dir = s.dir.Path
+	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "LC_ALL=C", "TZ=UTC"}
 	cmd.SysProcAttr = s.processAttributes()
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
 	if runtime.GOOS == "windows" { // It has no SIGINT to send.
@@ -74,7 +75,8 @@ func (s *server) start(
 		if err != nil {
 			return "", err
 		}
-		addr, port := l.Addr().String(), strconv.Itoa(l.Addr().(*net.TCPAddr).Port)
+		addr := l.Addr().String()
+		port := strconv.Itoa(l.Addr().(*net.TCPAddr).Port)
 		_ = l.Close() // never used
 		err = s.launch(ctx, func(ctx context.Context) error { return ping(ctx, addr) }, append(args, port))
 		if err == nil || attempt == 3 || ctx.Err() != nil {
@@ -87,7 +89,8 @@ func (s *server) launch(ctx context.Context, ping func(context.Context) error, a
 	ctx, stopWaiting := context.WithCancel(ctx)
 	defer stopWaiting()
 	running, stop := context.WithCancel(context.Background())
-	s.stop, s.exited = stop, make(chan struct{})
+	s.stop = stop
+	s.exited = make(chan struct{})
 	var output []byte
 	var exitErr error
 	go func() {

@@ -59,7 +59,9 @@ func TestRedisSellsCorrectlyAndCleansUp(t *testing.T) {
 
 // testRedisCarts checks the refusals that the scenarios, with their unlimited stock, never meet.
 func testRedisCarts(t *testing.T, target *RedisOrders) {
-	ctx, s, carts := t.Context(), shop{t, target, ""}, target.Carts()
+	ctx := t.Context()
+	s := shop{t, target, ""}
+	carts := target.Carts()
 	s.create(sale.SKU{Name: "pool", Stock: 10, LimitPerUser: 3})
 	for _, name := range []string{"a", "b", "c"} {
 		s.create(sale.SKU{Name: name, Stock: 2, Pools: []string{"pool"}, HoldTTL: time.Hour})
@@ -206,7 +208,7 @@ func (s shop) expect(reason string, o sale.Order) sale.Reply {
 	if reason == "accepted" {
 		want = sale.Reply{Status: sale.Accepted, ID: a.ID}
 	}
-	if a != want || a.Status == sale.Accepted && a.ID == "" {
+	if a != want || (a.Status == sale.Accepted && a.ID == "") {
 		s.Errorf("%+v: got %+v, want %s", o, a, reason)
 	}
 	return a

@@ -27,7 +27,8 @@ const revisitInterval = time.Second
 // arrivals returns how many buyers have arrived. One buyer per unit arrives during the first hold
 // period, so that units stay available for a while. The others arrive in two thirds of that time.
 func arrivals(cfg *Config, elapsed time.Duration) int {
-	periods, units := float64(elapsed)/float64(cfg.HoldTTL), float64(cfg.Units)
+	periods := float64(elapsed) / float64(cfg.HoldTTL)
+	units := float64(cfg.Units)
 	if periods <= 1 {
 		return int(periods * units)
 	}
@@ -40,7 +41,8 @@ func newSlowBuyer(cfg *Config, n int) buyer {
 	b := newBuyer(cfg, n)
 	b.think = time.Duration(rand.New(rand.NewPCG(uint64(n), cfg.Seed)).Int64N(int64(cfg.HoldTTL / 2)))
 	if int64(n) >= cfg.Units {
-		b.think, b.steps = b.think/3, []sale.Step{sale.Pay}
+		b.think = b.think / 3
+		b.steps = []sale.Step{sale.Pay}
 	}
 	return b
 }
@@ -74,7 +76,8 @@ func (s *shop) runSale(ctx context.Context) error {
 
 // awaitOpening announces the pages and returns when the sale is open.
 func (s *shop) awaitOpening(ctx context.Context) error {
-	d, browser := s.demo, s.demo.cfg.Browser
+	d := s.demo
+	browser := s.demo.cfg.Browser
 	opensAt := time.Now().Add(browser.Wait).Truncate(time.Second)
 	state, err := d.client.UpdateSKU(ctx, sku, client.SKUPatch{OpensAt: &opensAt})
 	if err != nil {
@@ -124,7 +127,10 @@ func (d *Demo) killLeader(ctx context.Context) (report string, err error) {
 		return "", errors.New("a node is down already; wait for its restart")
 	}
 	defer d.killing.Unlock()
-	defer func(successor string, downMS int64) { d.Successor, d.DownMS = successor, downMS }(d.Successor, d.DownMS)
+	defer func(successor string, downMS int64) {
+		d.Successor = successor
+		d.DownMS = downMS
+	}(d.Successor, d.DownMS)
 	state, err := d.client.SKU(ctx, sku)
 	if err != nil {
 		return "", err

@@ -226,12 +226,14 @@ func (b *balancer) pick(host string) (p *fleet.Node) {
 func (b *balancer) RoundTrip(req *http.Request) (*http.Response, error) {
 	b.inFlight.Add(1)
 	defer b.inFlight.Add(-1)
-	req, p := req.Clone(req.Context()), b.pick(req.URL.Host)
+	req = req.Clone(req.Context())
+	p := b.pick(req.URL.Host)
 	if req.Method == http.MethodPost {
 		b.countRetry(req)
 		if victim := b.victim.Swap(nil); victim != nil {
 			kill := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { b.kill(victim) }}
-			p, req = victim, req.WithContext(httptrace.WithClientTrace(req.Context(), kill))
+			p = victim
+			req = req.WithContext(httptrace.WithClientTrace(req.Context(), kill))
 			req.GetBody = nil // prevents a silent retry inside the transport
 		}
 	}
@@ -241,7 +243,8 @@ func (b *balancer) RoundTrip(req *http.Request) (*http.Response, error) {
 	if req.URL.Host == "admin" {
 		addr = p.Admin()
 	}
-	req.URL.Host, req.Host = addr, addr
+	req.URL.Host = addr
+	req.Host = addr
 
 	resp, err := b.transport.RoundTrip(req)
 	survived := wasRunning && p.Running() && instance == p.Process()

@@ -50,13 +50,15 @@ func newBuyer(cfg *Config, n int) buyer {
 	case percent < 40:
 		b.steps = []sale.Step{sale.Pay}
 	case percent < 48:
-		b.steps, b.paysTwice = []sale.Step{sale.Pay, sale.Pay}, true
+		b.steps = []sale.Step{sale.Pay, sale.Pay}
+		b.paysTwice = true
 	case percent < 63:
 		b.steps = []sale.Step{sale.Pay, sale.Pay} // The payment webhook arrives twice.
 	case percent < 78:
 		b.steps = []sale.Step{sale.Cancel}
 	case percent < 86:
-		b.steps, b.think = []sale.Step{sale.Pay}, cfg.HoldTTL // The payment is late.
+		b.steps = []sale.Step{sale.Pay}
+		b.think = cfg.HoldTTL // The payment is late.
 	}
 	b.wantsCart = r.IntN(10) == 0
 	return b
@@ -235,9 +237,11 @@ func (c *crowd) checkOut(ctx context.Context, b buyer, o sale.Order, id string) 
 	}
 	load.Sleep(ctx, b.think)
 	for i, step := range b.steps {
-		u, do := sale.Update{Order: o, ID: id, Step: step}, c.cancel
+		u := sale.Update{Order: o, ID: id, Step: step}
+		do := c.cancel
 		if step == sale.Pay {
-			u.Payment, do = "pay-"+o.Key, c.pay
+			u.Payment = "pay-" + o.Key
+			do = c.pay
 		}
 		if b.paysTwice && i == 1 {
 			u.Payment += "-again"
@@ -245,7 +249,9 @@ func (c *crowd) checkOut(ctx context.Context, b buyer, o sale.Order, id string) 
 		if expired := do(ctx, u); expired {
 			// On a slow machine many payments are late. Their buyers try again, so the sale sells
 			// out. They order no cart, because a cart cannot be paid late.
-			b.think, b.hadHold, b.wantsCart = 0, true, false
+			b.think = 0
+			b.hadHold = true
+			b.wantsCart = false
 			c.wait(b)
 			return
 		}

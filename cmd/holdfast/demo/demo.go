@@ -103,7 +103,9 @@ func Run(ctx context.Context, cfg Config) (_ *Demo, err error) {
 	if err != nil {
 		return nil, err
 	}
-	d.Nodes, d.Addr, d.Database = cfg.Nodes, d.cluster.Nodes[0].HTTP(), databasePath(d.cluster.Nodes[0].DataDir)
+	d.Nodes = cfg.Nodes
+	d.Addr = d.cluster.Nodes[0].HTTP()
+	d.Database = databasePath(d.cluster.Nodes[0].DataDir)
 	if cfg.Browser != nil {
 		d.shop, err = newShop(d)
 		if err != nil {
@@ -241,7 +243,8 @@ func (d *Demo) sell(ctx context.Context) error {
 	}
 	d.balancer.kill = func(leader *fleet.Node) {
 		d.console.printf("killing leader %s with SIGKILL, %d requests in flight", leader.ID, d.balancer.inFlight.Load())
-		d.Killed, killedAt = leader.ID, time.Now()
+		d.Killed = leader.ID
+		killedAt = time.Now()
 		leader.Kill()
 		failover.Go(func() {
 			defer d.killing.Unlock()
@@ -256,8 +259,11 @@ func (d *Demo) sell(ctx context.Context) error {
 	err := run(ctx)
 	failover.Wait()
 
-	d.Counts, d.GapMS = d.crowd.counts, longestGap(d.crowd.acceptedAt, killedAt).Milliseconds()
-	d.Counts.Requests, d.Unknown, d.Retried = d.balancer.answered.Load(), d.balancer.unknown.Load(), d.balancer.retries.Load()
+	d.Counts = d.crowd.counts
+	d.GapMS = longestGap(d.crowd.acceptedAt, killedAt).Milliseconds()
+	d.Counts.Requests = d.balancer.answered.Load()
+	d.Unknown = d.balancer.unknown.Load()
+	d.Retried = d.balancer.retries.Load()
 	return err
 }
 

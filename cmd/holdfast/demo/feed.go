@@ -43,7 +43,8 @@ func NewFeed() *Feed {
 // gets every event too.
 func NewCartFeed(rules *sale.Replay) *Feed {
 	f := NewFeed()
-	f.carts, f.rules = true, rules
+	f.carts = true
+	f.rules = rules
 	return f
 }
 
@@ -84,7 +85,10 @@ func (f *Feed) Apply(e client.Event) error {
 		f.refunds[sale.PaymentKey{Order: data.Order, Payment: data.PaymentID}] = data.Reason
 	}
 	if strings.HasPrefix(e.Type, "order.") {
-		after.Cart, after.Rows, after.Pool, after.Revision = data.CartID, data.CartRows, data.Pool, data.Revision
+		after.Cart = data.CartID
+		after.Rows = data.CartRows
+		after.Pool = data.Pool
+		after.Revision = data.Revision
 		if f.carts && before.ID == "" && after.State != "held" && after.State != "entered" {
 			f.Violations = append(f.Violations, fmt.Sprintf("event %s, %s: order %s was never held", e.ID, e.Type, data.Order))
 		}
@@ -97,7 +101,8 @@ func (f *Feed) Apply(e client.Event) error {
 }
 
 func (f *Feed) checkBalances(e client.Event, before, after sale.Record) {
-	want, got := f.counters[e.SKU], sale.Counters(e.Stock)
+	want := f.counters[e.SKU]
+	got := sale.Counters(e.Stock)
 	want.Held -= f.prepared[e.SKU]
 	want.Held += unitsIn("held", after) - unitsIn("held", before)
 	want.Sold += unitsIn("confirmed", after) - unitsIn("confirmed", before)
@@ -108,7 +113,8 @@ func (f *Feed) checkBalances(e client.Event, before, after sale.Record) {
 		f.Violations = append(f.Violations,
 			fmt.Sprintf("event %s, %s: %+v, but the orders hold %d and bought %d", e.ID, e.Type, got, want.Held, want.Sold))
 	}
-	f.counters[e.SKU], f.peaks[e.SKU] = got, max(f.peaks[e.SKU], got.Held+got.Sold)
+	f.counters[e.SKU] = got
+	f.peaks[e.SKU] = max(f.peaks[e.SKU], got.Held+got.Sold)
 }
 
 func unitsIn(state string, r sale.Record) int64 {

@@ -31,7 +31,8 @@ func readFiles(ctx context.Context, name, dir string) (f nodeFiles, err error) {
 		return f, err
 	}
 	f.sqlite, err = ReadSink(ctx, databasePath(dir))
-	f.name, f.sqlite.Name = name, "SQLite of "+name
+	f.name = name
+	f.sqlite.Name = "SQLite of " + name
 	return f, err
 }
 
@@ -126,11 +127,15 @@ func Replay(dir, sku string, others ...string) (*Replayed, error) {
 	}
 	for shard, book := range books {
 		if l := book.Owner(&ledger.GetSKU{SKU: sku}).Ledger; l != nil {
-			r.shard, r.sku, r.orders, r.refunds = shard, *l.View(), l.Orders(), l.Refunds()
+			r.shard = shard
+			r.sku = *l.View()
+			r.orders = l.Orders()
+			r.refunds = l.Refunds()
 		}
 		for _, other := range others {
 			if l := book.Owner(&ledger.GetSKU{SKU: other}).Ledger; l != nil {
-				r.others, r.otherRows = append(r.others, *l.View()), append(r.otherRows, l.Orders()...)
+				r.others = append(r.others, *l.View())
+				r.otherRows = append(r.otherRows, l.Orders()...)
 			}
 		}
 	}

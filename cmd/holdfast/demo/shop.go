@@ -74,7 +74,8 @@ func newShop(d *Demo) (_ *shop, err error) {
 	mux.Handle("POST /api/buy", s.handle(s.order(0)))
 	mux.Handle("POST /api/pay", s.handle(s.order(sale.Pay)))
 	mux.Handle("POST /api/cancel", s.handle(s.order(sale.Cancel)))
-	s.server.Handler, s.server.ReadTimeout = http.NewCrossOriginProtection().Handler(mux), shopReadTimeout
+	s.server.Handler = http.NewCrossOriginProtection().Handler(mux)
+	s.server.ReadTimeout = shopReadTimeout
 	s.listener, err = net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return nil, fmt.Errorf("start the shop: %w", err)
@@ -87,7 +88,8 @@ func (s *shop) listen() {
 }
 
 func (s *shop) close() {
-	_, _ = s.server.Close(), s.listener.Close() // The server may have closed the listener.
+	_ = s.server.Close()
+	_ = s.listener.Close() // The server may have closed the listener.
 	s.listening.Wait()
 	s.balancer.transport.CloseIdleConnections()
 }
@@ -97,7 +99,8 @@ func (s *shop) serveVisitors(running context.Context, v *verdict) (stop func()) 
 	set := func(ctx context.Context) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.running, s.verdict = ctx, v
+		s.running = ctx
+		s.verdict = v
 	}
 	set(running)
 	return func() { set(nil) }
@@ -197,7 +200,8 @@ func (s *shop) execute(c *client.Client, u sale.Update) (order client.Order, err
 	counter := &crowd.counts.Cancelled
 	switch u.Step {
 	case sale.Pay:
-		u.Payment, counter = "pay-"+u.Order.Key, &crowd.counts.Paid
+		u.Payment = "pay-" + u.Order.Key
+		counter = &crowd.counts.Paid
 		order, err = c.Confirm(s.running, u.ID, u.Payment)
 	case sale.Cancel:
 		order, err = c.Cancel(s.running, u.ID, "changed my mind")
@@ -232,7 +236,8 @@ type callList struct {
 
 // RoundTrip implements http.RoundTripper.
 func (l *callList) RoundTrip(req *http.Request) (*http.Response, error) {
-	c, start := call{Method: req.Method, Path: req.URL.Path}, time.Now()
+	c := call{Method: req.Method, Path: req.URL.Path}
+	start := time.Now()
 	defer func() {
 		c.MS = time.Since(start).Seconds() * 1000
 		l.calls = append(l.calls[max(0, len(l.calls)-maxListedCalls+1):], c)
@@ -248,7 +253,8 @@ func (l *callList) RoundTrip(req *http.Request) (*http.Response, error) {
 	}
 	var reply struct{ Code, State string }
 	_ = json.Unmarshal(body, &reply) // The client reports a malformed body.
-	c.Status, c.Code = resp.StatusCode, cmp.Or(reply.Code, reply.State)
+	c.Status = resp.StatusCode
+	c.Code = cmp.Or(reply.Code, reply.State)
 	for _, n := range l.balancer.nodes {
 		if n.HTTP() == resp.Request.URL.Host {
 			c.Node = n.ID

@@ -33,7 +33,8 @@ type evidence struct {
 func (r *Result) verify(e *evidence) error {
 	var logs, databases, feeds []sale.Source
 	for _, n := range e.nodes {
-		logs, databases = append(logs, n.log.Source("log of "+n.name)), append(databases, n.sqlite)
+		logs = append(logs, n.log.Source("log of "+n.name))
+		databases = append(databases, n.sqlite)
 		feeds = append(feeds, n.feed.Source("feed of "+n.name))
 		r.Findings = slices.Concat(r.Findings, n.log.Violations, n.feed.Violations)
 	}
@@ -49,9 +50,11 @@ func (r *Result) verify(e *evidence) error {
 	row := func(check string, want int64, ok bool, value func(sale.Summary) int64) Row {
 		var cells []string
 		for _, s := range v.Sources {
-			cells, ok = append(cells, number(value(s))), ok && value(s) == want
+			cells = append(cells, number(value(s)))
+			ok = ok && value(s) == want
 		}
-		clients, n := value(v.Clients), len(e.nodes)
+		clients := value(v.Clients)
+		n := len(e.nodes)
 		return Row{check, number(clients), merge(cells[:n]), merge(cells[n : 2*n]), merge(cells[2*n:]), ok && clients == want}
 	}
 	sold := func(s sale.Summary) int64 { return s.Units["confirmed"] }
@@ -99,7 +102,8 @@ func (e *evidence) peakRow() Row {
 	var peaks, stored, published []string
 	for _, n := range e.nodes {
 		c := n.sqlite.Counters[sku]
-		peaks, stored = append(peaks, number(n.log.peak)), append(stored, number(c.Held+c.Sold))
+		peaks = append(peaks, number(n.log.peak))
+		stored = append(stored, number(c.Held+c.Sold))
 		pass = pass && n.log.peak == e.units && len(n.log.Violations) == 0 && c.Held+c.Sold == e.units
 		published = append(published, number(n.feed.peaks[sku]))
 		pass = pass && n.feed.peaks[sku] == e.units && len(n.feed.Violations) == 0
@@ -136,7 +140,8 @@ func (e *evidence) compareReplicas() error {
 	for _, s := range e.shards {
 		end := s.Replicas[0].AppliedIndex
 		for _, n := range e.nodes {
-			if got, want := n.log.hashAt(s.ID, end), e.nodes[0].log.hashAt(s.ID, end); got == "" || got != want {
+			want := e.nodes[0].log.hashAt(s.ID, end)
+			if got := n.log.hashAt(s.ID, end); got == "" || got != want {
 				return fmt.Errorf("shard %d, index %d: log of %s replays to %q, not %q", s.ID, end, n.name, got, want)
 			}
 			for _, r := range s.Replicas {

@@ -44,7 +44,9 @@ func newFixture(nodes int, states []stock.State) *fixture {
 		var u sale.Update
 		switch state {
 		case stock.StateConfirmed:
-			u.Step, u.Payment, o.PaymentID = sale.Pay, o.Key, o.Key
+			u.Step = sale.Pay
+			u.Payment = o.Key
+			o.PaymentID = o.Key
 		case stock.StateCancelled:
 			u.Step, o.CancelledAt = sale.Cancel, o.CreatedAt+1
 		default:
@@ -53,7 +55,9 @@ func newFixture(nodes int, states []stock.State) *fixture {
 		u.ID, u.Order = o.ID.String(), sale.Order{Key: o.Key, SKU: sku, User: o.User, Qty: 1}
 		if reply := (sale.Reply{Status: sale.Accepted, ID: u.ID}); i == 3 {
 			row := o
-			row.ID.SKU, row.SKU, row.Key = 2, accessory, ""
+			row.ID.SKU = 2
+			row.SKU = accessory
+			row.Key = ""
 			row.Cart = &stock.Cart{Link: stock.Link{Cart: o.ID, Rows: 2, Revision: 1}}
 			o.Cart, socks = row.Cart, append(socks, row)
 			f.replies.PlacedCart(cartOf(u.Order), reply, cartOf(u.Order).Lines)

@@ -71,8 +71,12 @@ func (f *Fleet) Resolve() {
 // resolve exercises all three ways to resolve an order: retry it, read its outcome, or fence its
 // key. If the first two find no order, the key is fenced too. Updates are always retried.
 func (f *Fleet) resolve(op *Op, method int) error {
-	const byRetry, byOutcome = 0, 1
-	ctx, c := waittest.Context(f.t), pick(f.Live()).Retrying
+	const (
+		byRetry   = 0
+		byOutcome = 1
+	)
+	ctx := waittest.Context(f.t)
+	c := pick(f.Live()).Retrying
 	if op.Step != 0 || method == byRetry {
 		op.send(ctx, c)
 		if op.Step != 0 || !client.IsRefused(op.Err) {
@@ -94,7 +98,8 @@ func (f *Fleet) resolve(op *Op, method int) error {
 	case out.Order == nil:
 		f.log.Placed(op.Order, sale.Reply{Status: sale.Fenced, Reason: "fenced"})
 	default:
-		op.Result, op.Err = *out.Order, nil
+		op.Result = *out.Order
+		op.Err = nil
 		f.logReply(op)
 	}
 	return nil
@@ -153,7 +158,8 @@ func (f *Fleet) checkHashes() error {
 		marked := len(s.Replicas) > 1 && slices.ContainsFunc(f.skus, func(sku string) bool { return f.ShardOf(sku) == s.ID })
 		for _, r := range s.Replicas {
 			first := s.Replicas[0]
-			if r.Down != "" || r.HashIndex != first.HashIndex || r.StateHash != first.StateHash || marked && r.HashIndex == 0 {
+			awaitsHash := marked && r.HashIndex == 0
+			if r.Down != "" || r.HashIndex != first.HashIndex || r.StateHash != first.StateHash || awaitsHash {
 				return fmt.Errorf("shard %d: %+v", s.ID, s.Replicas)
 			}
 		}

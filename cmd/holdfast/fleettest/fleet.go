@@ -202,7 +202,8 @@ func (f *Fleet) BusiestLeader(skus []string) (leader *Node, led []string) {
 				}
 			}
 			if len(byNode[n]) > len(led) {
-				leader, led = n, byNode[n]
+				leader = n
+				led = byNode[n]
 			}
 		}
 		return leader != nil
@@ -225,7 +226,8 @@ func (f *Fleet) CreateSKUs(count int, units int64) (names []string) {
 		f.must(err)
 		f.log.AddSKUs(sale.SKU{Name: name, Stock: units})
 		perShard[f.ShardOf(name)]++
-		names, f.skus = append(names, name), append(f.skus, name)
+		names = append(names, name)
+		f.skus = append(f.skus, name)
 	}
 	return names
 }

@@ -75,7 +75,8 @@ func (l *Load) Stop() {
 
 func (l *Load) runClient(ctx context.Context, number int) {
 	sku := l.cfg.SKUs[number%len(l.cfg.SKUs)]
-	pay, cancel := cmp.Or(l.cfg.PayPercent, 30), cmp.Or(l.cfg.CancelPercent, 15)
+	pay := cmp.Or(l.cfg.PayPercent, 30)
+	cancel := cmp.Or(l.cfg.CancelPercent, 15)
 	for load.Sleep(ctx, cmp.Or(l.cfg.Pace, 10*time.Millisecond)) {
 		n := strconv.FormatInt(l.fleet.lastKey.Add(1), 10)
 		order := sale.Order{Key: "key-" + n, SKU: sku, User: "user-" + n, Qty: 1}
@@ -123,7 +124,8 @@ func (l *Load) try(op *Op) {
 	ctx, cancel := context.WithTimeout(context.Background(), cmp.Or(l.cfg.Timeout, time.Minute))
 	defer cancel()
 	uptime := n.uptime.Load()
-	op.Node, op.Start = n.ID, time.Now()
+	op.Node = n.ID
+	op.Start = time.Now()
 	l.fleet.Stats.begin(op)
 	op.send(ctx, n.Client)
 	op.End = time.Now()
@@ -143,7 +145,8 @@ func (op *Op) send(ctx context.Context, c *client.Client) {
 		op.Result, op.Err = c.Cancel(ctx, op.ID, "")
 	default:
 		placed, err := c.PlaceOrder(ctx, op.Order.Key, client.NewOrder{SKU: op.Order.SKU, User: op.Order.User})
-		op.Result, op.Err = placed.Order, err
+		op.Result = placed.Order
+		op.Err = err
 	}
 }
 
@@ -151,8 +154,10 @@ var wantState = map[sale.Step]string{0: "held", sale.Pay: "confirmed", sale.Canc
 
 func (f *Fleet) logReply(op *Op) sale.Reply {
 	r := adapter.ReplyOfCall(op.Result.ID, op.Err)
-	if r.Status == sale.Refused && r.Reason != "sold_out" && r.Reason != "sold_out_pending" ||
-		r.Status == sale.Accepted && (op.Result.State != wantState[op.Step] || op.Step != 0 && r.ID != op.ID) {
+	wrongRefusal := r.Status == sale.Refused && r.Reason != "sold_out" && r.Reason != "sold_out_pending"
+	otherOrder := op.Step != 0 && r.ID != op.ID
+	wrongOrder := r.Status == sale.Accepted && (op.Result.State != wantState[op.Step] || otherOrder)
+	if wrongRefusal || wrongOrder {
 		f.log.Contradict("unexpected reply: %+v", *op)
 	}
 	if op.Step == 0 {
@@ -172,7 +177,7 @@ type ResponseKind struct {
 
 // Unexpected reports whether a live node did not respond, or returned a 5xx other than 503.
 func (k ResponseKind) Unexpected() bool {
-	return k.Live && (k.Status == 0 || k.Status >= 500 && k.Status != http.StatusServiceUnavailable)
+	return k.Live && (k.Status == 0 || (k.Status >= 500 && k.Status != http.StatusServiceUnavailable))
 }
 
 // AcceptedOrder is an order whose acceptance a client received.
@@ -210,7 +215,8 @@ func (s *Stats) end(op *Op, live bool) {
 	delete(s.inFlight, op)
 	kind := ResponseKind{Live: live}
 	if p, ok := errors.AsType[*client.Problem](op.Err); ok {
-		kind.Status, kind.Code = p.Status, p.Code
+		kind.Status = p.Status
+		kind.Code = p.Code
 	} else if op.Err == nil {
 		kind.Status = http.StatusOK
 	}
@@ -246,7 +252,8 @@ func (s *Stats) LongestGap(skus []string, since time.Time) (longest time.Duratio
 	for _, sku := range skus {
 		last := since
 		for _, o := range s.AcceptedSince(sku, since) {
-			longest, last = max(longest, o.At.Sub(last)), o.At
+			longest = max(longest, o.At.Sub(last))
+			last = o.At
 		}
 		longest = max(longest, time.Since(last))
 	}

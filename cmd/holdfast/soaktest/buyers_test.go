@@ -58,7 +58,7 @@ func isFinal(err error) bool {
 	if !ok {
 		return err == nil
 	}
-	return problem.Status == http.StatusInternalServerError || client.IsRefused(err) && problem.Status != http.StatusTooManyRequests
+	return problem.Status == http.StatusInternalServerError || (client.IsRefused(err) && problem.Status != http.StatusTooManyRequests)
 }
 
 // buyer places one order, and records each reply in the log of its catalogue.

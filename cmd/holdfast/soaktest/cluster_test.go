@@ -87,7 +87,9 @@ func startCluster(t *testing.T) *cluster {
 	c.makeDir()
 	t.Cleanup(c.background.Wait)
 	t.Cleanup(c.load.Wait)
-	c.public, c.admin, c.waitingRooms = c.freeAddrs(len(zones)+1), c.freeAddrs(len(zones)+1), c.freeAddrs(len(zones)+1)
+	c.public = c.freeAddrs(len(zones) + 1)
+	c.admin = c.freeAddrs(len(zones) + 1)
+	c.waitingRooms = c.freeAddrs(len(zones) + 1)
 	c.fleet = fleettest.Start(t, fleettest.Options{
 		Nodes: primaries, Shards: shards, Program: *binary, Dir: c.dir, Configure: c.configure,
 		Args: []string{

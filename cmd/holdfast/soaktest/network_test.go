@@ -77,7 +77,7 @@ func (w *network) copy(ctx context.Context, out net.Conn, in io.Reader, from, to
 	buffer := make([]byte, 16<<10)
 	for {
 		n, readErr := in.Read(buffer)
-		if p := w.partition.Load(); p != nil && (from == p.node.ID || to == p.node.ID && !p.oneWay) {
+		if p := w.partition.Load(); p != nil && (from == p.node.ID || (to == p.node.ID && !p.oneWay)) {
 			p.blocked.Store(true)
 			select {
 			case <-p.healed:

@@ -45,7 +45,11 @@ func TestCheckEvents(t *testing.T) {
 		balances := client.Balances{Stock: 1, Available: 1 - held - sold, Held: held, Sold: sold}
 		return client.Event{ID: kind + row, Type: kind, SKU: sku, Stock: balances, Data: []byte(data)}
 	}
-	const first, second, other = "hnz51z0t111", "hj151z0t111", "hj151z0t112"
+	const (
+		first  = "hnz51z0t111"
+		second = "hj151z0t111"
+		other  = "hj151z0t112"
+	)
 	good := []client.Event{
 		event("order.held", "c.a", first, 1, 0), event("order.confirmed", "c.a", first, 0, 1),
 		event("order.held", "c.b", second, 1, 0), event("order.confirmed", "c.b", second, 0, 1),
