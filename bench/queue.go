@@ -31,7 +31,8 @@ const (
 // The visitors determine the load, and the sale ends when the last unit is sold.
 type queueSale struct {
 	*workload
-	nodes []*client.Client
+	cluster *adapter.Processes
+	nodes   []*client.Client
 
 	mu                sync.Mutex // guards the fields below
 	result            *Result
@@ -43,9 +44,9 @@ func runQueue(ctx context.Context, w *workload, r *Result) (err error) {
 	cfg := w.cfg
 	histogram := func() *hdrhistogram.Histogram { return hdrhistogram.New(64, int64(time.Hour), 3) }
 	s := &queueSale{workload: w, result: r, latency: histogram(), refusals: histogram()}
-	cluster := w.target.(*adapter.Processes)
-	for _, n := range cluster.Nodes {
-		c, err := client.New(client.Config{Addr: n.HTTP(), AdminAddr: n.Admin(), APIKey: cluster.APIKey, Timeout: time.Minute})
+	s.cluster = w.target.(*adapter.Processes)
+	for _, n := range s.cluster.Nodes {
+		c, err := client.New(client.Config{Addr: n.HTTP(), AdminAddr: n.Admin(), APIKey: s.cluster.APIKey, Timeout: time.Minute})
 		if err != nil {
 			return err
 		}
@@ -119,6 +120,7 @@ func (s *queueSale) order(ctx context.Context, n int, ticket string) (accepted b
 		reply = sale.Reply{Status: sale.Unknown}
 	}
 	s.log.Placed(o, reply)
+	s.cluster.TrackIDs([]sale.Order{o}, []sale.Reply{reply})
 	s.count(reply, time.Since(start))
 	if err == nil && n%4 != 0 {
 		s.pay(ctx, c, sale.Update{Order: o, ID: placed.ID, Step: sale.Pay, Payment: "pay-" + o.Key})

@@ -32,7 +32,7 @@ func (t *HTTP) Carts() Carts { return httpCarts{t, cmp.Or(t.orders, t.client)} }
 func (c httpCarts) Place(ctx context.Context, cart sale.Cart) (r sale.Reply, got []sale.Line) {
 	placed, err := c.client.PlaceOrder(ctx, cart.Key, client.NewOrder{User: cart.User, Lines: requestLines(cart.Lines)})
 	r = ReplyOfCall(placed.ID, err)
-	c.target.trackIDs([]sale.Order{cart.Order()}, []sale.Reply{r})
+	c.target.TrackIDs([]sale.Order{cart.Order()}, []sale.Reply{r})
 	return r, LinesOfOrder(placed.Order)
 }
 

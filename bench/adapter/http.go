@@ -218,7 +218,7 @@ func (t *HTTP) Place(ctx context.Context, orders []sale.Order, replies []sale.Re
 	} else {
 		t.placeViaHTTP(ctx, orders, replies)
 	}
-	t.trackIDs(orders, replies)
+	t.TrackIDs(orders, replies)
 }
 
 func (t *HTTP) placeViaClient(ctx context.Context, orders []sale.Order, replies []sale.Reply) {
@@ -289,8 +289,9 @@ func (t *HTTP) placeViaHTTP(ctx context.Context, orders []sale.Order, replies []
 	}
 }
 
-// trackIDs updates lastIDs, once for each run of orders with the same SKU.
-func (t *HTTP) trackIDs(orders []sale.Order, replies []sale.Reply) {
+// TrackIDs makes orders known to the audit, which reads them by ID. Place and Resolve call it. It
+// updates lastIDs once for each run of orders with the same SKU.
+func (t *HTTP) TrackIDs(orders []sale.Order, replies []sale.Reply) {
 	var highest stock.OrderID
 	for i := range orders {
 		if replies[i].ID != "" {
@@ -343,7 +344,7 @@ func (t *HTTP) Resolve(ctx context.Context, o sale.Order) (sale.Reply, error) {
 		return Fenced, nil
 	}
 	r := sale.Reply{Status: sale.Accepted, ID: out.Order.ID}
-	t.trackIDs([]sale.Order{o}, []sale.Reply{r})
+	t.TrackIDs([]sale.Order{o}, []sale.Reply{r})
 	return r, nil
 }
 

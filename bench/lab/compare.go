@@ -29,7 +29,7 @@ type CompareConfig struct {
 	Seed             uint64
 	Sink             string // of the contestants with three Holdfast nodes
 	Dir              string
-	Redis, Postgres  string          // optional URLs of servers for the contestants without replicas
+	Redis, Postgres  string          // optional URLs of servers for contestants without replicas
 	Program          string          // see adapter.Options
 	Progress         *bench.Progress // optional
 }

@@ -1,5 +1,5 @@
-// Lab measures Holdfast for its developers. It is a separate program, so that the server's binary
-// contains no Redis client.
+// Command lab measures Holdfast for its developers. It is a separate program, so that the server's
+// binary contains no Redis client.
 //
 //	go run ./bench/lab compare   # against Redis and PostgreSQL; see compare.go
 //	go run ./bench/lab goals     # against its performance goals; see goals.go
