@@ -187,10 +187,13 @@ func (a *Admission) decideOrder(l *Ledger, clock stock.Time, f *Flight, behind b
 	if behind || l.checkCapacity(&d, a.reserved) != 0 {
 		return Park, stock.Outcome{}
 	}
-	if l.openFull(&d, use) {
+	switch {
+	case !l.openFull(&d, use, a.reserved.waiting):
+		return Propose, stock.Outcome{}
+	case l.openFull(&d, use, 0):
 		return Reply, tooManyOpen()
 	}
-	return Propose, stock.Outcome{}
+	return Park, stock.Outcome{}
 }
 
 // coveredBy reports whether a refusal that is remembered until a time answers the command. A retry
@@ -214,7 +217,7 @@ func (a *Admission) admitRetry(l *Ledger, clock stock.Time, c *Place, use caller
 		return Reply, refuse(stock.Busy)
 	case refused && a.outcomesFull(l, clock, c.Caller):
 		return Reply, tooManyRemembered()
-	case !refused && l.openFull(&d, use):
+	case !refused && c.Caller != "" && l.openFull(&d, use, a.reserved.waiting):
 		return Reply, tooManyOpen()
 	}
 	return Propose, stock.Outcome{}

@@ -601,6 +601,43 @@ func TestCallersShareTheBoundsOfASKU(t *testing.T) {
 	})
 }
 
+// A caller sends a whole bound at once, before any of it is applied.
+func TestABurstLeavesRoomForOtherCallers(t *testing.T) {
+	for name, c := range map[string]struct {
+		spec  stock.Spec
+		retry bool
+		want  stock.Code
+	}{
+		"remembered refusals": {tea(stock.ModeHold, 0), true, stock.SoldOut},
+		"open orders":         {tea(stock.ModeOnPayment, 1), false, stock.OK},
+		"retried open orders": {tea(stock.ModeOnPayment, 1), true, stock.OK},
+	} {
+		t.Run(name, func(t *testing.T) {
+			settings := stock.DefaultSettings()
+			settings.MaxOpenOrders = 50
+			d := newLeader(t, c.spec, settings)
+			d.w.MaxRemembered = 50
+			order := func(caller string, i int) *Place {
+				p := orderOf(caller, fmt.Sprint(i))
+				p.Retry = c.retry
+				return p
+			}
+			for i := range 60 {
+				d.admit(order("partner", i))
+			}
+			for len(d.flights) > 0 {
+				d.decide()
+				d.reconsider()
+			}
+			d.want(order("partner", 60), Reply, stock.Overloaded)
+			d.want(order("shop", 0), Propose, 0)
+			if out, _ := d.decide(); out.Code != c.want {
+				t.Errorf("the other caller gets %v, want %v", out.Code, c.want)
+			}
+		})
+	}
+}
+
 func orderOf(caller, key string) *Place {
 	p := buy("u-"+caller+key, key, 1)
 	p.Caller, p.Deadline = caller, 2000

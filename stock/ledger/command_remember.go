@@ -184,8 +184,19 @@ func (m *outcomeCache) full(limit int, caller string, now stock.Time) bool {
 	if !m.frontLive(now) {
 		return false
 	}
-	used := int64(len(m.list)) - m.shares.admin
-	return !share.Allows(caller, m.shares.callers[caller], int64(limit)-used, 1)
+	own := m.shares.callers[caller]
+	free := int64(limit) - (int64(len(m.list)) - m.shares.admin)
+	if share.Allows(caller, own, free, 1) {
+		return false
+	}
+	// Commands in flight can take a caller beyond the largest share. That excess must not use up
+	// the room of the others.
+	for name, held := range m.shares.callers {
+		if name != caller {
+			free += max(0, held-share.Room(name, 0, int64(limit)))
+		}
+	}
+	return !share.Allows(caller, own, free, 1)
 }
 
 // adminFull is like full for the separate budget of administrative commands.
