@@ -77,16 +77,28 @@ func (c *cluster) abortOn(err error) {
 
 // start starts nodes and watches their processes.
 func (c *cluster) start(ctx context.Context, nodes ...*fleet.Node) error {
-	if err := fleet.Start(ctx, nodes...); err != nil {
+	var watched []watchedNode
+	for _, n := range nodes {
+		watched = append(watched, watchedNode{n, c})
+	}
+	return fleet.Start(ctx, watched...)
+}
+
+// watchedNode aborts the demo if its process exits, even while the other nodes still start.
+type watchedNode struct {
+	*fleet.Node
+	cluster *cluster
+}
+
+func (n watchedNode) Start(ctx context.Context) error {
+	if err := n.Node.Start(ctx); err != nil {
 		return err
 	}
-	for _, n := range nodes {
-		exited := n.Process().Done()
-		c.watchers.Go(func() {
-			<-exited
-			c.abortOn(n.Crashed())
-		})
-	}
+	exited := n.Process().Done()
+	n.cluster.watchers.Go(func() {
+		<-exited
+		n.cluster.abortOn(n.Crashed())
+	})
 	return nil
 }
 

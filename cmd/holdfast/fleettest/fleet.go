@@ -128,14 +128,7 @@ func (f *Fleet) wrap(node *fleet.Node) (err error) {
 // StartAll starts nodes concurrently and waits until they are ready.
 func (f *Fleet) StartAll(nodes ...*Node) {
 	f.t.Helper()
-	var starting []*fleet.Node
-	for _, n := range nodes {
-		starting = append(starting, n.Node)
-	}
-	f.must(fleet.Start(waittest.Context(f.t), starting...))
-	for _, n := range nodes {
-		n.uptime.Store(new(time.Now()))
-	}
+	f.must(fleet.Start(waittest.Context(f.t), nodes...))
 }
 
 // KillAll kills all nodes at the same time.
