@@ -9,6 +9,7 @@ import (
 	"errors"
 	"io"
 	"os"
+	"os/exec"
 	"strings"
 	"sync"
 	"testing"
@@ -26,17 +27,36 @@ var build = sync.OnceValues(func() (_ string, err error) {
 	if err != nil {
 		return "", err
 	}
+	if err := listSources(); err != nil {
+		return "", err
+	}
 	return fleet.Build(context.Background(), buildDir.Path)
 })
+
+// listSources reads the server's directories. The test cache does not see what "go build" reads, so
+// it would otherwise repeat an old result after the server has changed.
+func listSources() error {
+	const ownDir = "{{if and .Module .Module.Main}}{{.Dir}}{{end}}"
+	dirs, err := exec.Command("go", "list", "-deps", "-f", ownDir, "holdfast/cmd/holdfast").Output()
+	if err != nil {
+		return err
+	}
+	for dir := range strings.Lines(string(dirs)) {
+		if _, err := os.ReadDir(strings.TrimSpace(dir)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
 
 // SmallLog are the flags for nodes in tests, because a node fills its log segments with zeros.
 var SmallLog = []string{"--wal-segment-bytes", "4194304"}
 
-// Program returns the path of a holdfast binary. It skips a test unless long tests are enabled.
+// Program returns the path of a holdfast binary. It skips a test in the everyday run.
 func Program(tb testing.TB) string {
 	tb.Helper()
 	if t, ok := tb.(*testing.T); ok {
-		longtest.Skip(t, "builds the holdfast binary")
+		longtest.SkipOutsideGate(t, "builds the holdfast binary")
 	}
 	path, err := build()
 	Must(tb, err)
