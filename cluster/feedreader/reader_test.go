@@ -338,6 +338,13 @@ func TestReadResultSurvivesEncoding(t *testing.T) {
 	}
 }
 
+func TestEventsKeepTheirFieldsBetweenNodes(t *testing.T) {
+	const want = 128
+	if b, err := readMethod.Encoding.Marshal(&stock.Event{}); err != nil || len(b) != want {
+		t.Errorf("an empty event has %d bytes, want %d (%v); see the comment on readMethod", len(b), want, err)
+	}
+}
+
 func TestPageOfTheLargestOrdersFitsAFrame(t *testing.T) {
 	const frameBytes = 9 << 20 // the limit of package peer
 	const large = stock.MaxStock
