@@ -7,8 +7,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"holdfast/stock/balance"
 	"holdfast/stock"
+	"holdfast/stock/balance"
 	"holdfast/stock/ledger"
 )
 

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"holdfast/stock/balance"
 	"holdfast/stock"
+	"holdfast/stock/balance"
 	"holdfast/stock/ledger"
 )
 
