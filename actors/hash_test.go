@@ -137,7 +137,10 @@ func flip(t *testing.T, r *Replica, sku, field string) {
 	flipped := false
 	change := func(l *ledger.Ledger) {
 		if l.Name() == sku {
-			f := reflect.ValueOf(l).Elem().FieldByName(field)
+			f := reflect.ValueOf(l).Elem()
+			for name := range strings.SplitSeq(field, ".") {
+				f = f.FieldByName(name)
+			}
 			*(*int64)(unsafe.Pointer(f.UnsafeAddr())) ^= 1
 			flipped = true
 		}
@@ -263,7 +266,7 @@ func TestDivergedReplicaStops(t *testing.T) {
 		{"the leader, one down", "a#1", true, []string{"a#1", "b#1"}},
 		{"a follower, one down", "b#1", true, []string{"a#1", "b#1"}},
 	} {
-		for _, field := range []string{"available", "hash"} {
+		for _, field := range []string{"balance.c.Available", "hash"} {
 			t.Run(c.name+", "+field, func(t *testing.T) {
 				forColdAndHot(t, func(t *testing.T, hot bool) {
 					synctest.Test(t, func(t *testing.T) { diverge(t, c.victim, field, c.down, c.stops, hot) })
@@ -337,7 +340,7 @@ func startDiverged(t *testing.T) *trio {
 	g := startTrio(t)
 	g.must(spec("shoe", 1000, false))
 	g.pass(hashEvery)
-	flip(t, g.followers[0].replica, "shoe", "available")
+	flip(t, g.followers[0].replica, "shoe", "balance.c.Available")
 	return g
 }
 
