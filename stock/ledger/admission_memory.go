@@ -77,7 +77,8 @@ func tooManyRecords() stock.Outcome {
 // openFull reports whether a demand would exceed its caller's share of the unpaid orders that take
 // no stock, if the given number of orders in flight were all the caller's.
 func (l *Ledger) openFull(d *demand, use callerUse, inFlight int64) bool {
-	if l.spec.Mode != stock.ModeOnPayment && !d.entry {
+	takesNoStock := l.spec.Mode == stock.ModeOnPayment || d.entry
+	if !takesNoStock {
 		return false
 	}
 	return !share.Allows(d.caller, use.open, l.settings.MaxOpenOrders-l.waiting, inFlight+1)

@@ -53,7 +53,7 @@ var allocation = []mutant{
 	{"entry-reserves-units", "entries in flight delay the orders that could take stock",
 		"stock/ledger", "l.spec.Mode != stock.ModeOnPayment && !d.entry", "l.spec.Mode != stock.ModeOnPayment", "stock/ledger", "TestAllocationAtAdmission"},
 	{"entries-escape-share", "one caller fills the bound of open orders with entries",
-		"stock/ledger", "(l.spec.Mode == stock.ModeOnPayment || d.entry)", "l.spec.Mode == stock.ModeOnPayment", "stock/ledger", "TestAllocationAtAdmission"},
+		"stock/ledger", "l.spec.Mode == stock.ModeOnPayment || d.entry", "l.spec.Mode == stock.ModeOnPayment", "stock/ledger", "TestAllocationAtAdmission"},
 	{"follower-refuses-entry", "a follower decides an order that could become an entry",
 		"stock/ledger", "if c.Options.orZero().Waitlist || entersDraw", "if false && entersDraw", "stock/ledger", "TestAllocationAtAdmission"},
 	{"hot-sku-skips-steps", "the entries of a hot SKU never win",
