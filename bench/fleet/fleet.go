@@ -81,7 +81,8 @@ func (f *Fleet) peers() (addrs []string) {
 }
 
 // Start starts nodes concurrently, because a node is ready only with a quorum. The first failure
-// kills the nodes that are not yet ready. N is *Node, or a wrapper that acts when its node is ready.
+// kills the nodes that are not yet ready. N is *Node, or a wrapper that acts when its node is
+// ready.
 func Start[N interface{ Start(context.Context) error }](ctx context.Context, nodes ...N) error {
 	g, ctx := errgroup.WithContext(ctx)
 	for _, n := range nodes {
