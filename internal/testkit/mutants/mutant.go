@@ -152,10 +152,12 @@ func (m mutant) kill(ctx context.Context, root, scratch string, timeout time.Dur
 
 // runTests runs the tests of dir that match a pattern, up to the first failure.
 func runTests(ctx context.Context, root, dir, pattern string, flags ...string) (string, error) {
-	args := []string{"test", "./" + dir, "-v", "-vet=off", "-count=1", "-failfast", "-run", pattern}
+	// Compiling takes most of a mutant's time, so this module is built without optimization.
+	const fastBuild = "-gcflags=./...=-N -l -dwarf=false -c=1"
+	args := []string{"test", "./" + dir, fastBuild, "-v", "-vet=off", "-count=1", "-failfast", "-run", pattern}
 	cmd := exec.CommandContext(ctx, "go", append(args, flags...)...)
 	cmd.Dir = root
-	cmd.Env = append(cmd.Environ(), "LONG_TESTS=1")
+	cmd.Env = append(cmd.Environ(), "LONG_TESTS=1", "GOGC=400")
 	out, err := cmd.CombinedOutput()
 	return string(out), err
 }
