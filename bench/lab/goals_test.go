@@ -51,7 +51,7 @@ func TestGoalsRunOnProcesses(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			code, out, progress := runLab(t, c.args+shortRun, "--binary", benchtest.Program(t), "--dir", benchtest.EmptyAfterTest(t))
+			code, out, progress := runLab(t, c.args+shortRun, "--program", benchtest.Program(t), "--dir", benchtest.EmptyAfterTest(t))
 			if code != 0 {
 				t.Fatalf("exit code %d\n%s", code, progress)
 			}

@@ -5,7 +5,7 @@
 //	go run ./bench/lab goals     # against its performance goals; see goals.go
 //
 // Both commands start real holdfast processes. They build the binary from the checkout, unless
-// --binary names one. docs/operating/bench.md describes the workloads.
+// --program names one. docs/operating/bench.md describes the workloads.
 package main
 
 import (
@@ -88,7 +88,7 @@ func (c *command) parse(args []string, help string) error {
 		c.parts = append(c.parts, strings.Split(list, ",")...)
 		return nil
 	})
-	f.Func("binary", "holdfast `binary` that runs the nodes (default: build this checkout)", setBinary(&c.binary))
+	f.Func("program", "holdfast `binary` that runs the nodes (default: build this checkout)", setBinary(&c.binary))
 	f.StringVar(&c.dir, "dir", "", "directory for temporary files (default: the system's)")
 	f.StringVar(&c.output, "o", "table", "output format: table or json")
 	f.SetOutput(io.Discard)
@@ -116,7 +116,7 @@ func setBinary(path *string) func(string) error {
 	}
 }
 
-// program returns the value of --binary, or builds the checkout.
+// program returns the value of --program, or builds the checkout.
 func (c *command) program(ctx context.Context) (path string, err error) {
 	if c.binary != "" {
 		return c.binary, nil
@@ -125,7 +125,7 @@ func (c *command) program(ctx context.Context) (path string, err error) {
 	if err != nil {
 		return "", err
 	}
-	c.progress.Printf("building holdfast from this checkout; --binary selects an existing binary")
+	c.progress.Printf("building holdfast from this checkout; --program selects an existing binary")
 	return fleet.Build(ctx, c.buildDir.Path)
 }
 
@@ -217,7 +217,7 @@ func (c *command) goals(ctx context.Context, args []string) (err error) {
 	f.IntVar(&cfg.Rounds, "rounds", 5, "number of runs of each configuration")
 	f.DurationVar(&cfg.Duration, "duration", 0, "measured time of each load (default: depends on the part)")
 	f.DurationVar(&cfg.Warmup, "warmup", time.Second, "time under load before each measurement")
-	f.Func("baseline-binary", "holdfast `binary` with which the restart is compared", setBinary(&cfg.baseline))
+	f.Func("baseline-program", "holdfast `binary` with which the restart is compared", setBinary(&cfg.baseline))
 	f.IntVar(&cfg.catchUpRounds, "catch-up-rounds", 1, "rounds of burst and sustained that wait until the flush has caught up")
 	f.BoolVar(&cfg.auditSink, "audit-sink", false, "audit every row of SQLite in those rounds")
 	f.IntVar(&cfg.heapOrders, "heap-orders", 250_000, "orders that heap places and pays")

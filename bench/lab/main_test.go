@@ -29,8 +29,8 @@ func TestInvalidArgumentsAreRejectedBeforeTheBuild(t *testing.T) {
 		"compare http":                   `unexpected argument "http"`,
 		"compare -o yaml":                "-o must be table or json",
 		"compare --report .":             "--report: . is a directory",
-		"compare --binary ./none":        "-binary",
-		"goals --baseline-binary ./none": "-baseline-binary",
+		"compare --program ./none":        "-program",
+		"goals --baseline-program ./none": "-baseline-program",
 	} {
 		code, out, errs := runLab(t, line)
 		if code != exitUsage || len(out) > 0 || !strings.Contains(errs, want) || strings.Contains(errs, "building") {
@@ -44,7 +44,7 @@ func TestHelpListsPartsAndFlags(t *testing.T) {
 	if code != 0 {
 		t.Errorf("exit code %d: %s", code, errs)
 	}
-	benchtest.MustContain(t, string(out), append([]string{"-binary", "-redis"}, CompareParts...)...)
+	benchtest.MustContain(t, string(out), append([]string{"-program", "-redis"}, CompareParts...)...)
 }
 
 func TestCompareBuildsTheCheckout(t *testing.T) {
