@@ -52,6 +52,7 @@ func TestRetryDoesNotBuyFromTheSuccessor(t *testing.T) {
 			want(t, "a new order", n.do(place("shoe", "bob", "new")), stock.SKUNotFound)
 
 			n.must(spec("shoe", 7, hot))
+			synctest.Wait() // A promotion would follow the reply.
 			if again := n.must(place("shoe", "ada", "k")); again.Order.ID != first || !again.Replayed {
 				t.Errorf("the retry got %+v", again.Order)
 			}

@@ -95,10 +95,14 @@ func TestAcceptedCartReplaysWithoutItsParticipants(t *testing.T) {
 		"busy":       {answer(stock.Outcome{Code: stock.Busy}), "deadline_exceeded"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			threeSKUs(t, func(_ *testing.T, w *ledgers) {
+			threeSKUs(t, func(t *testing.T, w *ledgers) {
 				w.want(w.place("k", "a b"), "ok a=1 b=1")
 				w.on("Check b", c.fault)
-				w.want(w.place("k", "a b"), "ok replayed a=1 b=1")
+				ctx := w.request()
+				w.want(w.Place(ctx, placement("k", "a b")), "ok replayed a=1 b=1")
+				if deadline, _ := ctx.Deadline(); !time.Now().Before(deadline) {
+					t.Error("the checks have left no time for the replay")
+				}
 				w.want(w.place("new", "a b"), c.want)
 				w.forget()
 				retry := placement("k", "a b")

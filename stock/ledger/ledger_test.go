@@ -129,6 +129,20 @@ func restored(t testing.TB, b *Book) *Book {
 	return r
 }
 
+// A freeze leaves no record of the payment, so only the remembered refusal stops its copy (R4).
+func TestConfirmRefusedByAFreezeStaysRefused(t *testing.T) {
+	_, apply := shard(t)
+	apply(1, &Create{Spec: tea(stock.ModeOnPayment, 1)})
+	id := apply(2, order("tea", "ann", "k", 1)).Order.ID
+	for _, frozen := range []bool{true, false} {
+		apply(3, &Freeze{SKU: "tea", Frozen: frozen})
+		confirm := &Confirm{Meta: Meta{Deadline: 100, Retry: frozen}, Order: id, PaymentID: "p"}
+		if out := apply(3, confirm); out.Code != stock.Frozen {
+			t.Errorf("frozen %t: got %v", frozen, out.Code)
+		}
+	}
+}
+
 // damageBalance changes counters as a flipped bit would.
 func (l *Ledger) damageBalance(change func(*balance.Counters)) {
 	c := l.balance.Counters()

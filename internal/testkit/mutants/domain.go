@@ -176,7 +176,7 @@ var domain = []mutant{
 		"stock/ledger", "EveryKind"},
 	{"refused-confirm-succeeds", "a delayed confirm succeeds after its retry was refused",
 		"stock/ledger", "forLedger[Confirm](Traits{Class: Client,", "forLedger[Confirm](Traits{duplicates: byRule, Class: Client,",
-		"stock/ledger", "EveryKind"},
+		"stock/ledger", "ConfirmRefusedByAFreeze"},
 	{"late-freeze-applies-again", "a delayed copy of a freeze stops a sale that was resumed",
 		"stock/ledger", "forLedger[Freeze](Traits{Class: Operator, duplicates: rememberOutcome})", "forLedger[Freeze](Traits{Class: Operator})",
 		"stock/ledger", "EveryKind"},
