@@ -24,11 +24,11 @@ func runLab(t *testing.T, line string, more ...string) (code int, stdout []byte,
 
 func TestInvalidArgumentsAreRejectedBeforeTheBuild(t *testing.T) {
 	for line, want := range map[string]string{
-		"":                               "Usage:",
-		"capacity":                       "Usage:",
-		"compare http":                   `unexpected argument "http"`,
-		"compare -o yaml":                "-o must be table or json",
-		"compare --report .":             "--report: . is a directory",
+		"":                                "Usage:",
+		"capacity":                        "Usage:",
+		"compare http":                    `unexpected argument "http"`,
+		"compare -o yaml":                 "-o must be table or json",
+		"compare --report .":              "--report: . is a directory",
 		"compare --program ./none":        "-program",
 		"goals --baseline-program ./none": "-baseline-program",
 	} {
