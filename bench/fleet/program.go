@@ -35,7 +35,9 @@ func FindProgram(name, debian, pattern string) (string, error) {
 // Build compiles holdfast into dir, and returns the path of the binary. The working directory must
 // be in a checkout.
 func Build(ctx context.Context, dir string) (string, error) {
-	out, err := exec.CommandContext(ctx, "go", "build", "-o", dir, "holdfast/cmd/holdfast").CombinedOutput()
+	cmd := exec.CommandContext(ctx, "go", "build", "-o", dir, "holdfast/cmd/holdfast")
+	cmd.Env = append(cmd.Environ(), "CGO_ENABLED=0") // like the released binary
+	out, err := cmd.CombinedOutput()
 	if err != nil {
 		return "", fmt.Errorf("build holdfast: %w\n%s", err, out)
 	}
