@@ -348,8 +348,9 @@ func TestCrossingCartsSellTheLastUnits(t *testing.T) {
 	threeSKUs(t, func(t *testing.T, w *ledgers) {
 		var pauses atomic.Int64
 		w.cfg.Random = func(time.Duration) time.Duration { return time.Duration(pauses.Add(50)) * time.Millisecond }
-		// Each cart gets one of the two SKUs first.
+		// Both carts pass their checks, and then each gets one of the two SKUs first.
 		w.on("Prepare", func(ctx context.Context, r ledger.Request) stock.Outcome {
+			<-time.After(time.Millisecond)
 			if p := r.(*ledger.Prepare); (p.User == "ann") == (p.To.SKU == "b") {
 				<-time.After(time.Millisecond)
 			}
