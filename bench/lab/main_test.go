@@ -12,7 +12,10 @@ import (
 	"holdfast/internal/testkit/longtest"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	// After a failed connection, go-redis has a goroutine that outlives Close by up to a second.
+	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/redis/go-redis/v9/internal/pool.(*ConnPool).tryDial"))
+}
 
 const shortRun = " --rounds 1 --duration 20ms --warmup 0s -o json"
 

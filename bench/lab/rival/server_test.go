@@ -18,7 +18,10 @@ import (
 	"holdfast/bench/sale"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	// After a failed connection, go-redis has a goroutine that outlives Close by up to a second.
+	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/redis/go-redis/v9/internal/pool.(*ConnPool).tryDial"))
+}
 
 // testContract checks that a compared system sells correctly. A wrong sale could be fast for free.
 func testContract(t *testing.T, target adapter.Target) {
