@@ -187,7 +187,7 @@ type replayed struct {
 func (o *Offline) replay(ctx context.Context, group uint32) (best replayed, err error) {
 	found, problems := o.candidates(group)
 	for i, c := range found {
-		state := newGroupState(group, c.replica.Number)
+		state := newGroupState(group, c.replica)
 		failed := c.replica.Replay(state.restore, func(e raftgroup.LogEntry) error {
 			if ctx.Err() != nil {
 				return ctx.Err()
@@ -256,11 +256,15 @@ type groupState interface {
 	suspect() error
 }
 
-func newGroupState(group uint32, number uint64) groupState {
+func newGroupState(group uint32, replica *raftgroup.DiskReplica) groupState {
 	if group == 0 {
 		return &metaReplay{meta.New()}
 	}
-	return &shardReplay{shard: group, book: ledger.NewBook(), number: number, hashes: make(map[uint64]uint64)}
+	s := &shardReplay{shard: group, book: ledger.NewBook(), number: replica.Number, hashes: make(map[uint64]uint64)}
+	if replica.Diverged {
+		s.diverged = fmt.Errorf("shard %d: %w, so this replica had stopped", group, stock.ErrDiverged)
+	}
+	return s
 }
 
 type metaReplay struct{ *meta.State }
@@ -286,7 +290,8 @@ type shardReplay struct {
 	// number identifies the replica on the disk.
 	number uint64
 	// hashes holds the state's hash at each replayed hash mark, by index.
-	hashes   map[uint64]uint64
+	hashes map[uint64]uint64
+	// diverged is the newest evidence against the state. Only a later matching hash clears it.
 	diverged error
 }
 
@@ -322,16 +327,18 @@ func (s *shardReplay) apply(e raftgroup.LogEntry) error {
 
 // compare checks the hash at an earlier mark against the replicas' reports, of which the majority
 // counts as correct (R24). A replica that was stopped as diverged is usable if its replay matches
-// the majority: only its memory was corrupt.
+// the majority: only its memory was corrupt. A single report counts unless it is the replica's own,
+// because the standby of a single voter gets no other.
 func (s *shardReplay) compare(m *ledger.HashMark) {
 	diverged := m.Diverged()
-	if len(m.Reports) < 2 {
+	if !slices.ContainsFunc(m.Reports, func(r ledger.HashReport) bool { return !s.isLocal(r.Replica) }) {
 		return
 	}
 	hash, known := s.hashes[m.Index]
 	agreed := slices.IndexFunc(m.Reports, func(r ledger.HashReport) bool { return !slices.Contains(diverged, r.Replica) })
 	switch {
 	case known && agreed >= 0 && m.Reports[agreed].Hash == hash:
+		s.diverged = nil
 	case known && agreed >= 0, !known && slices.ContainsFunc(diverged, s.isLocal):
 		s.diverged = fmt.Errorf("shard %d: %w at entry %d", s.shard, stock.ErrDiverged, m.Index)
 	case known:

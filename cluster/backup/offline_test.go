@@ -25,7 +25,7 @@ func entryOf(t *testing.T, index, term, proposed uint64, commands ...ledger.Comm
 // replayedShard returns replica n3#7 after a hash mark at entry 10, and its hash.
 func replayedShard(t *testing.T) (s *shardReplay, hash uint64) {
 	t.Helper()
-	s = newGroupState(1, 7).(*shardReplay)
+	s = newGroupState(1, &raftgroup.DiskReplica{Number: 7}).(*shardReplay)
 	s.book = bookOf(t, 1, 3)
 	if err := s.apply(entryOf(t, 10, 2, 2, &ledger.HashMark{})); err != nil {
 		t.Fatal(err)
@@ -51,7 +51,8 @@ func TestReplayComparesHashes(t *testing.T) {
 		"no majority":                 {ledger.HashMark{Index: 10, Reports: []ledger.HashReport{report("n1#5", 1), report("n3#7", hash)}}, true},
 		"stopped before a snapshot":   {ledger.HashMark{Index: 5, Reports: []ledger.HashReport{report("n1#5", 1), report("n2#6", 1), report("n3#7", 2)}}, true},
 		"another one before it":       {ledger.HashMark{Index: 5, Reports: []ledger.HashReport{report("n1#5", 1), report("n2#6", 2), report("n3#7", 2)}}, false},
-		"one report":                  {ledger.HashMark{Index: 10, Reports: []ledger.HashReport{report("n1#5", 1)}}, false},
+		"the only voter differs":      {ledger.HashMark{Index: 10, Reports: []ledger.HashReport{report("n1#5", 1)}}, true},
+		"only its own report":         {ledger.HashMark{Index: 10, Reports: []ledger.HashReport{report("n3#7", 1)}}, false},
 		"a mark that reports nothing": {ledger.HashMark{}, false},
 	} {
 		s, _ := replayedShard(t)
@@ -79,5 +80,25 @@ func TestReplayFollowsTheRulesOfApply(t *testing.T) {
 	}
 	if err := s.apply(raftgroup.LogEntry{Index: 14, Term: 3, Data: []byte{200}}); !errors.Is(err, stock.ErrUnknownCommand) {
 		t.Errorf("an unknown version: %v", err)
+	}
+}
+
+func TestStoppedReplicaNeedsAMatchingHash(t *testing.T) {
+	_, hash := replayedShard(t)
+	for name, row := range map[string]struct {
+		index    uint64
+		reporter string
+		suspect  bool
+	}{
+		"the replay matches":            {10, "n1#5", false},
+		"it matches only itself":        {10, "n3#7", true},
+		"the snapshot follows the mark": {5, "n1#5", true},
+	} {
+		s := newGroupState(1, &raftgroup.DiskReplica{Number: 7, Diverged: true}).(*shardReplay)
+		s.hashes[10] = hash
+		s.compare(&ledger.HashMark{Index: row.index, Reports: []ledger.HashReport{{Replica: row.reporter, Hash: hash}}})
+		if err := s.suspect(); errors.Is(err, stock.ErrDiverged) != row.suspect {
+			t.Errorf("%s: %v", name, err)
+		}
 	}
 }

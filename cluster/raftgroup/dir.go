@@ -103,6 +103,7 @@ func (d shardDir) commit(f vfs.File, name string, err error) error {
 // marker is a file that records which replica owns a shard's directory and its part of the log:
 //
 //	OpenReplica(7)  "empty 7" -> first entry or snapshot is durable -> "held 7" -> first ack
+//	wrong hash      stop Raft -> "diverged 7", which keeps the replica down after a restart (R24)
 //	RemoveReplica   stop Raft -> "gone 7" -> delete snapshots, entries, term and vote
 //
 // Leftovers next to "gone" are deleted before a new number is written, so no state is ever opened
@@ -113,10 +114,11 @@ type marker struct {
 }
 
 const (
-	markerMissing = ""
-	markerEmpty   = "empty"
-	markerHeld    = "held"
-	markerGone    = "gone"
+	markerMissing  = ""
+	markerEmpty    = "empty"
+	markerHeld     = "held"
+	markerDiverged = "diverged"
+	markerGone     = "gone"
 )
 
 func (m marker) encode() []byte {

@@ -37,7 +37,7 @@ type Group struct {
 	replica    atomic.Pointer[replica] // nil while stopped
 
 	markerMu sync.Mutex // guards held
-	held     bool       // the marker's state is markerHeld
+	held     bool       // the marker's state is markerHeld or markerDiverged
 
 	faults  chan *fault // from Fail to the supervisor
 	closing chan struct{}
@@ -152,10 +152,14 @@ func (g *Group) open() error {
 	if err != nil {
 		return err
 	}
-	g.held = m.state == markerHeld
+	g.held = m.state == markerHeld || m.state == markerDiverged
 	r, err := g.openReplica()
 	if err != nil {
 		return err
+	}
+	if m.state == markerDiverged {
+		g.Fail(0, fmt.Errorf("%w, as found before this start; rebuild this replica from a peer: holdfast cluster rebuild",
+			stock.ErrDiverged))
 	}
 	g.install(r)
 	g.wg.Go(g.supervise)
@@ -205,6 +209,9 @@ func (g *Group) supervise() {
 func (g *Group) rebuild(cause error, repeated bool, delay time.Duration) error {
 	g.metrics.faults.Inc()
 	g.metrics.down.Set(1)
+	if errors.Is(cause, stock.ErrDiverged) {
+		cause = errors.Join(cause, g.markDiverged())
+	}
 	g.report("replica left its group", fmt.Errorf("cluster: shard %d: %w", g.id, cause))
 	switch err := g.replica.Swap(nil).close(); {
 	case err != nil:
@@ -254,6 +261,15 @@ func (g *Group) markNonEmpty() error {
 	err := g.dir.writeMarker(marker{markerHeld, g.number})
 	g.held = err == nil
 	return err
+}
+
+// markDiverged stores the verdict, because a replay cannot repeat it if the newest snapshot follows
+// the hash mark.
+func (g *Group) markDiverged() error {
+	g.markerMu.Lock()
+	defer g.markerMu.Unlock()
+	g.held = true
+	return g.dir.writeMarker(marker{markerDiverged, g.number})
 }
 
 func (g *Group) isClosed() bool {

@@ -58,6 +58,8 @@ func (d *Disk) Close() error { return d.log.Close() }
 type DiskReplica struct {
 	Number      uint64
 	Index, Term uint64 // of the last entry
+	// Diverged is set if the replica has stopped because of its state hash (R24).
+	Diverged bool
 
 	log     *wal.Reader
 	store   *snapshotStore
@@ -77,7 +79,7 @@ func (d *Disk) Replica(shard uint32) (*DiskReplica, error) {
 	if err := store.load(); err != nil {
 		return nil, err
 	}
-	r := &DiskReplica{Number: cmp.Or(m.number, firstReplica), log: d.log, store: store}
+	r := &DiskReplica{Number: cmp.Or(m.number, firstReplica), Diverged: m.state == markerDiverged, log: d.log, store: store}
 	r.Index, r.Term = store.position()
 	first, last := d.log.Range(shard)
 	superseded, err := store.supersedes(first, last, r.getLog)
@@ -92,7 +94,7 @@ func (d *Disk) Replica(shard uint32) (*DiskReplica, error) {
 		return nil, err
 	case r.Index > 0:
 		return r, nil
-	case m.state == markerHeld:
+	case m.state == markerHeld, r.Diverged:
 		return nil, fmt.Errorf("%w: replica %d of shard %d", ErrStateLost, m.number, shard)
 	}
 	return nil, fmt.Errorf("%w of shard %d", ErrNoReplica, shard)

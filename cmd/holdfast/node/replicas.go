@@ -216,7 +216,7 @@ func (n *Node) report() (all []membership.ReplicaProgress) {
 				p.Seeding = false
 			}
 		}
-		if err := group.Fault(); errors.Is(err, actors.ErrDiverged) || errors.Is(err, actors.ErrDamaged) {
+		if err := group.Fault(); errors.Is(err, stock.ErrDiverged) || errors.Is(err, actors.ErrDamaged) {
 			p.Down = "diverged: " + err.Error()
 			p.Diverged = true
 		} else if err != nil {
