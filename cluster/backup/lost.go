@@ -12,6 +12,8 @@ import (
 	"maps"
 	"slices"
 
+	"holdfast/cluster/membership"
+	"holdfast/cluster/meta"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 )
@@ -29,7 +31,10 @@ type Loss struct {
 	Orders  []LostOrder
 	Refunds []LostRefund
 	SKUs    []LostSKU
-	// Gaps has the reasons why acknowledged orders may be missing from Orders.
+	Changes []LostChange
+	// Erasures has the sorted names of the users whose erasure is lost.
+	Erasures []string
+	// Gaps has the reasons why acknowledged changes may be missing from the lists.
 	Gaps []string
 }
 
@@ -69,7 +74,7 @@ func (o *Offline) Lost(ctx context.Context, archive io.Reader) (*Loss, error) {
 	if err != nil {
 		return nil, err
 	}
-	books, err := readBooks(r)
+	table, books, err := readBooks(r)
 	if err != nil {
 		return nil, err
 	}
@@ -82,30 +87,48 @@ func (o *Offline) Lost(ctx context.Context, archive io.Reader) (*Loss, error) {
 	// A cart that the repair cancels is lost too, although the archive has its order.
 	repairInMemory(books)
 	loss := new(Loss)
+	root, err := o.replay(ctx, 0, nil)
+	if err != nil {
+		return nil, err
+	}
+	loss.checkComplete(0, &root)
+	if root.state != nil {
+		loss.compareTables(root.state.(*metaReplay).Table(), table)
+	}
 	for i, promoted := range books {
 		shard := uint32(i + 1)
-		old, err := o.replay(ctx, shard)
+		old, err := o.replay(ctx, shard, promoted)
 		if err != nil {
 			return nil, err
 		}
-		if !old.complete {
-			loss.addGap(shard, "the directories lack an intact majority of its voters; add those of the old primary site")
-			for _, problem := range old.problems {
-				loss.addGap(shard, "%v", problem)
-			}
-		}
-		if old.state != nil {
-			loss.compare(shard, old.state.(*shardReplay).book, promoted)
+		loss.checkComplete(shard, &old)
+		if state, ok := old.state.(*shardReplay); ok {
+			loss.compare(shard, state.book, state.history, promoted)
 		}
 	}
 	return loss, nil
 }
 
-// readBooks returns the shards of an archive, which together own every partition.
-func readBooks(r *reader) (books []*ledger.Book, err error) {
+func (l *Loss) checkComplete(shard uint32, old *replayed) {
+	if old.complete {
+		return
+	}
+	l.addGap(shard, "the directories lack an intact majority of its voters; add those of the old primary site")
+	for _, problem := range old.problems {
+		l.addGap(shard, "%v", problem)
+	}
+}
+
+// readBooks returns the table of an archive and its shards, which together own every partition.
+func readBooks(r *reader) (table *meta.Table, books []*ledger.Book, err error) {
 	owned := make(map[stock.Partition]bool)
 	_, err = r.readStates(func(group uint32, state io.Reader) error {
 		if group == 0 {
+			root, _, _, err := membership.ReadState(state)
+			if err != nil {
+				return undecodable(err)
+			}
+			table = root.Table()
 			return nil
 		}
 		book, err := ledger.ReadSnapshot(state)
@@ -119,9 +142,9 @@ func readBooks(r *reader) (books []*ledger.Book, err error) {
 		return nil
 	})
 	if err == nil && len(owned) != stock.Partitions {
-		return nil, fmt.Errorf("%w: the shards have only %d partitions", ErrUnsound, len(owned))
+		return nil, nil, fmt.Errorf("%w: the shards have only %d partitions", ErrUnsound, len(owned))
 	}
-	return books, err
+	return table, books, err
 }
 
 func (l *Loss) addGap(shard uint32, format string, args ...any) {
@@ -129,38 +152,43 @@ func (l *Loss) addGap(shard uint32, format string, args ...any) {
 }
 
 // compare adds the differences of one shard.
-func (l *Loss) compare(shard uint32, old, promoted *ledger.Book) {
+func (l *Loss) compare(shard uint32, old *ledger.Book, past *history, promoted *ledger.Book) {
 	if old.Index() < promoted.Flushed() || old.Now().Add(maxUncommittedMS) < promoted.Now() {
 		l.addGap(shard, "the directories end %d ms before the archive; pass the current ones, and not older copies",
 			promoted.Now()-old.Now())
 	}
-	retention := min(old.Settings().RetentionMS, promoted.Settings().RetentionMS)
-	if old.Now() >= promoted.Now().Add(retention) {
-		l.addGap(shard, "the old site ran on for %d ms and retention_ms is %d; look for evicted orders in its database",
-			old.Now()-promoted.Now(), retention)
+	if past.unknownUntil != 0 {
+		l.addGap(shard, "the old site's snapshot of %s lacks what had left memory by then; look in the old database "+
+			"for purged SKUs and for orders past their retention, and repeat the erasures up to that time", timeText(past.unknownUntil))
 	}
-	promoted.EachReal(func(kept *ledger.Ledger) {
-		if !kept.Deleted() && old.Ledger(kept.Number()) == nil {
-			l.addGap(shard, "the old site no longer has SKU %q; look for its orders in the old database", kept.Name())
-		}
-	})
-	old.EachReal(func(target *ledger.Ledger) {
-		l.compareOrders(target, promoted)
-		l.compareRefunds(target, promoted)
-	})
+	past.collect(old)
+	ledgers := past.ledgers(old)
+	for _, target := range ledgers {
+		l.compareOrders(past.ordersOf(target), target.Number(), promoted)
+		l.compareRefunds(past.refundsOf(target), target.Number(), promoted)
+	}
 	l.compareSKUs(countersOf(old), countersOf(promoted))
+	l.compareLedgers(ledgers, promoted)
+	for user, index := range past.erased {
+		kept := slices.ContainsFunc(promoted.Erasures(), func(e stock.Erasure) bool { return e.User == user && e.Index == index })
+		if !kept {
+			l.Erasures = append(l.Erasures, user)
+		}
+	}
+	slices.Sort(l.Erasures)
+	l.Erasures = slices.Compact(l.Erasures)
 }
 
 // evicted reports whether a row that a book lacks has only left its memory. A flush mark covers
 // committed entries, so both sites agree up to that index.
 func evicted(b *ledger.Book, version uint64) bool { return version <= b.Flushed() }
 
-func (l *Loss) compareOrders(old *ledger.Ledger, promoted *ledger.Book) {
+func (l *Loss) compareOrders(old []stock.Order, number uint32, promoted *ledger.Book) {
 	var kept []stock.Order // sorted by counter
-	if target := promoted.Ledger(old.Number()); target != nil {
+	if target := promoted.Ledger(number); target != nil {
 		kept = target.Orders()
 	}
-	for _, o := range old.Orders() {
+	for _, o := range old {
 		i, found := slices.BinarySearchFunc(kept, o.ID, func(k stock.Order, id stock.OrderID) int { return k.ID.Compare(id) })
 		switch {
 		case o.IsParticipant(), !found && evicted(promoted, o.Version):
@@ -174,28 +202,26 @@ func (l *Loss) compareOrders(old *ledger.Ledger, promoted *ledger.Book) {
 	}
 }
 
-// sameContent ignores times and versions, which differ if a request was proposed twice.
+// sameContent ignores times and versions, which differ if a request was proposed twice. It
+// compares the length of the hold instead, which shows an extension.
 func sameContent(a, b *stock.Order) bool {
 	samePart := func(p, q stock.Part) bool {
 		return p.SKU == q.SKU && p.Qty == q.Qty && p.Returned == q.Returned && p.Amount == q.Amount
 	}
-	return a.User == b.User && a.State == b.State && a.PaymentID == b.PaymentID &&
+	sameHold := a.ExpiresAt == b.ExpiresAt || a.ExpiresAt-a.CreatedAt == b.ExpiresAt-b.CreatedAt
+	return sameHold && a.ClientRef == b.ClientRef && a.User == b.User && a.State == b.State && a.PaymentID == b.PaymentID &&
 		slices.EqualFunc(a.Parts(), b.Parts(), samePart)
 }
 
-func (l *Loss) compareRefunds(old *ledger.Ledger, promoted *ledger.Book) {
-	type key struct {
-		order          stock.OrderID
-		owner, payment string
-	}
-	unpaid := make(map[key]bool)
-	if target := promoted.Ledger(old.Number()); target != nil {
+func (l *Loss) compareRefunds(old []stock.Refund, number uint32, promoted *ledger.Book) {
+	unpaid := make(map[refundKey]bool)
+	if target := promoted.Ledger(number); target != nil {
 		for _, f := range target.Refunds() {
-			unpaid[key{f.Order, f.Owner, f.PaymentID}] = f.RefundedAt == 0
+			unpaid[keyOf(&f)] = f.RefundedAt == 0
 		}
 	}
-	for _, f := range old.Refunds() {
-		due, found := unpaid[key{f.Order, f.Owner, f.PaymentID}]
+	for _, f := range old {
+		due, found := unpaid[keyOf(&f)]
 		missing := !found && !evicted(promoted, f.Version)
 		dueAgain := due && f.RefundedAt != 0
 		if missing || dueAgain {

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"holdfast/cluster/meta"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 )
@@ -14,10 +15,26 @@ import (
 // standby returns a copy of the shop that gets no further entries.
 func (s *shop) standby() *shop { return s.at(cut{len(s.log), len(s.log), len(s.log)}) }
 
-func (s *shop) lostBy(standby *shop) (loss Loss) {
+func (s *shop) lostBy(standby *shop) Loss { return s.lostFromSnapshot(0, standby) }
+
+// lostFromSnapshot replays the log from a snapshot of its first entries.
+func (s *shop) lostFromSnapshot(entries int, standby *shop) (loss Loss) {
 	repairInMemory(standby.reload().books[:])
-	for i, old := range s.books {
-		loss.compare(uint32(i+1), old, standby.books[i])
+	old := s.at(cut{entries, entries, entries})
+	if entries > 0 {
+		old.reload()
+	}
+	for i, book := range old.books {
+		past := newHistory(standby.books[i])
+		past.startAt(book)
+		for _, e := range s.log[entries:] {
+			if e.shard == i {
+				at := book.Begin(ledger.Header{Clock: e.now}, book.Index()+1)
+				past.before(book, e.command)
+				book.Apply(at, e.command)
+			}
+		}
+		loss.compare(uint32(i+1), book, past, standby.books[i])
 	}
 	return loss
 }
@@ -40,6 +57,12 @@ func (l Loss) summary() string {
 	}
 	for _, s := range l.SKUs {
 		all = append(all, strings.ReplaceAll(fmt.Sprintf("%.1s %v was %v", s.Name, s.Old, s.Promoted), "&", ""))
+	}
+	for _, c := range l.Changes {
+		all = append(all, fmt.Sprintf("%.1s %s", c.SKU, c.Field))
+	}
+	for _, user := range l.Erasures {
+		all = append(all, "erased "+user)
 	}
 	if len(l.Gaps) > 0 {
 		all = append(all, "incomplete")
@@ -92,7 +115,7 @@ var losses = map[string]struct {
 		s.now += 1000
 		s.allocate(sku)
 		return standby
-	}, "ann held was entered; bob held; r {40 2 0} was {40 0 0}"},
+	}, "ann held was entered; bob held; r {40 2 0} was {40 0 0}; r draw"},
 	"an uncommitted order has the ID": {func(s *shop) *shop {
 		standby := s.standby()
 		standby.keys += 100
@@ -127,7 +150,7 @@ var losses = map[string]struct {
 		standby := s.standby()
 		s.must(&ledger.EraseUser{Meta: s.meta(), Partition: stock.PartitionOf(skuA), User: "ann"})
 		return standby
-	}, " confirmed was confirmed"},
+	}, " confirmed was confirmed; erased ann"},
 	"refunds": {func(s *shop) *shop {
 		id := s.buy("ann")
 		s.do(&ledger.Pay{Order: id, PaymentID: "unchanged"})
@@ -143,7 +166,7 @@ var losses = map[string]struct {
 		s.delete(skuA)
 		s.create(shopSKU("new", 0))
 		return standby
-	}, "ann confirmed; a <nil> was {40 0 0}; n {40 0 0} was <nil>"},
+	}, "ann confirmed; a <nil> was {40 0 0}; n {40 0 0} was <nil>; a deleted_at; n created_at; n hold_ttl_ms; n limit_per_user; n max_qty"},
 	"a SKU is created again": {func(s *shop) *shop {
 		s.buy("ann")
 		standby := s.standby()
@@ -151,7 +174,7 @@ var losses = map[string]struct {
 		s.create(skuA)
 		s.buy("bob")
 		return standby
-	}, "bob confirmed"},
+	}, "bob confirmed; a deleted_at; a created_at; a hold_ttl_ms; a limit_per_user; a max_qty"},
 	"a purged SKU": {func(s *shop) *shop {
 		standby := s.standby()
 		s.buy("ann")
@@ -160,13 +183,54 @@ var losses = map[string]struct {
 			s.apply(logged{0, s.now, &ledger.FlushSpan{Index: s.books[0].Index(), First: 1, Last: 99}})
 		}
 		return standby
-	}, "a <nil> was {40 0 0}; incomplete"},
+	}, "ann confirmed; a <nil> was {40 0 0}; a deleted_at"},
+	"a SKU was created, sold and purged": {func(s *shop) *shop {
+		standby, sku := s.standby(), shopSKU("new", 0)
+		s.create(sku)
+		id := s.place("ann", lines{sku: 1})
+		s.pay(id)
+		s.must(&ledger.MarkRefunded{Order: id, PaymentID: "second"})
+		s.delete(sku)
+		s.evict(0, 0, 0)
+		return standby
+	}, "ann confirmed; refund second still due false; n created_at; n deleted_at"},
+	"both sites have purged a SKU and erased a user": {func(s *shop) *shop {
+		s.buy("ann")
+		s.delete(skuA)
+		s.evict(0, 0)
+		s.must(&ledger.EraseUser{Meta: s.meta(), Partition: stock.PartitionOf(skuA), User: "ann"})
+		return s.standby()
+	}, ""},
+	"an erasure of evicted orders": {func(s *shop) *shop {
+		s.buy("ann")
+		s.evict(0)
+		standby := s.standby()
+		s.must(&ledger.EraseUser{Meta: s.meta(), Partition: stock.PartitionOf(skuA), User: "ann"})
+		s.evict(0)
+		return standby
+	}, "erased ann"},
+	"a freeze, a setting and adjustments that cancel out": {func(s *shop) *shop {
+		standby := s.standby()
+		s.now++
+		s.must(&ledger.Freeze{Meta: s.meta(), SKU: skuA, Frozen: true})
+		s.must(&ledger.Update{Meta: s.meta(), SKU: skuB, Patch: stock.Patch{LimitPerUser: new(int64(1))}})
+		s.must(&ledger.Adjust{Meta: s.meta(), SKU: skuC, Delta: 1})
+		s.must(&ledger.Adjust{Meta: s.meta(), SKU: skuC, Delta: -1})
+		return standby
+	}, "a frozen; b limit_per_user; c counted_at"},
+	"another deadline": {func(s *shop) *shop {
+		id := s.place("ann", lines{skuA: 1, skuB: 1})
+		s.settle()
+		standby := s.standby()
+		s.must(&ledger.Amend{Meta: s.meta(), Order: id, ExpiresAt: s.order(id).ExpiresAt + 1})
+		return standby
+	}, "ann held was held"},
 	"the old site has evicted a lost order": {func(s *shop) *shop {
 		standby := s.standby()
 		s.buy("ann")
 		s.evict(0)
 		return standby
-	}, "a {40 0 2} was {40 0 0}; incomplete"},
+	}, "ann confirmed; a {40 0 2} was {40 0 0}"},
 	"only the standby has evicted an order and a refund": {func(s *shop) *shop {
 		s.must(&ledger.MarkRefunded{Order: s.buy("ann"), PaymentID: "second"})
 		standby := s.standby()
@@ -185,6 +249,13 @@ func TestLost(t *testing.T) {
 			standby := c.run(s)
 			if got := s.lostBy(standby).summary(); got != c.want {
 				t.Errorf("got %q, want %q", got, c.want)
+			}
+			// Wherever the old site took its snapshot, the list is the same or reports a gap.
+			for entries := shopShards; entries <= len(s.log); entries++ {
+				loss := s.lostFromSnapshot(entries, standby.standby())
+				if got := loss.summary(); got != c.want && len(loss.Gaps) == 0 {
+					t.Errorf("with a snapshot of %d entries: got %q, want %q", entries, got, c.want)
+				}
 			}
 		})
 	}
@@ -206,7 +277,8 @@ func TestLostMatchesRestore(t *testing.T) {
 		cancelled += len(next.cancelled)
 		var want []LostOrder
 		for _, o := range s.orders() {
-			if kept := next.order(o.ID); kept.State != o.State || kept.User != o.User || !reflect.DeepEqual(kept.Parts(), o.Parts()) {
+			if kept := next.order(o.ID); kept.State != o.State || kept.User != o.User || kept.ExpiresAt != o.ExpiresAt ||
+				!reflect.DeepEqual(kept.Parts(), o.Parts()) {
 				want = append(want, LostOrder{Order: o, Promoted: kept.State})
 			}
 		}
@@ -216,5 +288,19 @@ func TestLostMatchesRestore(t *testing.T) {
 	}
 	if cancelled == 0 {
 		t.Error("no repair has cancelled a cart")
+	}
+}
+
+func TestLostChangesOfTheCluster(t *testing.T) {
+	promoted := meta.Table{Settings: meta.DefaultSettings(), StoredLimits: meta.DefaultLimits()}
+	old := promoted
+	old.Settings.MaxNodes = 9
+	old.StoredLimits.RejectRPS = 100
+	old.Promotions.Document = "{}"
+	var loss Loss
+	loss.compareTables(&old, &promoted)
+	want := []LostChange{{"", "settings.max_nodes", "9", "7"}, {"", "limits.reject_rps", "100", "0"}, {"", "promotions", "{}", ""}}
+	if !reflect.DeepEqual(loss.Changes, want) {
+		t.Errorf("got %q, want %q", loss.Changes, want)
 	}
 }

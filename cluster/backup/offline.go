@@ -91,7 +91,7 @@ func (o *Offline) Table(ctx context.Context) (*meta.Table, error) {
 
 // replayMeta also checks that all disks belong to the cluster.
 func (o *Offline) replayMeta(ctx context.Context) (replayed, *meta.State, error) {
-	root, err := o.replay(ctx, 0)
+	root, err := o.replay(ctx, 0, nil)
 	if err != nil {
 		return root, nil, err
 	}
@@ -184,10 +184,14 @@ type replayed struct {
 }
 
 // replay returns the first state without problems, else the first suspect state, else a nil state.
-func (o *Offline) replay(ctx context.Context, group uint32) (best replayed, err error) {
+// If promoted is set, the shard's state has its history since that book.
+func (o *Offline) replay(ctx context.Context, group uint32, promoted *ledger.Book) (best replayed, err error) {
 	found, problems := o.candidates(group)
 	for i, c := range found {
 		state := newGroupState(group, c.replica)
+		if promoted != nil {
+			state.(*shardReplay).history = newHistory(promoted)
+		}
 		failed := c.replica.Replay(state.restore, func(e raftgroup.LogEntry) error {
 			if ctx.Err() != nil {
 				return ctx.Err()
@@ -224,7 +228,7 @@ func majority(voters []uint64, found []candidate) bool {
 
 // writeShard writes the state of a shard, or an empty state if the shard is lost.
 func (o *Offline) writeShard(ctx context.Context, w *writer, table *meta.Table, group uint32) (s Source, err error) {
-	r, err := o.replay(ctx, group)
+	r, err := o.replay(ctx, group, nil)
 	if err != nil {
 		return s, err
 	}
@@ -293,10 +297,14 @@ type shardReplay struct {
 	hashes map[uint64]uint64
 	// diverged is the newest evidence against the state. Only a later matching hash clears it.
 	diverged error
+	history  *history // only for Lost
 }
 
 func (s *shardReplay) restore(from io.Reader) (err error) {
 	s.book, err = ledger.ReadSnapshot(from)
+	if err == nil && s.history != nil {
+		s.history.startAt(s.book)
+	}
 	return err
 }
 
@@ -313,6 +321,9 @@ func (s *shardReplay) apply(e raftgroup.LogEntry) error {
 	at := s.book.Begin(p.Header, e.Index)
 	marked := false
 	for _, c := range p.Commands {
+		if s.history != nil {
+			s.history.before(s.book, c)
+		}
 		s.book.Apply(at, c)
 		if m, ok := c.(*ledger.HashMark); ok {
 			marked = true

@@ -114,6 +114,9 @@ func (b *Book) Index() uint64 { return b.index }
 // Flushed returns the index of the last flush mark.
 func (b *Book) Flushed() uint64 { return b.flushed }
 
+// Erasures returns the erasures that no flush mark has passed. The caller must not modify them.
+func (b *Book) Erasures() []stock.Erasure { return b.erasures }
+
 // Settings returns the shard's settings.
 func (b *Book) Settings() stock.Settings { return b.settings }
 

@@ -56,9 +56,6 @@ func MakeValid(v any) {
 	}
 }
 
-// Erasures returns the pending erasures.
-func (b *Book) Erasures() []stock.Erasure { return b.erasures }
-
 // HasUserBytes reports whether the memory of any table of users contains the text.
 func (b *Book) HasUserBytes(text string) (found bool) {
 	wholePrefix := packedtext.Text{15 << 4}

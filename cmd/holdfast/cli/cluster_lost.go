@@ -16,16 +16,17 @@ import (
 
 func (a *app) clusterLostCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "lost FILE", Short: "List the orders that a promotion has lost, offline", Args: exactly("FILE"),
+		Use: "lost FILE", Short: "List the orders and changes that a promotion has lost, offline", Args: exactly("FILE"),
 		Example: "  holdfast cluster lost point.tar --from old-n1 --from old-n2 -o json",
 		Long: `Compare the data directories of the old site's stopped nodes with FILE, the archive of a promotion
 or restore. Print the orders, refunds and SKUs that differ, as the old site has them. PROMOTED is
 what the new cluster started with, before any margin. It is id_reused if the new cluster has a
 different order under that ID. The command changes nothing.
 
-A complete list has every acknowledged order that was lost, and may have orders that were in flight.
-It needs a majority of each shard's voters. The exit code is 4 if the list is incomplete or FILE is
-damaged, and 1 if a directory belongs to another cluster.`,
+The list also has lost erasures, creations, deletions, freezes, counts, draws, settings, limits and
+promotions. A complete list has everything of these kinds that was acknowledged, and may have
+requests that were in flight. It needs a majority of each shard's voters. The exit code is 4 if the
+list may be incomplete or FILE is damaged, and 1 if a directory belongs to another cluster.`,
 	}
 	from := cmd.Flags().StringSlice("from", nil, "data directory of a stopped node of the old site; repeatable (required)")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -51,21 +52,32 @@ damaged, and 1 if a directory belongs to another cluster.`,
 	return cmd
 }
 
+// notCompared is the replicated state that cluster lost leaves out.
+var notCompared = []string{"fenced keys", "queue positions", "shadow SKUs", "nodes"}
+
 func (a *app) printLost(loss *backup.Loss) error {
 	orders, orderTable := describeLostOrders(loss.Orders)
 	refunds, refundTable := describeLostRefunds(loss.Refunds)
 	skus, skuTable := describeLostSKUs(loss.SKUs)
+	changes, changeTable := describeLostChanges(loss.Changes)
+	erasureTable := newTable("ERASED USER")
+	for _, user := range loss.Erasures {
+		erasureTable.add(user)
+	}
 	err := a.print(jsonObject{
 		"complete": len(loss.Gaps) == 0, "problems": append([]string{}, loss.Gaps...),
-		"orders": orders, "refunds": refunds, "skus": skus,
-	}, withRows(orderTable, refundTable, skuTable)...)
+		"orders": orders, "refunds": refunds, "skus": skus, "changes": changes,
+		"erasures": append([]string{}, loss.Erasures...), "not_compared": notCompared,
+	}, withRows(orderTable, refundTable, skuTable, changeTable, erasureTable)...)
 	if err != nil {
 		return err
 	}
+	a.note("Not compared: %s.", strings.Join(notCompared, ", "))
 	if len(loss.Gaps) > 0 {
-		return exitWith(ExitCorrupt, fmt.Errorf("the list may lack acknowledged orders:\n%s", strings.Join(loss.Gaps, "\n")))
+		return exitWith(ExitCorrupt, fmt.Errorf("the list may lack acknowledged orders and changes:\n%s", strings.Join(loss.Gaps, "\n")))
 	}
-	a.note("The list is complete. Orders: %d, refunds: %d, SKUs: %d.", len(orders), len(refunds), len(skus))
+	a.note("The list is complete. Orders: %d, refunds: %d, SKUs: %d, changes: %d, erasures: %d.",
+		len(orders), len(refunds), len(skus), len(changes), len(loss.Erasures))
 	return nil
 }
 
@@ -92,6 +104,9 @@ func describeLostOrders(orders []backup.LostOrder) ([]jsonObject, table) {
 			"client_ref": o.ClientRef, "payment_id": o.PaymentID, "promoted_state": promoted,
 			"id_reused": o.Reused, "lines": lines,
 		})
+		if o.ExpiresAt != 0 {
+			list[len(list)-1]["expires_at"] = apiTime(o.ExpiresAt.Std())
+		}
 		if o.Reused {
 			promoted = "id_reused"
 		}
@@ -149,6 +164,23 @@ func describeLostSKUs(skus []backup.LostSKU) ([]jsonObject, table) {
 		item["promoted"] = promoted
 		list = append(list, item)
 		t.add(slices.Concat([]any{s.Name}, oldCells, promotedCells)...)
+	}
+	return list, t
+}
+
+func describeLostChanges(changes []backup.LostChange) ([]jsonObject, table) {
+	const widest = 80
+	list := []jsonObject{}
+	t := newTable("CHANGE", "SKU", "OLD SITE", "PROMOTED")
+	cell := func(value string) string {
+		if len(value) > widest {
+			return "(see -o json)"
+		}
+		return value
+	}
+	for _, c := range changes {
+		list = append(list, jsonObject{"field": c.Field, "sku": c.SKU, "old": c.Old, "promoted": c.Promoted})
+		t.add(c.Field, c.SKU, cell(c.Old), cell(c.Promoted))
 	}
 	return list, t
 }
