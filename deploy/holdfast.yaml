@@ -64,8 +64,8 @@
 # order database: sqlite, none, postgres://USER@HOST:PORT/DATABASE or mysql://...
 #sink: sqlite
 
-# take over a database written by another cluster
-#adopt-sink: false
+# ID of the cluster whose database this cluster takes over
+#adopt-sink: ''
 
 # maximum size of the change feed's files; 0 disables and deletes the feed
 #feed-bytes: 1073741824

@@ -142,7 +142,7 @@ func TestErasureAfterABackupLosesNoOrder(t *testing.T) {
 		c.ClusterID = "cluster-b"
 		c.Epoch = 1
 		c.Ancestors = []string{"cluster-a"}
-		c.AdoptSink = true
+		c.AdoptSink = "cluster-a"
 		mustClose(t, mustOpen(t, c))
 		orders, err := ReadOrders(t.Context(), sink)
 		if err != nil || len(orders) != len(lost.orders)+len(lost.gone) {

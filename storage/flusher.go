@@ -47,8 +47,8 @@ type Config struct {
 
 	ClusterID string
 	Epoch     uint16 // incremented by every restore; at most 32767
-	// AdoptSink permits taking over a sink that another cluster wrote.
-	AdoptSink bool
+	// AdoptSink is the ID of the one cluster from which this cluster may take the sink over, or "".
+	AdoptSink string
 	// Ancestors are the ids of the clusters from whose backups this cluster descends.
 	Ancestors []string
 

@@ -85,7 +85,7 @@ func TestRestoreKeepsRefunds(t *testing.T) {
 		c.ClusterID = "cluster-b"
 		c.Epoch = 1
 		c.Ancestors = []string{"cluster-a"}
-		c.AdoptSink = true
+		c.AdoptSink = "cluster-a"
 		mustClose(t, mustOpen(t, c))
 		want := refundRows(lost.refunds)
 		want[2].Reason = lostInRestore

@@ -134,7 +134,7 @@ func TestRestoreMarksRowsNewerThanBackup(t *testing.T) {
 		if _, err := Open(c); !errors.Is(err, ErrOtherCluster) {
 			t.Fatalf("open: %v, want ErrOtherCluster", err)
 		}
-		c.AdoptSink = true
+		c.AdoptSink = "cluster-a"
 		var tries atomic.Int64
 		for generation := range int64(4) {
 			f := openProbed(t, c, func(now step, _ *sqlSession) error {
@@ -143,7 +143,7 @@ func TestRestoreMarksRowsNewerThanBackup(t *testing.T) {
 				}
 				return nil
 			})
-			c.AdoptSink = false
+			c.AdoptSink = ""
 			from := max(1, restored.lastFlushed())
 			waittest.Until(t, "progress", func() bool { return restored.lastFlushed() > from || restored.lastFlushed() == restored.at() })
 			if g := f.Status()[0].Gap; g.Missing() {
@@ -179,6 +179,7 @@ func TestRestoreKeepsPayments(t *testing.T) {
 		paid.PaymentID = "pay-after-backup"
 		paid.Version = lost.index
 		mustClose(t, mustOpen(t, config(sink, lost)))
+		owner := "cluster-a"
 		for i, restored := range restores {
 			restored.index++
 			restored.orders[0].State, restored.orders[0].Version = stock.StateExpired, restored.index
@@ -186,7 +187,8 @@ func TestRestoreKeepsPayments(t *testing.T) {
 			c.ClusterID = fmt.Sprint("restore-", i)
 			c.Epoch = 1
 			c.Ancestors = []string{"cluster-a"}
-			c.AdoptSink = true
+			c.AdoptSink = owner
+			owner = c.ClusterID
 			mustClose(t, mustOpen(t, c))
 			have := stored(t, sink)
 			kept := func(row string) bool {
@@ -209,12 +211,12 @@ func TestSecondRestoreMarksRowsOfTheFirst(t *testing.T) {
 			t.Fatal("no order left memory")
 		}
 		first, second := original.restored(), original.restored()
-		adopt := func(m *model, id string) {
+		adopt := func(m *model, id, owner string) {
 			c := config(sink, m)
 			c.ClusterID = id
 			c.Epoch = 1
 			c.Ancestors = []string{"00000000"}
-			c.AdoptSink = true
+			c.AdoptSink = owner
 			f := mustOpen(t, c)
 			flushedAll(t, f, m)
 			if g := f.Status()[0].Gap; g.Missing() {
@@ -225,12 +227,12 @@ func TestSecondRestoreMarksRowsOfTheFirst(t *testing.T) {
 		first.create()
 		first.change(100)
 		first.addRefunds(1)
-		adopt(first, "00000080") // issuer 1, as in the model
+		adopt(first, "00000080", "cluster-a") // issuer 1, as in the model
 		second.change(10)
 		for _, o := range second.orders[len(original.orders):] {
 			o.ID.Issuer = 2
 		}
-		adopt(second, "00000100")
+		adopt(second, "00000100", "00000080")
 
 		lost := &model{skus: first.skus[len(second.skus):], orders: first.orders[len(original.orders):]}
 		for _, s := range lost.skus {
@@ -270,6 +272,7 @@ func TestSecondRestoreSparesRemovedSKUs(t *testing.T) {
 		original.skus[kept].DeletedAt = original.clock
 		mustClose(t, mustOpen(t, config(sink, original)))
 		original.skus = original.skus[:kept]
+		owner := "cluster-a"
 		for _, id := range []string{"cluster-b", "cluster-c"} {
 			restored := original.restored()
 			restored.change(10)
@@ -277,7 +280,8 @@ func TestSecondRestoreSparesRemovedSKUs(t *testing.T) {
 			c.ClusterID = id
 			c.Epoch = 1
 			c.Ancestors = []string{"cluster-a"}
-			c.AdoptSink = true
+			c.AdoptSink = owner
+			owner = c.ClusterID
 			mustClose(t, mustOpen(t, c))
 			have := dump(t, sink, "", "select mode from skus where deleted_at is not null")
 			if !slices.Equal(have, []string{"[hold]"}) {
@@ -300,7 +304,7 @@ func TestRestoreReportsGapOfLaggingSink(t *testing.T) {
 		c.ClusterID = "cluster-b"
 		c.Epoch = 1
 		c.Ancestors = []string{"cluster-a"}
-		c.AdoptSink = true
+		c.AdoptSink = "cluster-a"
 		f := mustOpen(t, c)
 		waittest.Until(t, "reported", func() bool { return f.Status()[0].Gap.Found() })
 		if g := f.Status()[0].Gap; g.From != at || g.Mark != m.at() {

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"holdfast/stock"
@@ -20,6 +21,9 @@ type sqlSink struct {
 	// Exactly one of file and server is set.
 	file   *sqliteFile
 	server connector
+	// owned is set once the tables have belonged to this cluster. That uses up Config.AdoptSink, so
+	// that two running clusters that name each other do not take the tables in turn.
+	owned atomic.Bool
 	// hook lets tests fail or suspend a transaction between two steps.
 	hook func(step, *sqlSession) error
 }
@@ -46,6 +50,7 @@ func (k *sqlSink) Connect(ctx context.Context, shard uint32) (Session, uint64, e
 	if err != nil {
 		return nil, 0, err
 	}
+	k.owned.Store(true)
 	return s, s.resumeIndex(), nil
 }
 
@@ -162,9 +167,10 @@ func otherCluster(ctx context.Context, db dialect, self string) (id string, err 
 // clusterToAdopt is otherCluster, but fails if adopting is not permitted.
 func (s *sqlSession) clusterToAdopt(ctx context.Context) (string, error) {
 	id, err := otherCluster(ctx, s.db, s.cfg.ClusterID)
-	if id != "" && !s.cfg.AdoptSink {
-		err = fmt.Errorf("%w: it was written by %s, this is %s (--adopt-sink takes it over)",
-			ErrOtherCluster, id, s.cfg.ClusterID)
+	permitted := id == s.cfg.AdoptSink && !s.sink.owned.Load()
+	if id != "" && !permitted {
+		err = fmt.Errorf("%w: it was written by %s, this is %s: use another database; or, if that cluster "+
+			"has stopped for good, start with --adopt-sink %[2]s", ErrOtherCluster, id, s.cfg.ClusterID)
 	}
 	return id, err
 }

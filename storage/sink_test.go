@@ -272,7 +272,7 @@ func TestAnotherClusterIsRefusedUntilAdopted(t *testing.T) {
 		}
 		requireSame(t, sink, a)
 
-		c.AdoptSink = true
+		c.AdoptSink = "cluster-a"
 		mustClose(t, mustOpen(t, c))
 		have := stored(t, sink)
 		for _, row := range rows(b) {
@@ -281,10 +281,46 @@ func TestAnotherClusterIsRefusedUntilAdopted(t *testing.T) {
 			}
 		}
 		b.change(20)
-		c.AdoptSink = false
+		c.AdoptSink = ""
 		mustClose(t, mustOpen(t, c))
 		if _, err := Open(config(sink, a)); !errors.Is(err, ErrOtherCluster) {
 			t.Fatalf("the former cluster: %v, want ErrOtherCluster", err)
+		}
+	})
+}
+
+func TestAdoptionNamesTheOwnerAndHappensOnce(t *testing.T) {
+	overSinks(t, func(t *testing.T, sink string) {
+		cluster := func(id, adopts string) *sqlSink {
+			c := config(sink, newModel(1, 1))
+			c.ClusterID, c.AdoptSink = id, adopts
+			c.lockTimeout, c.statementTimeout = waittest.Patience, waittest.Patience
+			k, err := newSQLSink(&c)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return k
+		}
+		west := cluster("west", "east")
+		for _, step := range []struct {
+			name string
+			sink *sqlSink
+			want error
+		}{
+			{"the first cluster", cluster("east", ""), nil},
+			{"its successor", west, nil},
+			{"the first cluster with an old flag", cluster("east", "earlier"), ErrOtherCluster},
+			{"a second successor", cluster("north", "east"), ErrOtherCluster},
+			{"the operator goes back", cluster("east", "west"), nil},
+			{"the successor still runs", west, ErrOtherCluster},
+		} {
+			session, _, err := step.sink.Connect(t.Context(), 1)
+			if err == nil {
+				err = session.Close()
+			}
+			if !errors.Is(err, step.want) {
+				t.Fatalf("%s: %v, want %v", step.name, err, step.want)
+			}
 		}
 	})
 }

@@ -62,7 +62,7 @@ type Options struct {
 	Nodes      int           // 1 to MaxNodes
 	Shards     int           // 0 means the default of holdfast serve
 	Sink       string        // sqlite, none or a database's URL
-	AdoptSink  bool          // take over a database that another cluster wrote
+	AdoptSink  string        // ID of the cluster whose database the nodes take over
 	ServeFlags []string      // further arguments of holdfast serve
 	Delay      time.Duration // of each fsync, and in each direction between nodes; needs strace
 

@@ -80,7 +80,7 @@ func (t *Processes) open(ctx context.Context) error {
 	// These flags let a slow machine show as latency. Neither affects an order.
 	flags = append(flags, "--join-timeout", "5m", "--disk-stall-exit", "2m")
 	if t.opts.Sink != "" {
-		flags = append(flags, "--sink", t.opts.Sink, "--adopt-sink="+strconv.FormatBool(t.opts.AdoptSink))
+		flags = append(flags, "--sink", t.opts.Sink, "--adopt-sink="+t.opts.AdoptSink)
 	}
 	if t.opts.Shards > 0 {
 		flags = append(flags, "--shards", strconv.Itoa(t.opts.Shards))

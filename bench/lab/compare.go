@@ -19,6 +19,7 @@ import (
 	"holdfast/bench/lab/rival"
 	"holdfast/bench/load"
 	"holdfast/bench/sale"
+	"holdfast/storage"
 )
 
 // CompareConfig describes a comparison. Its fields correspond to the flags of compare.
@@ -103,6 +104,13 @@ type Skipped struct {
 // comparison; Comparison.Audit reports it.
 func Compare(ctx context.Context, cfg CompareConfig) (*Comparison, error) {
 	return compare(&cfg, func(_ string, run bench.Config) (*bench.Result, error) {
+		if storage.SharedSink(run.Sink) { // Each run is a new cluster on the same database.
+			report, err := storage.ProbeSink(ctx, run.Sink, "")
+			if err != nil {
+				return nil, err
+			}
+			run.AdoptSink = report.OtherCluster
+		}
 		runtime.GC() // The previous run's heap must not set this run's pace of collections.
 		r, err := bench.Run(ctx, run)
 		return r, cmp.Or(err, context.Cause(ctx))
@@ -177,7 +185,6 @@ func (cfg *CompareConfig) runConfig(m *Match, contestant string, round int) benc
 	run.Nodes = c.nodes
 	if c.nodes > 1 {
 		run.Sink = cfg.Sink
-		run.AdoptSink = true
 	}
 	if m.Scenario != carts { // Carts always use the Go client.
 		run.Via = c.via

@@ -81,7 +81,7 @@ The exit code is 98 if the audit fails, and 99 if a threshold is missed.`,
 	f.Float64Var(&b.Skew, "skew", b.Skew, "popularity exponent of the zipf scenario; 0 is uniform")
 	f.Uint64Var(&b.Seed, "seed", b.Seed, "random seed for arrivals and orders")
 	f.StringVar(&b.Sink, "sink", b.Sink, "sink of the started nodes: sqlite, none, postgres://USER@HOST:PORT/DATABASE or mysql://...")
-	f.BoolVar(&b.AdoptSink, "adopt-sink", false, "take over a database written by another cluster or an earlier run")
+	f.StringVar(&b.AdoptSink, "adopt-sink", "", "ID of the cluster, such as that of an earlier run, whose database the nodes take over")
 	f.StringVar(&b.Storage, "storage", "", "sink of an http target to audit: a SQLite file, postgres://... or mysql://...")
 	f.StringVar(&b.Dir, "dir", "", "directory for temporary files (default: the system's)")
 	f.Var(&b.thresholds, "threshold", "limit on the result, such as p99<5ms or accepted_per_s>100000; repeatable")

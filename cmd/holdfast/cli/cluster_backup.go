@@ -250,7 +250,12 @@ func (a *app) restore(ctx context.Context, path string, cfg node.Config) error {
 	a.noteCancelled(r.Cancelled)
 	a.note("Restored into %s: cluster %s, epoch %d. Start it: holdfast serve --data-dir %s --node-id %s",
 		cfg.DataDir, r.ClusterID, r.Epoch, cfg.DataDir, cfg.NodeID)
+	a.noteAdoption(r.Contents.ClusterID)
 	return err
+}
+
+func (a *app) noteAdoption(old string) {
+	a.note("To keep the old database, which has the orders that have left memory, add --adopt-sink %s; copy a SQLite file first.", old)
 }
 
 func (a *app) noteCancelled(cancelled []ledger.PartialOrder) {

@@ -195,7 +195,7 @@ func (a *app) notePromoted(o *promoteOptions, site *node.StandbySite, r node.Res
 	a.note("Promoted site %s: cluster %s, epoch %d.", first.Site, r.ClusterID, r.Epoch)
 	a.note("Start it with its usual flags, so that it has the peer address %s: holdfast serve --data-dir %s --node-id %s --site %s",
 		first.Peer, shellWord(o.dataDir), shellWord(first.ID), shellWord(first.Site))
-	a.note("To keep the old database, which has the orders that have left memory, add --adopt-sink; copy a SQLite file first.")
+	a.noteAdoption(r.Contents.ClusterID)
 	if o.margin == nil {
 		a.note("Every SKU is frozen. Correct the stock, then reopen them: holdfast sku unfreeze --file %s", list)
 	} else {

@@ -125,7 +125,7 @@ func (o *nodeOptions) clusterFlags(f *pflag.FlagSet) {
 func (o *nodeOptions) storageFlags(f *pflag.FlagSet) {
 	c := &o.Config
 	f.StringVar(&o.Sink, "sink", o.Sink, "order database: sqlite, none, postgres://USER@HOST:PORT/DATABASE or mysql://...")
-	f.BoolVar(&o.AdoptSink, "adopt-sink", o.AdoptSink, "take over a database written by another cluster")
+	f.StringVar(&o.AdoptSink, "adopt-sink", o.AdoptSink, "ID of the cluster whose database this cluster takes over")
 	f.Int64Var(&c.FeedBytes, "feed-bytes", c.FeedBytes, "maximum size of the change feed's files; 0 disables and deletes the feed")
 	f.DurationVar(&c.FeedAge, "feed-age", c.FeedAge, "retention of events in the change feed")
 }

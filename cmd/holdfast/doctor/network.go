@@ -194,8 +194,8 @@ func (f *facts) checkSink() []Check {
 		return []Check{sinkCheck.fail("upgrade holdfast", "%v", f.sinkErr)}
 	case errors.Is(f.sinkErr, storage.ErrOldSchema):
 		return []Check{sinkCheck.fail("use an empty database", "%v", f.sinkErr)}
-	case r.OtherCluster != "" && !f.cfg.AdoptSink:
-		const fix = "use another database or schema, or --adopt-sink"
+	case r.OtherCluster != "" && r.OtherCluster != f.cfg.AdoptSink:
+		fix := "use another database or schema; or, if that cluster has stopped for good, --adopt-sink " + r.OtherCluster
 		return []Check{sinkCheck.fail(fix, "%s was written by cluster %s", r.Where, r.OtherCluster)}
 	case f.cfg.Sink == "sqlite":
 		return []Check{f.checkSQLite()}

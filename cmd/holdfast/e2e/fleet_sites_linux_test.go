@@ -195,13 +195,17 @@ func (s *twoSites) promote() {
 		s.run(s.west[0], cli.ExitFailed, args...)
 		args = append(args, "--ignore-reachable")
 	}
-	s.run(s.west[0], cli.ExitOK, args...)
+	stdout, _ := s.run(s.west[0], cli.ExitOK, append(args, "-o", "json")...)
+	var result struct {
+		Replaced string `json:"replaced_cluster_id"`
+	}
+	s.must(json.Unmarshal([]byte(stdout), &result))
 	database, err := filepath.Glob(filepath.Join(s.west[0].DataDir, "orders.db*"))
 	s.must(err)
 	for _, file := range database {
 		s.must(os.Rename(file, filepath.Join(dir, filepath.Base(file))))
 	}
-	s.west[0].DataDir, s.west[0].Flags = dir, append(s.west[0].Flags, "--adopt-sink")
+	s.west[0].DataDir, s.west[0].Flags = dir, append(s.west[0].Flags, "--adopt-sink", result.Replaced)
 }
 
 // startPromoted leaves the old site in --join, as an operator in a hurry may.

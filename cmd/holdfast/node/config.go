@@ -3,6 +3,7 @@ package node
 import (
 	"cmp"
 	"context"
+	"encoding/hex"
 	"errors"
 	"log/slog"
 	"net"
@@ -67,7 +68,7 @@ type Config struct {
 	Retention time.Duration
 
 	Sink      string // "sqlite", "none" or a URL, which may contain a password
-	AdoptSink bool   // take over a sink that another cluster wrote
+	AdoptSink string // see storage.Config
 
 	// MaxFlushDelay is how long a saturated node may postpone the flush; 0 means not at all.
 	MaxFlushDelay time.Duration
@@ -290,6 +291,10 @@ func (c *Config) check() error {
 		if err := tracing.Check(os.Getenv); err != nil {
 			return configError("%w", err)
 		}
+	}
+	if id, err := hex.DecodeString(c.AdoptSink); c.AdoptSink != "" && (err != nil || len(id) != len(meta.Table{}.ID)) {
+		return configError("--adopt-sink %q: must be the ID of the cluster that wrote the database, 32 hex digits; "+
+			"a start without the flag prints it", c.AdoptSink)
 	}
 	if err := storage.CheckSink(c.Sink); err != nil {
 		return configError("%w", err)

@@ -45,7 +45,7 @@ func (f *fleet) promoteSite(id string, margin *int64) Restored {
 	f.t.Helper()
 	cfg, ctx := f.config(id), f.t.Context()
 	from := cfg.DataDir
-	cfg.DataDir, cfg.AdoptSink = from+"-promoted", true
+	cfg.DataDir = from + "-promoted"
 	site, err := OpenStandbySite(ctx, []string{from}, cfg)
 	if err != nil {
 		f.t.Fatal(err)
@@ -59,6 +59,7 @@ func (f *fleet) promoteSite(id string, margin *int64) Restored {
 	if err != nil {
 		f.t.Fatal(err)
 	}
+	cfg.AdoptSink = r.Contents.ClusterID
 	f.configs[id] = cfg
 	return r
 }

@@ -54,7 +54,7 @@ func TestCartsAreRestored(t *testing.T) {
 	if err := os.Rename(filepath.Join(cfg.DataDir, "orders.db"), database); err != nil {
 		t.Fatal(err)
 	}
-	restoredCfg.AdoptSink = true
+	restoredCfg.AdoptSink = r.Contents.ClusterID
 	n = open(t, restoredCfg)
 	for _, p := range parts {
 		if v := do(&ledger.GetSKU{SKU: p.SKU}).SKU; v.Available != 9 || v.Held != 1 || v.SoldTotal != 0 {

@@ -144,7 +144,7 @@ func TestASaleIsRestored(t *testing.T) {
 		t.Errorf("%d orders after a restart, %d before", len(again), len(kept))
 	}
 	drain(t, n)
-	adopts(t, newCfg, filepath.Join(cfg.DataDir, "orders.db"), len(all)-len(kept))
+	adopts(t, newCfg, old.id.ClusterID, filepath.Join(cfg.DataDir, "orders.db"), len(all)-len(kept))
 }
 
 // Two clusters with the same configuration, and two restores of one backup, count their orders
@@ -284,7 +284,7 @@ func keptOf(t *testing.T, n *Node, before, all map[string]string) map[string]boo
 }
 
 // adopts opens a restored node over the database that the old cluster wrote.
-func adopts(t *testing.T, cfg Config, orders string, lost int) {
+func adopts(t *testing.T, cfg Config, owner, orders string, lost int) {
 	t.Helper()
 	for _, suffix := range []string{"-wal", "-shm"} {
 		if err := os.Remove(filepath.Join(cfg.DataDir, "orders.db"+suffix)); err != nil && !os.IsNotExist(err) {
@@ -301,7 +301,7 @@ func adopts(t *testing.T, cfg Config, orders string, lost int) {
 	if n, err := Open(t.Context(), cfg); err == nil || !strings.Contains(err.Error(), "another cluster") {
 		t.Fatalf("the old cluster's database was taken: %v, %v", n, err)
 	}
-	cfg.AdoptSink = true
+	cfg.AdoptSink = owner
 	drain(t, open(t, cfg))
 	rows, err := storage.ReadOrders(t.Context(), filepath.Join(cfg.DataDir, "orders.db"))
 	if err != nil {

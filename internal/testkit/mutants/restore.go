@@ -34,6 +34,8 @@ var restore = []mutant{
 		"cluster/backup", "if snapshot.Flushed() > h.collected {", "if false {", "cluster/backup", "TestLost"},
 	{"lost-omits-evicted", "the paid order of a purged SKU is not listed as lost",
 		"cluster/backup", "if c.Index > h.collected {", "if false {", "cluster/backup", "TestLost"},
+	{"adopt-any-cluster", "two sites take the database from each other",
+		"storage", "id == s.cfg.AdoptSink &&", `s.cfg.AdoptSink != "" &&`, "storage", "TestAdoptionNamesTheOwner"},
 	{"repair-takes-units", "a repair gives a row units that the SKU has not reserved",
 		"stock/ledger", "if !l.covers(&s, c.State, c.Part.Qty) {", "if false {", "cluster/backup", "TestRestoreCarts"},
 	{"repair-holds-returned-units", "returned units are held again and also for sale",
