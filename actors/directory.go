@@ -31,6 +31,8 @@ type directoryRecord struct {
 	sealed bool
 	// autoFrozen is published.AutoFrozen.
 	autoFrozen bool
+	// recovering is published.Recovering.
+	recovering bool
 	// shadow never changes.
 	shadow bool
 }
@@ -53,6 +55,7 @@ type directory struct {
 	shadow shadowSet
 
 	autoFrozen sync.Map // *directoryRecord -> string, for SKUs that have frozen themselves
+	recovering sync.Map // *directoryRecord -> string, for SKUs that wait to be reopened
 
 	mu       sync.RWMutex                // guards byNumber
 	byNumber map[uint32]*directoryRecord // includes deleted SKUs, whose orders can still change
@@ -130,6 +133,7 @@ func (d *directory) remove(number uint32) {
 	d.short.Delete(d.byNumber[number])
 	d.sealed.Delete(d.byNumber[number])
 	d.autoFrozen.Delete(d.byNumber[number])
+	d.recovering.Delete(d.byNumber[number])
 	delete(d.byNumber, number)
 }
 

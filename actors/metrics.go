@@ -208,6 +208,7 @@ var (
 	descClock     = shardDesc("clock_ahead_seconds", "Log time minus wall clock, on the leader (max-clock-skew).")
 	descHash      = shardDesc("hash_index", "Log index of the newest recorded state hash; 0 for none.")
 	descShortfall = shardDesc("shortfall_skus", "SKUs whose last count did not cover their held and sold units.")
+	descRecovery  = shardDesc("recovering_skus", "SKUs that a restore has frozen, until an operator reopens them.")
 	descFrozen    = shardDesc("auto_frozen_skus", "SKUs that auto_freeze has frozen, until an operator freezes or unfreezes them.")
 	descSealed    = shardDesc("sealed_draw_seconds", "Longest time since draw_at of a draw that waits for its public value.")
 	descIdleStock = prometheus.NewDesc("holdfast_queue_idle_stock_seconds",
@@ -218,7 +219,7 @@ var (
 func (replicaCollector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		descPending, descQueued, descMailbox, descBacklog, descApplied, descTerm, descClock, descHash, descIdleStock,
-		descShortfall, descSealed, descFrozen,
+		descShortfall, descSealed, descFrozen, descRecovery,
 	} {
 		ch <- d
 	}
@@ -251,6 +252,7 @@ func (c replicaCollector) Collect(ch chan<- prometheus.Metric) {
 		gauge(descHash, float64(hashIndex))
 		gauge(descShortfall, float64(len(slices.DeleteFunc(r.directory.shortfalls(), stock.IsShadow))))
 		gauge(descFrozen, float64(len(r.directory.namesIn(&r.directory.autoFrozen))))
+		gauge(descRecovery, float64(len(r.directory.namesIn(&r.directory.recovering))))
 		gauge(descSealed, r.directory.longestSealed(r.clock.now()).Seconds())
 		gauge(descIdleStock, r.idleStockSeconds())
 	}

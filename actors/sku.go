@@ -248,6 +248,10 @@ func (h *skuHandler) publish() {
 		h.dirRecord.autoFrozen = a.AutoFrozen
 		mark(&h.r.directory.autoFrozen, h.dirRecord, a.SKU, a.AutoFrozen)
 	}
+	if a.Recovering != h.dirRecord.recovering {
+		h.dirRecord.recovering = a.Recovering
+		mark(&h.r.directory.recovering, h.dirRecord, a.SKU, a.Recovering)
+	}
 	if k := h.ledger.RefundSKU(); k != h.listed {
 		h.listed = k
 		h.refunds.set(k)

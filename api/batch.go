@@ -34,6 +34,10 @@ func (req *request) placeBatch() *problem {
 	if p != nil {
 		return p
 	}
+	recovery, p := req.isRecovery()
+	if p != nil {
+		return p
+	}
 	if p := req.readBody(cfg.MaxBatchBytes, requiredBody); p != nil {
 		return p
 	}
@@ -50,13 +54,13 @@ func (req *request) placeBatch() *problem {
 		return req.outOfMemory()
 	}
 	req.items = len(items)
-	outcomes := req.doAll(items, req.admitItems(items, retry))
+	outcomes := req.doAll(items, req.admitItems(items, retry, recovery))
 	req.hintRoute(items[0].SKU, anyCannotSell(outcomes))
 	return req.writeBatch(items, outcomes)
 }
 
 // admitItems returns the valid orders that the limits admit. All other items have a rejection.
-func (req *request) admitItems(items []orderBody, retry bool) []ledger.Request {
+func (req *request) admitItems(items []orderBody, retry, recovery bool) []ledger.Request {
 	l := req.server.limiter.Load()
 	orders := make([]ledger.Request, 0, len(items))
 	for i := range items {
@@ -65,6 +69,9 @@ func (req *request) admitItems(items []orderBody, retry bool) []ledger.Request {
 		o.Retry = retry
 		if o.rejection == nil && o.ticket != "" {
 			o.rejection = req.verifyTicket(o)
+		}
+		if recovery {
+			o.Ticket = stock.RecoveryTicket()
 		}
 		if o.rejection == nil && l.restrictsOrders() {
 			o.rejection = req.limitOrder(l, o)

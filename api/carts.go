@@ -112,7 +112,7 @@ func (o *orderBody) needsPlacement() bool {
 func (req *request) place(ctx context.Context, o *orderBody) stock.Outcome {
 	p := &cart.Placement{
 		Meta: o.Meta, User: o.User, ClientRef: o.ClientRef, HoldTTLMS: o.HoldTTLMS, Lines: o.lines, Verify: req.server.verify,
-		ChosenCoordinator: o.SKU,
+		ChosenCoordinator: o.SKU, Recovery: o.Ticket.IsRecovery(),
 	}
 	if o.lines == nil {
 		p.Lines = []cart.Line{{SKU: o.SKU, Qty: o.Qty, Amount: o.Amount, Ticket: o.ticket}}
@@ -171,6 +171,10 @@ func (req *request) updateOrder() *problem {
 	); p != nil {
 		return p
 	}
+	recovery, p := req.isRecovery()
+	if p != nil {
+		return p
+	}
 	retry, p := req.isRetry()
 	switch {
 	case p != nil:
@@ -189,7 +193,7 @@ func (req *request) updateOrder() *problem {
 	}
 	c := &cart.Change{
 		Meta: extend.Meta, Order: extend.Order, ExpiresAt: extend.ExpiresAt, Lines: lines, Verify: req.server.verify,
-		Revision: *cmp.Or(revision, new(int64(1))), Qty: *cmp.Or(qty, new(int64)),
+		Revision: *cmp.Or(revision, new(int64(1))), Qty: *cmp.Or(qty, new(int64)), Recovery: recovery,
 	}
 	c.Retry = retry
 	if amount != nil {

@@ -61,6 +61,7 @@ func clusterRoutes() []*route {
 		newRoute(command, "DELETE /v1/cluster/nodes/{node}", (*request).removeNode).withQuery("dry_run"),
 		newRoute(command, "POST /v1/cluster/balance", (*request).balance).withQuery("dry_run"),
 		newRoute(command, "POST /v1/cluster/switch", (*request).switchSite).withQuery("dry_run"),
+		newRoute(command, "POST /v1/cluster/reopen", (*request).reopen).withQuery("cursor"),
 		newRoute(command, "DELETE /v1/cluster/changes/{change}", (*request).abortChange),
 		newRoute(command, "POST /v1/cluster/shards/{shard}/transfer", (*request).transferShard),
 		newRoute(command, "POST /v1/cluster/shards/{shard}/snapshot", (*request).snapshotShard),

@@ -27,6 +27,9 @@ func (req *request) appendSKU(b []byte, k *stock.SKU) []byte {
 		b = hashField(b, "commitment", k.Commitment)
 	}
 	b = strconv.AppendBool(fieldName(b, "frozen"), k.Frozen || k.Broken)
+	if k.Recovering {
+		b = append(b, `,"recovering":true`...)
+	}
 	b = intField(b, "shard", int64(shard))
 	b = stringField(b, "leader", leader)
 	b = strconv.AppendUint(fieldName(b, "as_of_index"), k.Version, 10)

@@ -67,6 +67,7 @@ paths:
         - $ref: '#/components/parameters/Idempotency-Key'
         - $ref: '#/components/parameters/Idempotency-Retry'
         - $ref: '#/components/parameters/Order-Priority'
+        - $ref: '#/components/parameters/Holdfast-Recovery'
       requestBody:
         required: true
         content:
@@ -137,6 +138,7 @@ paths:
       parameters:
         - $ref: '#/components/parameters/Idempotency-Retry'
         - $ref: '#/components/parameters/Order-Priority'
+        - $ref: '#/components/parameters/Holdfast-Recovery'
       requestBody:
         required: true
         content:
@@ -213,6 +215,7 @@ paths:
         - $ref: '#/components/parameters/id'
         - $ref: '#/components/parameters/Idempotency-Retry'
         - $ref: '#/components/parameters/Order-Priority'
+        - $ref: '#/components/parameters/Holdfast-Recovery'
       requestBody:
         required: true
         content:
@@ -288,6 +291,7 @@ paths:
       tags: [orders]
       parameters:
         - $ref: '#/components/parameters/id'
+        - $ref: '#/components/parameters/Holdfast-Recovery'
       requestBody:
         required: true
         content:
@@ -914,6 +918,7 @@ paths:
       tags: [skus]
       parameters:
         - $ref: '#/components/parameters/sku'
+        - $ref: '#/components/parameters/Holdfast-Recovery'
       requestBody: {$ref: '#/components/requestBodies/WithReason'}
       responses:
         '200': {$ref: '#/components/responses/Sku'}
@@ -929,6 +934,7 @@ paths:
       tags: [skus]
       parameters:
         - $ref: '#/components/parameters/sku'
+        - $ref: '#/components/parameters/Holdfast-Recovery'
       requestBody: {$ref: '#/components/requestBodies/WithReason'}
       responses:
         '200': {$ref: '#/components/responses/Sku'}
@@ -1289,6 +1295,30 @@ paths:
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
       x-problem-codes: [invalid_state]
+
+  /v1/cluster/reopen:
+    parameters: *common
+    post:
+      operationId: reopenCluster
+      summary: End the recovery of the SKUs after a restore
+      description: >-
+        Each unpaid order gets at least its SKU's hold_ttl_ms to be paid. One call covers 1,000 SKUs,
+        so continue until next_cursor is absent. Every call can be repeated.
+      tags: [cluster]
+      parameters:
+        - $ref: '#/components/parameters/cursor'
+      requestBody: {$ref: '#/components/requestBodies/WithReason'}
+      responses:
+        '200':
+          description: The SKUs of this page that were reopened or left out.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/Reopened'}
+              example: {reopened: [sneaker], left_frozen: [], broken: []}
+        default: {$ref: '#/components/responses/Problem'}
+      x-problem-codes: [no_leader, deadline_exceeded, outcome_unknown]
 
   /v1/cluster/changes/{change}:
     parameters: *common
@@ -1735,6 +1765,13 @@ components:
       required: true
       description: Requests with the same key take effect at most once.
       schema: {$ref: '#/components/schemas/IdempotencyKey'}
+    Holdfast-Recovery:
+      name: Holdfast-Recovery
+      in: header
+      description: >-
+        Marks an order, a change or a payment that a restore has lost, so that it may take units of a
+        recovering SKU. With it, a freeze begins the recovery of a SKU, and an unfreeze ends only that.
+      schema: {type: boolean, default: false}
     Idempotency-Retry:
       name: Idempotency-Retry
       in: header
@@ -2948,10 +2985,25 @@ components:
               $ref: '#/components/schemas/Hash'
               description: The SHA-256 of the draw's seed. Absent unless the SKU is ranked.
             frozen: {type: boolean}
+            recovering: {type: boolean, description: True from a restore until the SKU is reopened. Otherwise absent.}
             shard: {$ref: '#/components/schemas/Count'}
             leader: {type: string, description: Node ID. Empty if there is no leader.}
             as_of_index: {$ref: '#/components/schemas/LogIndex'}
             shadow_ttl_ms: {$ref: '#/components/schemas/Count', description: Only a shadow SKU has it.}
+    Reopened:
+      type: object
+      required: [reopened, left_frozen, broken]
+      properties:
+        reopened: {type: array, items: {type: string}}
+        left_frozen:
+          type: array
+          items: {type: string}
+          description: SKUs that an operator or auto_freeze has frozen. Their recovery has ended.
+        broken:
+          type: array
+          items: {type: string}
+          description: SKUs with a violated invariant, which accept no change.
+        next_cursor: {type: string, description: Absent on the last page.}
     Shortfall:
       type: object
       required: [shortfall, orders]
@@ -4390,7 +4442,7 @@ components:
       properties:
         reason:
           type: string
-          enum: [auto_freeze, broken, site_promoted]
+          enum: [auto_freeze, broken, recovery]
           description: >-
             The setting auto_freeze, a violated invariant or the promotion of a standby site paused
             the sale. Absent if an operator did.

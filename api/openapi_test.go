@@ -300,6 +300,7 @@ DELETE /v1/cluster/changes/c2
 POST /v1/cluster/balance?dry_run=true
 POST /v1/cluster/balance
 DELETE /v1/cluster/changes/c3
+POST /v1/cluster/reopen
 POST /v1/cluster/switch?dry_run=true
 POST /v1/cluster/switch
 DELETE /v1/cluster/changes/c4

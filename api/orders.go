@@ -43,10 +43,17 @@ func (req *request) placeOrder() *problem {
 	if p := decodeOrder(req.in, o); p != nil {
 		return p
 	}
+	recovery, p := req.isRecovery()
+	if p != nil {
+		return p
+	}
 	if o.hasTicket() {
 		if p := req.verifyTicket(o); p != nil {
 			return p
 		}
+	}
+	if recovery {
+		o.Ticket = stock.RecoveryTicket()
 	}
 	if l := req.server.limiter.Load(); l.restrictsOrders() {
 		if p := req.limitSingleOrder(l, o); p != nil {

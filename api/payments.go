@@ -18,7 +18,11 @@ func revisionField(dst any) field {
 
 // reportPayment responds with 200 to either decision, so that a payment provider stops retrying.
 func (req *request) reportPayment() *problem {
-	c := &ledger.Pay{Meta: req.commandMeta()}
+	recovery, p := req.isRecovery()
+	if p != nil {
+		return p
+	}
+	c := &ledger.Pay{Meta: req.commandMeta(), Recovery: recovery}
 	if p := req.decode(requiredBody, paymentField(&c.PaymentID), revisionField(&c.Revision)); p != nil {
 		return p
 	}

@@ -361,6 +361,9 @@ func beginProblem(b []byte, p *problem, requestID string) []byte {
 		b = constField(b, "detail", p.feed.text)
 	case p.code == stock.SKUInUse && p.details().Reason == stock.InUseUnpaidOrders:
 		b = constField(b, "detail", "The SKU has unpaid orders or entries. Freeze it, and cancel them or wait until they have ended.")
+	case p.code == stock.Frozen && p.details().Reason == stock.ReasonRecovery:
+		b = constField(b, "detail", "The SKU is recovering from a restore. Retry after an operator has repeated "+
+			"the lost requests and run 'holdfast cluster reopen'.")
 	case p.code == stock.SKUExists && differsInFixedSetting(p.details()):
 		b = constField(b, "detail", "The SKU exists with another value of a setting that cannot be changed; see differs. "+
 			"Use another name, or delete the SKU first.")

@@ -89,10 +89,11 @@ func (req *request) adjustSKU() *problem {
 
 func setFrozen(frozen bool) handler {
 	return withSKU(func(req *request, sku string) *problem {
-		if p := req.decode(optionalBody, reasonField()); p != nil {
+		recovery, p := req.isRecovery()
+		if p := cmp.Or(p, req.decode(optionalBody, reasonField())); p != nil {
 			return p
 		}
-		return req.doSKU(sku, &ledger.Freeze{Meta: req.commandMeta(), SKU: sku, Frozen: frozen})
+		return req.doSKU(sku, &ledger.Freeze{Meta: req.commandMeta(), SKU: sku, Frozen: frozen, Recovery: recovery})
 	})
 }
 
@@ -165,10 +166,14 @@ func (req *request) listSKUs() *problem {
 		more = false
 	}
 	b := appendArray(append(slices.Grow(req.out, len(skus)*typicalSKUBytes), `{"skus":`...), skus, req.appendSKU)
-	if more && len(skus) > 0 {
-		b = stringField(b, "next_cursor", base64.RawURLEncoding.EncodeToString([]byte(skus[len(skus)-1].SKU)))
+	return req.writePage(append(appendNextCursor(b, skus, more), '}'))
+}
+
+func appendNextCursor(b []byte, page []stock.SKU, more bool) []byte {
+	if !more || len(page) == 0 {
+		return b
 	}
-	return req.writePage(append(b, '}'))
+	return stringField(b, "next_cursor", base64.RawURLEncoding.EncodeToString([]byte(page[len(page)-1].SKU)))
 }
 
 // listingProblem converts an error of Core.SKUs.

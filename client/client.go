@@ -104,6 +104,7 @@ type Client struct {
 	retry         *RetryPolicy    // nil sends each request once
 	reason        string          // see WithReason
 	inDoubt       bool            // see AsRetry
+	recovery      bool            // see ForRecovery
 }
 
 // Format implements fmt.Formatter. It prints only the addresses, because the connections are in use
@@ -320,6 +321,9 @@ func (c *Client) newRequest(ctx context.Context, k *call, timeout time.Duration)
 	}
 	if k.inDoubt {
 		req.Header.Set("Idempotency-Retry", "true")
+	}
+	if c.recovery {
+		req.Header.Set("Holdfast-Recovery", "true")
 	}
 	if k.ticket != "" {
 		req.Header.Set("Queue-Ticket", k.ticket)

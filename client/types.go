@@ -247,6 +247,7 @@ type SKU struct {
 	OpensAt       *time.Time `json:"opens_at"`
 	ClosesAt      *time.Time `json:"closes_at"`
 	Frozen        bool       `json:"frozen"`
+	Recovering    bool       `json:"recovering,omitempty"`
 	Hot           bool       `json:"hot"`
 	Queue         bool       `json:"queue"`
 	ThinkMS       int64      `json:"think_ms"`

@@ -193,7 +193,7 @@ var eventTypes = [...]EventTypeInfo{
 	EventFrozen: {
 		Name: "sku.frozen", payload: skuPayload,
 		Data: []EventField{FieldReason},
-		Help: "the sale was paused; unless an operator did it, the reason is auto_freeze, site_promoted, or broken for a violated invariant",
+		Help: "the sale was paused; unless an operator did it, the reason is auto_freeze, recovery, or broken for a violated invariant",
 	},
 	EventUnfrozen: {
 		Name: "sku.unfrozen", payload: skuPayload,

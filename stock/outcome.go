@@ -311,6 +311,9 @@ var (
 	ErrTooLarge = errors.New("stock: proposal is full")
 )
 
+// ReasonRecovery is the reason of the refusal Frozen and of EventFrozen for a recovering SKU.
+const ReasonRecovery = "recovery"
+
 // The values of Detail.Reason for SKUInUse.
 const (
 	// InUseUnpaidOrders: the SKU has open, held or entered orders.

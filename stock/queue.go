@@ -51,6 +51,16 @@ type Ticket struct {
 	QueuePosition
 }
 
+// recoveryQueue is above every log index, so no signed ticket has it.
+const recoveryQueue = math.MaxUint64
+
+// RecoveryTicket returns the ticket of an order that repeats one which a restore has lost. It admits
+// the order to a recovering SKU, and has no effect on any other.
+func RecoveryTicket() *Ticket { return &Ticket{Queue: recoveryQueue} }
+
+// IsRecovery reports whether t is from RecoveryTicket. t may be nil.
+func (t *Ticket) IsRecovery() bool { return t != nil && t.Queue == recoveryQueue }
+
 // Queue is a waiting room. It stores no users: draws are uniform, so the size of a cohort
 // determines how many users precede a draw.
 type Queue struct {

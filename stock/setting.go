@@ -333,7 +333,7 @@ func (c *Codec) Patch(p *Patch) {
 }
 
 func (c *Codec) sku(s *SKU) {
-	c.Array(16)
+	c.Array(17)
 	c.Spec(&s.Spec)
 	Uint(c, &s.Number, math.MaxUint32)
 	c.Int(&s.Available)
@@ -343,6 +343,7 @@ func (c *Codec) sku(s *SKU) {
 	c.Int(&s.Shortfall)
 	c.Time(&s.CountedAt)
 	c.Bool(&s.Frozen)
+	c.Bool(&s.Recovering)
 	c.Bool(&s.Broken)
 	Uint(c, &s.Version, math.MaxUint64)
 	c.Time(&s.CreatedAt)

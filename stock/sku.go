@@ -47,6 +47,8 @@ type SKU struct {
 	// later. It can rise without a new Version.
 	CountedAt Time
 	Frozen    bool
+	// Recovering is set from a restore until an operator reopens the SKU. It implies Frozen.
+	Recovering bool
 	// Broken means that an invariant was violated and every change is refused.
 	Broken bool
 	// Version is the log index of the last change.
@@ -78,6 +80,8 @@ type Availability struct {
 	// AutoFrozen is set from a freeze by Spec.AutoFreeze until an operator freezes or unfreezes the
 	// SKU, or removes the setting.
 	AutoFrozen bool
+	// Recovering is SKU.Recovering, except for a broken SKU, which cannot be reopened.
+	Recovering bool
 	// NotInCarts is set if the SKU's mode, ranks or waves keep it out of orders with other SKUs.
 	NotInCarts bool
 	// Allocating is set if the available units are kept for entries.

@@ -31,11 +31,14 @@ type Contents struct {
 	Files      []File // in archive order, without the checksums
 	Bytes      int64  // total size of Files
 	Settings   meta.Settings
+	Limits     meta.Limits     `json:"-"` // zero if they were never changed
 	Promotions meta.Promotions `json:"-"`
 	Replaced   []string        `json:"-"` // see meta.Table
 	// Partitions maps each partition to its shard.
 	Partitions []uint32
 	Shards     []ShardSummary
+
+	skus []string // the real SKUs that are not deleted
 }
 
 // ShardSummary summarizes the state of a shard.
@@ -115,6 +118,7 @@ func (c *Contents) verifyMeta(from io.Reader) (*meta.Table, error) {
 		return nil, fmt.Errorf("%w: the table has %d partitions, want %d", ErrUnsound, len(table.Partitions), stock.Partitions)
 	}
 	c.Settings = table.Settings
+	c.Limits = table.StoredLimits
 	c.Promotions = table.Promotions
 	c.Partitions = table.Partitions
 	c.Replaced = table.Replaced
@@ -137,6 +141,7 @@ func (c *Contents) verifyShard(id uint32, owned []stock.Partition, from io.Reade
 			return
 		}
 		v := l.View()
+		c.skus = append(c.skus, v.SKU)
 		s.SKUs++
 		s.Available = saturatingAdd(s.Available, v.Available)
 		s.Held = saturatingAdd(s.Held, v.Held)
@@ -189,20 +194,24 @@ type Destination struct {
 	// Dir and Log are as in raftgroup.Config.
 	Dir string
 	Log func(shard uint32) raftgroup.Log
-	// Guard is nil unless the restore is part of a site promotion.
-	Guard *Guard
 }
 
 // Restore rereads an archive that Verify summarized as c, and durably seeds each shard from it.
 // Each log starts with an entry that raises the epoch and sets the new cluster's issuer, so that
-// order ids never repeat (R6). The next entries repair the carts, and Restore returns the orders
-// that they cancel (R37). The entries of a Guard come last. The meta group stays empty. After an
-// error, discard the destination.
+// order ids never repeat (R6). The next entries begin the recovery of every SKU (R41) and repair
+// the carts. Restore returns the orders that the repairs cancel (R37). The meta group stays empty.
+// After an error, discard the destination.
 func Restore(from io.Reader, c *Contents, to *Destination) ([]ledger.PartialOrder, error) {
 	if err := seed(from, c, to); err != nil {
 		return nil, err
 	}
-	if to.Guard == nil && !slices.ContainsFunc(c.Shards, func(s ShardSummary) bool { return s.hasCarts }) {
+	extend := func(s *ShardSummary, proposal []byte) error {
+		return raftgroup.ExtendSeed(to.Log(s.ID), s.Term, proposal)
+	}
+	if err := writeFreezes(c, extend); err != nil {
+		return nil, err
+	}
+	if !slices.ContainsFunc(c.Shards, func(s ShardSummary) bool { return s.hasCarts }) {
 		return nil, nil
 	}
 	// These states fit in memory, because the first node of the new cluster loads them all too.
@@ -214,15 +223,21 @@ func Restore(from io.Reader, c *Contents, to *Destination) ([]ledger.PartialOrde
 		}
 		books = append(books, book)
 	}
-	extend := func(s *ShardSummary, proposal []byte) error {
-		return raftgroup.ExtendSeed(to.Log(s.ID), s.Term, proposal)
+	return writeRepairs(books, c, ledger.MaxProposalBytes, extend)
+}
+
+// freezeEntryBytes keeps the events of one entry few, however many SKUs a shard has.
+const freezeEntryBytes = 16 << 10
+
+func writeFreezes(c *Contents, write func(*ShardSummary, []byte) error) error {
+	entries := newEntryWriter(c, freezeEntryBytes, write)
+	for _, sku := range c.skus {
+		entries.add(&ledger.Freeze{SKU: sku, Frozen: true, Recovery: true})
 	}
-	cancelled, err := writeRepairs(books, c, ledger.MaxProposalBytes, extend)
-	if err != nil || to.Guard == nil {
-		return cancelled, err
+	if err := entries.close(); err != nil {
+		return fmt.Errorf("backup: freeze the SKUs: %w", err)
 	}
-	repairInMemory(books)
-	return cancelled, to.Guard.write(books, newEntryWriter(c, withholdEntryBytes, extend))
+	return nil
 }
 
 func seed(from io.Reader, c *Contents, to *Destination) error {

@@ -146,8 +146,11 @@ func TestGoldenArchiveRestoresInNextEpoch(t *testing.T) {
 
 func checkRestored(t *testing.T, id uint32, k *bookMachine, issuer stock.Issuer) {
 	first, raised := k.first.(*ledger.RaiseEpoch)
-	if !raised || first.Epoch != 4 || k.book.Index() != 71+uint64(id) || k.book.Now() != 6_000 {
+	if !raised || first.Epoch != 4 || k.book.Index() != 72+uint64(id) || k.book.Now() != 6_000 {
 		t.Errorf("shard %d begins with %+v at index %d, log time %d", id, k.first, k.book.Index(), k.book.Now())
+	}
+	if out := run(k.book, 89, 7_000, place(skuOf(id, 1), "early", 1), &ledger.Freeze{SKU: skuOf(id, 1), Recovery: true}); out[0].Code != stock.Frozen {
+		t.Errorf("shard %d: an order before the SKU is reopened: %+v", id, out[0])
 	}
 	lost := bookOf(t, id, 3)
 	of := run(lost, 90, 7_000, place(skuOf(id, 1), "lost", 1))

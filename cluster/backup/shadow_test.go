@@ -7,7 +7,7 @@ import (
 )
 
 // The standby has the payment of a shadow cart, but not the units of its second line.
-func TestShadowIsNeitherRepairedNorLostNorWithheld(t *testing.T) {
+func TestShadowIsNeitherRepairedNorLost(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
 	a, b := stock.ShadowName(shopSKU("a", 0)), stock.ShadowName(shopSKU("b", 1))
@@ -28,15 +28,5 @@ func TestShadowIsNeitherRepairedNorLostNorWithheld(t *testing.T) {
 	next := s.restore(c)
 	if next.entries > 0 || len(next.cancelled) > 0 || len(next.orders()) > 0 {
 		t.Errorf("%d entries with repairs, cancelled %v, kept %v", next.entries, next.cancelled, next.orders())
-	}
-	guard := Guard{Freeze: true, Changed: func(sku string, _ int64) {
-		if stock.IsShadow(sku) {
-			t.Errorf("the promotion lists %q", sku)
-		}
-	}}
-	contents := &Contents{Partitions: shopTable, Shards: make([]ShardSummary, shopShards)}
-	discard := func(*ShardSummary, []byte) error { return nil }
-	if err := guard.write(s.books[:], newEntryWriter(contents, withholdEntryBytes, discard)); err != nil {
-		t.Fatal(err)
 	}
 }

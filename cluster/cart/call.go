@@ -36,6 +36,8 @@ type call struct {
 	lines   []Line
 	verify  Verifier
 	tickets map[string]*stock.Ticket
+	// recovery is Placement.Recovery or Change.Recovery.
+	recovery bool
 
 	// hasSlot is set from the acquisition of a slot until a goroutine takes it over.
 	hasSlot bool
@@ -174,6 +176,9 @@ func (c *call) check(ctx context.Context, repeated bool) verdict {
 }
 
 func (c *call) ticket(sku string, pool bool) *stock.Ticket {
+	if c.recovery {
+		c.tickets[sku] = stock.RecoveryTicket()
+	}
 	ticket, known := c.tickets[sku]
 	if !known {
 		ticket = findTicket(c.lines, c.verify, c.goal.user, sku, pool)

@@ -46,6 +46,8 @@ type Placement struct {
 	// Single is set if the client sent sku instead of lines. Unless the SKU has pools, the outcome
 	// is then that of a plain ledger.Place.
 	Single bool
+	// Recovery gives every SKU a stock.RecoveryTicket.
+	Recovery bool
 }
 
 // Change replaces the lines of an unpaid order. EntryNode.Change derives Meta.Key.
@@ -61,6 +63,8 @@ type Change struct {
 	// ExpiresAt extends the hold too, unless it is zero.
 	ExpiresAt stock.Time
 	Verify    Verifier
+	// Recovery is as in Placement.
+	Recovery bool
 }
 
 // Coordinator returns the SKU that stores the order and scopes its key: the chosen SKU, or else the
@@ -96,6 +100,9 @@ func (e *EntryNode) Place(ctx context.Context, p *Placement) stock.Outcome {
 		Meta: p.Meta, SKU: lines[0].SKU, User: p.User, Qty: lines[0].Qty, ClientRef: p.ClientRef, HoldTTLMS: p.HoldTTLMS,
 		Amount: lines[0].Amount, Ticket: findTicket(p.Lines, p.Verify, p.User, lines[0].SKU, false),
 	}
+	if p.Recovery {
+		order.Ticket = stock.RecoveryTicket()
+	}
 	if !p.Single {
 		order.Options = onlyLine
 	}
@@ -120,12 +127,13 @@ func (e *EntryNode) Place(ctx context.Context, p *Placement) stock.Outcome {
 func placementOf(o *ledger.Place) *Placement {
 	return &Placement{
 		Meta: o.Meta, User: o.User, ClientRef: o.ClientRef, HoldTTLMS: o.HoldTTLMS,
-		Lines: []Line{{SKU: o.SKU, Qty: o.Qty, Amount: o.Amount}},
+		Lines: []Line{{SKU: o.SKU, Qty: o.Qty, Amount: o.Amount}}, Recovery: o.Ticket.IsRecovery(),
 	}
 }
 
 func (e *EntryNode) newPlacement(p *Placement, lines []ledger.Line) *call {
 	c := e.newCall(p.Meta, p.Lines, p.Verify)
+	c.recovery = p.Recovery
 	if c.meta.Key == "" { // All attempts need the same key.
 		c.meta.Key = "cart-" + strconv.FormatUint(rand.Uint64(), 36)
 	}
@@ -162,6 +170,7 @@ func (e *EntryNode) Change(ctx context.Context, change *Change) stock.Outcome {
 
 func (e *EntryNode) newChange(change *Change, lines []ledger.Line) *call {
 	c := e.newCall(change.Meta, change.Lines, change.Verify)
+	c.recovery = change.Recovery
 	c.change = change
 	c.meta.Key = change.key(lines)
 	c.goal = goal{lines: lines, qty: change.Qty, amount: change.Amount}

@@ -164,7 +164,7 @@ func oversized(c Command) bool {
 	}
 	switch c := c.(type) {
 	case *Create:
-		return oversizedNode(c.Node, c.Addresses, c.Binary) || len(c.Partitions) > stock.Partitions ||
+		return oversizedNode(c.Node, c.Addresses, c.Binary) || len(c.Partitions) > stock.Partitions || oversizedLimits(c.Limits) ||
 			len(c.Promotions.Document) > MaxPromotionsBytes || max(len(c.Site), len(c.Zone)) > MaxNodeIDBytes
 	case *SetPromotions:
 		return len(c.Document) > MaxPromotionsBytes
@@ -181,10 +181,13 @@ func oversized(c Command) bool {
 	case *Abort:
 		return len(c.Reason) > stock.MaxReasonBytes || oversizedShards(c.Shards)
 	case *SetLimits:
-		l := c.Patch.Apply(Limits{})
-		return max(len(l.RedirectURL), len(l.DivertURL), len(l.ReportURL)) > MaxURLBytes
+		return oversizedLimits(c.Patch.Apply(Limits{}))
 	}
 	return false
+}
+
+func oversizedLimits(l Limits) bool {
+	return max(len(l.RedirectURL), len(l.DivertURL), len(l.ReportURL)) > MaxURLBytes
 }
 
 func oversizedNode(id string, a Addresses, b Binary) bool {

@@ -56,6 +56,8 @@ type Create struct {
 	Settings   Settings
 	// Promotions are those of the restored backup, so that no quote is ever made without them.
 	Promotions Promotions
+	// Limits are those of the restored backup, or zero for the defaults.
+	Limits Limits
 	// Site becomes the primary site.
 	Site, Zone string
 	// Replaced becomes Table.Replaced.
@@ -77,12 +79,14 @@ func (c *Create) apply(t *Table, _ stock.Time) Outcome {
 		return invalid("partitions", "must map every partition to an existing shard")
 	case c.Settings.Check() != accepted:
 		return c.Settings.Check()
+	case c.Limits != Limits{} && c.Limits.Check() != accepted:
+		return c.Limits.Check()
 	case node.check() != accepted:
 		return node.check()
 	}
 	*t = Table{
 		ID: c.ClusterID, Epoch: c.Epoch, Level: c.Level, Partitions: c.Partitions, Nodes: []Node{node},
-		NextReplica: 2, NextChange: 1, Settings: c.Settings, Promotions: c.Promotions,
+		NextReplica: 2, NextChange: 1, Settings: c.Settings, Promotions: c.Promotions, StoredLimits: c.Limits,
 		PrimarySite: c.Site, Replaced: c.Replaced,
 	}
 	for id := range c.Shards + 1 {

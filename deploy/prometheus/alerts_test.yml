@@ -700,6 +700,31 @@ tests:
       - alertname: HoldfastDrawWaiting
         eval_time: 10m
         exp_alerts: []
+  - name: HoldfastSKUsRecovering fires
+    interval: 30s
+    input_series:
+      - series: 'holdfast_actors_recovering_skus{job="holdfast", instance="n1", shard="1"}'
+        values: '0x10 1x30'
+    alert_rule_test:
+      - alertname: HoldfastSKUsRecovering
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels:
+              severity: "ticket"
+              job: "holdfast"
+            exp_annotations:
+              summary: "Holdfast: SKUs are frozen after a restore"
+              description: "They refuse new orders, and their holds do not expire, until an operator reopens them."
+              runbook: docs/operating/monitoring.md#holdfastskusrecovering
+  - name: HoldfastSKUsRecovering does not fire
+    interval: 30s
+    input_series:
+      - series: 'holdfast_actors_recovering_skus{job="holdfast", instance="n1", shard="1"}'
+        values: '1x10 0x30'
+    alert_rule_test:
+      - alertname: HoldfastSKUsRecovering
+        eval_time: 10m
+        exp_alerts: []
   - name: HoldfastSKUAutoFrozen fires
     interval: 30s
     input_series:

@@ -5,7 +5,7 @@
 //
 //	Available <-> Held <-> Sold -> Available or Discarded
 //
-// Operators change the stock itself, with [Balance.Adjust], [Balance.Count] and [Balance.Withhold].
+// Operators change the stock itself, with [Balance.Adjust] and [Balance.Count].
 //
 // A move checks nothing, because a refusal has more causes than the stock. Before a rule takes
 // units, it calls [Balance.Takeable], and it never compares the counters itself. So that method
@@ -157,15 +157,6 @@ func (b *Balance) Adjust(delta int64, now stock.Time) {
 	}
 	// An earlier count lacks these units, and would undo the adjustment.
 	b.c.CountedAt = max(b.c.CountedAt, now)
-}
-
-// Withhold removes units from the sale, and returns how many of them were available. The rest
-// become a shortfall, so they leave when their holds end.
-func (b *Balance) Withhold(units int64, now stock.Time) (removed int64) {
-	removed = min(units, b.c.Available)
-	b.Adjust(-removed, now)
-	b.c.Shortfall += units - removed
-	return removed
 }
 
 // Count is an absolute number of units from a system that books the sales too, such as an ERP.

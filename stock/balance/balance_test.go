@@ -50,11 +50,6 @@ func TestBalanceFollowsTheShelf(t *testing.T) {
 				b.Adjust(delta, 1)
 				shelf += delta
 			},
-			"withhold": func(*rapid.T) {
-				units := upTo(b.Available() + held)
-				b.Withhold(units, 1)
-				shelf -= units
-			},
 			"count": func(*rapid.T) {
 				unbooked := upTo(soldTotal)
 				shelf = upTo(20)

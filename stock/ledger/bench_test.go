@@ -47,7 +47,7 @@ func bigLedger() *Ledger {
 	spec := stock.Spec{SKU: "shoe", Stock: stock.MaxStock, Mode: stock.ModeHold, HoldTTLMS: stock.MaxHoldTTLMS, LimitPerUser: 1, MaxQty: 1}
 	settings := stock.DefaultSettings()
 	settings.MaxOpenOrders = math.MaxInt64
-	l := newLedger(spec, 1, 0, stock.MaxIssuer, settings, NewBook().journal)
+	l := newLedger(spec, 1, 0, stock.MaxIssuer, &settings, NewBook().journal)
 	l.balance = balance.New(spec.Stock, 0)
 	return l
 }

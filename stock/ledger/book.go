@@ -19,7 +19,7 @@ type Book struct {
 	issuer     stock.Issuer // of new orders
 	partitions []stock.Partition
 	owned      [stock.Partitions]bool
-	settings   stock.Settings
+	settings   *stock.Settings
 	now        stock.Time
 	index      uint64
 	flushed    uint64
@@ -93,7 +93,7 @@ func (b *Book) slotsIn(r Reach) []*slot {
 // NewBook returns the state of a shard before the first entry of its log.
 func NewBook() *Book {
 	return &Book{
-		level: stock.FirstLevel, settings: stock.DefaultSettings(), byName: make(map[string]*slot),
+		level: stock.FirstLevel, settings: new(stock.DefaultSettings()), byName: make(map[string]*slot),
 		journal: &Journal{max: DefaultJournalRows},
 	}
 }
@@ -118,7 +118,7 @@ func (b *Book) Flushed() uint64 { return b.flushed }
 func (b *Book) Erasures() []stock.Erasure { return b.erasures }
 
 // Settings returns the shard's settings.
-func (b *Book) Settings() stock.Settings { return b.settings }
+func (b *Book) Settings() stock.Settings { return *b.settings }
 
 // Owns reports whether the partition belongs to the shard.
 func (b *Book) Owns(p stock.Partition) bool { return b.owned[p%stock.Partitions] }

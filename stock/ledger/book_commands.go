@@ -42,7 +42,7 @@ func (c *Init) applyToShard(b *Book, _ stock.Position) stock.Outcome {
 	}
 	b.epoch = c.Epoch
 	b.issuer = c.Issuer
-	b.settings = c.Settings
+	b.settings = new(c.Settings)
 	b.setPartitions(c.Partitions)
 	return stock.Outcome{Code: stock.OK}
 }
@@ -99,7 +99,7 @@ func (c *SetSettings) applyToShard(b *Book, at stock.Position) stock.Outcome {
 	if out := b.checkSettings(at, c); out.Code != 0 {
 		return out
 	}
-	b.settings = c.Settings
+	b.settings = new(c.Settings)
 	out := stock.Outcome{Code: stock.OK}
 	b.outcomes.remember(adminKey(&c.Meta), c.Deadline, at.Now, out)
 	return out
@@ -114,7 +114,7 @@ func (c *SetSettings) reach(b *Book, at stock.Position) Reach {
 }
 
 func (c *SetSettings) apply(l *Ledger) stock.Outcome {
-	l.settings = c.Settings
+	l.settings = &c.Settings
 	return stock.Outcome{Code: stock.OK}
 }
 

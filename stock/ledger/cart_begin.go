@@ -380,7 +380,7 @@ func (c *BeginChange) apply(l *Ledger) stock.Outcome {
 	counter := c.Order.Counter
 	r := l.order(c.Order)
 	k := l.cartOf(&r)
-	if r.pending() && r.expires <= l.now && !l.broken && !c.late(l.now) && k.change != xxhash.Sum64String(c.Key) {
+	if l.overdue(&r, l.now) && !l.broken && !c.late(l.now) && k.change != xxhash.Sum64String(c.Key) {
 		l.expireOrder(counter)
 		r = l.find(counter)
 	}
@@ -458,7 +458,7 @@ func (c *BeginChange) admit(a *Admission, l *Ledger, clock stock.Time, f *Flight
 	switch {
 	case failure.Code.Executed():
 		return Reply, failure
-	case r.pending() && r.expires <= clock: // Only the log expires a hold (R3).
+	case l.overdue(&r, clock): // Only the log expires a hold (R3).
 		return Propose, stock.Outcome{}
 	case failure.Code == 0:
 		d, failure = c.demand(l, &r, k, clock)

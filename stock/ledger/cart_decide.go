@@ -45,7 +45,7 @@ func (c *Decide) apply(l *Ledger) stock.Outcome {
 		return refuse(stock.Frozen)
 	case c.late(l.now):
 		return refuse(stock.DeadlineExceeded)
-	case r.pending() && r.expires <= l.now:
+	case l.overdue(&r, l.now):
 		l.expireOrder(counter)
 	case c.Commit && l.now < k.until:
 		return l.commit(counter, &r, k)

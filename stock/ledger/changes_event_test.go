@@ -57,9 +57,6 @@ func (c *consumer) apply(e *stock.Event) error {
 		s.Spec = *e.Spec
 	case stock.EventAdjusted:
 		s.Stock, s.Available = s.Stock+e.Delta, s.Available+e.Delta
-		if e.Reason == ledger.ReasonSitePromoted {
-			s.Shortfall = e.Shortfall
-		}
 	case stock.EventCounted:
 		if e.Delta == 0 && e.Shortfall == s.Shortfall {
 			return errors.New("the count changed nothing")

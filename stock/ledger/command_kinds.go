@@ -49,7 +49,6 @@ const (
 	KindDone         Kind = 37
 	KindRepair       Kind = 38
 	KindSubmitDraw   Kind = 39
-	KindWithhold     Kind = 40
 )
 
 // The queries. They travel between nodes but never enter the log.
@@ -89,7 +88,7 @@ var kinds = [math.MaxUint8 + 1]Traits{
 	KindCreate: forNewSKU[Create](Traits{Class: Catalogue, RefusedFrom: CriticalPressure, duplicates: rememberOutcome}),
 	KindUpsert: forNewSKU[Upsert](Traits{Class: Catalogue, RefusedFrom: CriticalPressure, duplicates: rememberOutcome, rowless: true}),
 	KindUpdate: forLedger[Update](Traits{Class: Operator, duplicates: rememberOutcome}),
-	KindFreeze: forLedger[Freeze](Traits{Class: Operator, duplicates: rememberOutcome}),
+	KindFreeze: forLedger[Freeze](Traits{Class: Operator, duplicates: rememberOutcome, rowless: true}),
 	KindDelete: forLedger[Delete](Traits{Class: Operator, duplicates: rememberOutcome, rowless: true}),
 	KindAdjust: forLedger[Adjust](Traits{Class: Operator, Replays: true}),
 
@@ -99,7 +98,6 @@ var kinds = [math.MaxUint8 + 1]Traits{
 	KindExpire:       forLedger[Expire](Traits{Class: Leader, Housekeeping: true}),
 	KindAdvanceQueue: forLedger[AdvanceQueue](Traits{Class: Leader}),
 	KindRepair:       forLedger[Repair](Traits{Class: Leader}),
-	KindWithhold:     forLedger[Withhold](Traits{Class: Leader, rowless: true}),
 	KindInit:         forShard[Init](Traits{Class: Leader, Housekeeping: true, OpensTerm: true}),
 	KindOpenTerm:     forShard[OpenTerm](Traits{Class: Leader, Housekeeping: true, OpensTerm: true}),
 	KindHashMark:     forShard[HashMark](Traits{Class: Leader, Housekeeping: true}),

@@ -368,7 +368,7 @@ func restoredCommands() Proposal {
 				Status: stock.Status{Order: stock.OrderID{Issuer: 1, Partition: 9, SKU: 3, Counter: 7}, Seq: 4, State: stock.StateCancelled, Revision: 2, Rows: 3},
 				Part:   stock.Part{Address: stock.Address{SKU: "cap", Number: 70_000}, Qty: 2},
 			},
-			&Withhold{SKU: "cap", Freeze: true}, &Withhold{SKU: "cap", Margin: 50},
+			&Freeze{SKU: "cap", Frozen: true, Recovery: true},
 		},
 	}
 }

@@ -20,7 +20,8 @@ type Ledger struct {
 	balance balance.Balance
 	// creation is the original spec, for recognizing a repeated Create; nil while it equals spec.
 	creation *stock.Spec
-	settings stock.Settings
+	// settings is shared by the ledgers of a shard, so it is replaced and never changed.
+	settings *stock.Settings
 	level    uint16
 
 	epoch     uint16
@@ -33,6 +34,8 @@ type Ledger struct {
 	createdAt stock.Time
 	// deletion is nil until the SKU is deleted.
 	deletion *deletion
+	// recovery is nil unless the SKU is or was recovering.
+	recovery *recovery
 	// allocation is nil unless the SKU has ranks or waves, or has had a waitlist.
 	allocation *allocation
 
@@ -53,7 +56,7 @@ type scopedKey struct {
 }
 
 // newLedger returns a ledger without units.
-func newLedger(spec stock.Spec, number uint32, epoch uint16, issuer stock.Issuer, settings stock.Settings, journal *Journal) *Ledger {
+func newLedger(spec stock.Spec, number uint32, epoch uint16, issuer stock.Issuer, settings *stock.Settings, journal *Journal) *Ledger {
 	// Decoded strings share the memory of their log entry.
 	spec.SKU = strings.Clone(spec.SKU)
 	spec.PublicSource = strings.Clone(spec.PublicSource)
@@ -208,7 +211,7 @@ func (l *Ledger) View() *stock.SKU {
 	s := &stock.SKU{
 		Spec: l.currentSpec(), Number: l.number, Available: c.Available, Held: c.Held, Sold: c.Sold,
 		SoldTotal: c.SoldTotal, Shortfall: c.Shortfall, CountedAt: c.CountedAt,
-		Frozen: l.frozen || l.broken, Broken: l.broken, Version: l.version,
+		Frozen: l.frozen || l.broken, Recovering: l.recovering(), Broken: l.broken, Version: l.version,
 		CreatedAt: l.createdAt, DeletedAt: l.deletedAt(),
 	}
 	if a := l.allocation; a != nil {
@@ -225,7 +228,8 @@ func (l *Ledger) Availability() stock.Availability {
 	v := stock.Availability{
 		SKU: l.spec.SKU, Frozen: l.frozen || l.broken, Available: c.Available, Held: c.Held, Sold: c.Sold,
 		Shortfall: c.Shortfall, OpensAt: l.spec.OpensAt, ClosesAt: l.spec.ClosesAt, Public: l.spec.Public, Index: l.version,
-		AutoFrozen: l.autoFrozen(), NotInCarts: l.conflict(stock.FeatureSeveralSKUs|stock.FeatureLines) != nil,
+		AutoFrozen: l.autoFrozen(), Recovering: l.recovering() && !l.broken,
+		NotInCarts: l.conflict(stock.FeatureSeveralSKUs|stock.FeatureLines) != nil,
 	}
 	if a := l.allocation; a != nil {
 		v.Entries = a.entries

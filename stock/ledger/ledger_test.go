@@ -359,7 +359,7 @@ func TestSettingsCheck(t *testing.T) {
 		for _, v := range []int64{math.MinInt64, -1, 0, c.max + 1, math.MaxInt64} {
 			*c.value = v
 			out := apply(1, &SetSettings{Meta: Meta{Key: "s"}, Settings: good})
-			if out.Code != stock.InvalidValue || out.Detail.Field != c.field || b.settings != stock.DefaultSettings() {
+			if out.Code != stock.InvalidValue || out.Detail.Field != c.field || b.Settings() != stock.DefaultSettings() {
 				t.Errorf("%s %d: %v", c.field, v, out)
 			}
 			if out := NewBook().Apply(stock.Position{Index: 1}, &Init{Partitions: []stock.Partition{1}, Settings: good}); out.Code != stock.InvalidValue {
@@ -368,7 +368,7 @@ func TestSettingsCheck(t *testing.T) {
 		}
 		for _, v := range []int64{1, c.max} {
 			*c.value = v
-			if out := apply(1, &SetSettings{Meta: Meta{Key: "s"}, Settings: good}); out.Code != stock.OK || b.settings != good {
+			if out := apply(1, &SetSettings{Meta: Meta{Key: "s"}, Settings: good}); out.Code != stock.OK || b.Settings() != good {
 				t.Errorf("%s %d: %v", c.field, v, out)
 			}
 		}
@@ -528,7 +528,7 @@ func TestRestoreCopiesCreationSpec(t *testing.T) {
 	apply(2, &Adjust{Meta: Meta{Key: "a"}, SKU: "tea", Delta: 3})
 	apply(3, &Update{Meta: Meta{Key: "u"}, SKU: "tea", Patch: stock.Patch{Public: new(true)}})
 	h := b.slots[0].ledger.head()
-	l := newLedger(h.Spec, h.Number, h.Epoch, h.Issuer, h.Settings, nil)
+	l := newLedger(h.Spec, h.Number, h.Epoch, h.Issuer, &h.Settings, nil)
 	if err := l.restore(&h); err != nil {
 		t.Fatal(err)
 	}

@@ -36,7 +36,7 @@ func (c *Amend) apply(l *Ledger) stock.Outcome {
 		return refuse(stock.Frozen)
 	case c.late(l.now):
 		return refuse(stock.DeadlineExceeded)
-	case l.now >= r.expires:
+	case l.overdue(&r, l.now):
 		l.expireOrder(c.Order.Counter)
 		return refuseWith(stock.InvalidState, stock.Detail{State: stock.StateExpired})
 	case c.ExpiresAt <= r.expires:
@@ -45,13 +45,17 @@ func (c *Amend) apply(l *Ledger) stock.Outcome {
 	if latest := l.latestDeadline(&r, l.cartOf(&r)); c.ExpiresAt > latest {
 		return holdEndsBy(&r, latest)
 	}
-	l.editOrder(c.Order.Counter, &r)
-	r.placedQty, r.placedExpires = r.asPlaced()
-	r.expires = c.ExpiresAt
-	l.due.Push(deadline.Item{At: r.expires, Counter: c.Order.Counter})
-	l.save(c.Order.Counter, &r)
-	l.recordFreed(stock.EventChanged, c.Order.Counter, &r, r.qty)
+	l.extend(c.Order.Counter, &r, c.ExpiresAt)
 	return stock.Outcome{Code: stock.OK, Order: l.view(c.Order.Counter, &r)}
+}
+
+func (l *Ledger) extend(counter uint64, r *row, until stock.Time) {
+	l.editOrder(counter, r)
+	r.placedQty, r.placedExpires = r.asPlaced()
+	r.expires = until
+	l.due.Push(deadline.Item{At: r.expires, Counter: counter})
+	l.save(counter, r)
+	l.recordFreed(stock.EventChanged, counter, r, r.qty)
 }
 
 // preview answers for a settled order, which apply does not change. An entry may still win.

@@ -34,7 +34,7 @@ func (c *Cancel) apply(l *Ledger) stock.Outcome {
 		return refuse(stock.Frozen)
 	case c.late(l.now):
 		return refuse(stock.DeadlineExceeded)
-	case r.pending() && r.expires <= l.now:
+	case l.overdue(&r, l.now):
 		l.expireOrder(c.Order.Counter)
 		return refuseWith(stock.InvalidState, stock.Detail{State: stock.StateExpired})
 	}

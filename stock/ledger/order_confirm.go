@@ -37,7 +37,7 @@ func (c *Confirm) apply(l *Ledger) stock.Outcome {
 		return refuse(stock.Frozen)
 	case c.late(l.now):
 		return refuse(stock.DeadlineExceeded)
-	case r.pending() && r.expires <= l.now:
+	case l.overdue(r, l.now):
 		l.expireOrder(c.Order.Counter)
 		*r = l.find(c.Order.Counter)
 	}
@@ -49,7 +49,7 @@ func (c *Confirm) apply(l *Ledger) stock.Outcome {
 	case r.changedFrom(c.Revision):
 		return l.refuseConfirm(&p, stock.RefundChanged, r.revisionMismatch())
 	case r.state == stock.StateOpen && l.frozen:
-		return refuse(stock.Frozen)
+		return l.refuseFrozen()
 	case r.state == stock.StateOpen && r.qty > l.balance.Takeable(): // the order stays open (R7)
 		return l.refuseConfirm(&p, stock.RefundSoldOut, l.explainStock(l.checkStock(r.qty, 0)))
 	}
@@ -65,6 +65,9 @@ func (r *row) revisionMismatch() stock.Outcome {
 
 // refuseConfirm records a refusal whose cause can pass, through a late payment, new stock or a win.
 func (l *Ledger) refuseConfirm(p *payment, reason stock.RefundReason, refusal stock.Outcome) stock.Outcome {
+	if l.recovering() {
+		return l.refuseFrozen()
+	}
 	ok := l.decline(p, reason)
 	if !ok {
 		return refundsExhausted()

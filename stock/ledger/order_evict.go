@@ -47,6 +47,9 @@ func (c *FlushSpan) apply(l *Ledger) stock.Outcome {
 	if l.broken {
 		return refuse(stock.Frozen)
 	}
+	if l.recovering() {
+		return stock.Outcome{Code: stock.OK}
+	}
 	l.evictAdjusts()
 	for order := range l.expiredTombstones(l.now) {
 		l.takeRecord(order)
@@ -213,7 +216,7 @@ func (l *Ledger) nextEvictable(now stock.Time, flushed uint64, early bool) *dead
 // Evictable reports whether a FlushSpan would evict an order, an adjustment or a refund, or
 // anything of a deleted ledger.
 func (l *Ledger) Evictable(now stock.Time, flushed uint64, early bool) bool {
-	if l.broken {
+	if l.broken || l.recovering() {
 		return false
 	}
 	if l.Deleted() && (l.outcomes.allExpired(now) || l.removable(now, flushed)) {

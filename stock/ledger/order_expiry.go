@@ -9,7 +9,8 @@ import (
 )
 
 // Expire releases up to Settings.ExpiryBatch due holds of a SKU. If fewer were due, it then takes
-// up to as many steps of the SKU's allocation (see draw_entry.go). The leader proposes it.
+// up to as many steps of the SKU's allocation (see draw_entry.go). After a recovery, it first
+// extends the holds. The leader proposes it.
 type Expire struct {
 	SKU string
 }
@@ -32,6 +33,10 @@ func (c *Expire) fields(codec *stock.Codec) {
 func (*Expire) apply(l *Ledger) stock.Outcome {
 	if l.broken {
 		return refuse(stock.Frozen)
+	}
+	if l.extendingHolds() {
+		l.extendHolds()
+		return stock.Outcome{Code: stock.OK}
 	}
 	released := int64(0)
 	for released < l.settings.ExpiryBatch && l.releaseOne() {
@@ -63,6 +68,9 @@ func (l *Ledger) NextWake() (stock.Time, bool) {
 }
 
 func (l *Ledger) nextExpire() (stock.Time, bool) {
+	if l.extendingHolds() && !l.broken {
+		return l.now, true
+	}
 	at, ok := l.NextDue()
 	if stepAt, steps := l.NextStep(); steps && (!ok || stepAt < at) {
 		return stepAt, true
@@ -83,6 +91,10 @@ func (l *Ledger) DueCommand(clock stock.Time) Command {
 
 // NextDue returns the earliest deadline of a payment or a transaction.
 func (l *Ledger) NextDue() (stock.Time, bool) {
+	if l.expirySuspended() {
+		e, ok := l.firstTransaction()
+		return e.At, ok
+	}
 	for {
 		e, ok := l.due.First()
 		if !ok || l.stillDue(e) {
@@ -96,6 +108,12 @@ func (l *Ledger) releaseOne() bool {
 	at, ok := l.NextDue()
 	if !ok || at > l.now {
 		return false
+	}
+	if l.expirySuspended() {
+		e, _ := l.firstTransaction()
+		r := l.find(e.Counter)
+		l.abort(e.Counter, &r, r.loadCart())
+		return true
 	}
 	e, _ := l.due.First()
 	l.due.Pop()
@@ -167,7 +185,7 @@ func (b *Book) reschedule(s *slot) {
 func (s *slot) scheduled() bool {
 	l := s.ledger
 	unscheduledShadow := l.Shadow() && s.dueAt == 0
-	if l.allocation != nil || l.spec.DeleteAfterMS != 0 || unscheduledShadow {
+	if l.allocation != nil || l.spec.DeleteAfterMS != 0 || unscheduledShadow || l.expirySuspended() {
 		return false
 	}
 	e, ok := l.due.First()
@@ -259,6 +277,9 @@ const ExpiringSeconds = 60
 // Expiring returns the units whose hold ends in the second of now and in each following second. The
 // first count includes overdue holds.
 func (l *Ledger) Expiring(now stock.Time) (units [ExpiringSeconds]int64) {
+	if l.expirySuspended() {
+		return units
+	}
 	for _, c := range l.expiring {
 		i := max(0, c.second-int64(now)/1000)
 		if i >= ExpiringSeconds {

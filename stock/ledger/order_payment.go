@@ -18,6 +18,8 @@ type Pay struct {
 	PaymentID string
 	// Revision is the revision that the buyer was charged for, or 0 for any (R36).
 	Revision int64
+	// Recovery marks a payment that a restore has lost. It may take units of a recovering SKU.
+	Recovery bool
 }
 
 // Kind implements [Request].
@@ -27,11 +29,12 @@ func (*Pay) Kind() Kind { return KindPay }
 func (c *Pay) Target() Target { return paymentTarget(c.Order) }
 
 func (c *Pay) fields(codec *stock.Codec) {
-	codeKeyed(codec, KindPay, &c.Meta, 4)
+	codeKeyed(codec, KindPay, &c.Meta, 5)
 	codec.OrderID(&c.Order)
 	codec.Text(&c.PaymentID, stock.MaxPaymentIDBytes)
 	codec.Int(&c.Revision)
 	codec.Bool(&c.Admin)
+	codec.Bool(&c.Recovery)
 }
 
 // apply confirms the order or records a refund. Either decision is final.
@@ -45,14 +48,17 @@ func (c *Pay) apply(l *Ledger) stock.Outcome {
 		return refuse(stock.Frozen)
 	case c.late(l.now):
 		return refuse(stock.DeadlineExceeded)
+	case p.recorded() && l.recovering(): // The shop may have paid the refund already.
+		return l.refuseFrozen()
 	case p.recorded(): // Confirm declined the payment, but the money has arrived
 		return l.oweRefund(&p)
-	case p.row.pending() && p.row.expires <= l.now:
+	case l.overdue(&p.row, l.now):
 		l.expireOrder(c.Order.Counter)
 		p.row = l.find(c.Order.Counter)
 	}
-	if l.frozen && l.paymentTakesStock(&p.row, l.now) {
-		return refuse(stock.Frozen)
+	recovers := c.Recovery && l.recovering()
+	if l.frozen && !recovers && l.paymentTakesStock(&p.row, l.now) {
+		return l.refuseFrozen()
 	}
 	reason := l.refundReason(&p.row)
 	switch {
@@ -62,6 +68,9 @@ func (c *Pay) apply(l *Ledger) stock.Outcome {
 		return l.sell(c.Order.Counter, &p.row, c.PaymentID)
 	case l.latePaymentWaits(&p.row):
 		return refuse(stock.Busy)
+	}
+	if l.recovering() { // A lost change or win may have let this payment buy the order.
+		return l.refuseFrozen()
 	}
 	ok := l.decline(&p, reason)
 	if !ok {
@@ -150,6 +159,7 @@ func (l *Ledger) forgetSales() {
 // paymentTakesStock reports whether a payment of the order would need available units. An order
 // that has had several SKUs has no late payments, because its participants have released them.
 func (l *Ledger) paymentTakesStock(r *row, now stock.Time) bool {
+	now = l.latePaymentTime(r, now)
 	late := r.state == stock.StateExpired && now < r.expires.Add(min(l.spec.LatePaymentMS, l.settings.RetentionMS))
 	if r.state == stock.StateOpen {
 		return true

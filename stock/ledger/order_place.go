@@ -191,8 +191,11 @@ func (l *Ledger) checkSale(d *demand, now stock.Time) stock.Outcome {
 	switch {
 	case d.qty < 1:
 		return invalid("qty", "must be at least 1")
-	case l.frozen || l.broken:
+	case l.broken:
 		return refuse(stock.Frozen)
+	case l.recovers(d):
+	case l.frozen:
+		return l.refuseFrozen()
 	case l.spec.OpensAt != 0 && now < l.spec.OpensAt:
 		return refuseWith(stock.NotStarted, stock.Detail{OpensAt: max(l.spec.OpensAt, l.waveOf(d).OpensAt)})
 	case l.closed(now):
@@ -204,7 +207,7 @@ func (l *Ledger) checkSale(d *demand, now stock.Time) stock.Outcome {
 		}
 	}
 	switch {
-	case l.spec.Queue && !d.rise && !admitsTicket(&l.queue.Queue, d.ticket):
+	case l.needsTicket(d) && !admitsTicket(&l.queue.Queue, d.ticket):
 		return refuseTicket(&l.queue.Queue, d.ticket)
 	case d.qty > l.spec.MaxQty && !d.pool:
 		return refuseWith(stock.QtyAboveMax, stock.Detail{MaxQty: l.spec.MaxQty})
@@ -218,6 +221,8 @@ func (l *Ledger) checkSale(d *demand, now stock.Time) stock.Outcome {
 	}
 	return stock.Outcome{}
 }
+
+func (l *Ledger) needsTicket(d *demand) bool { return l.spec.Queue && !d.rise && !l.recovers(d) }
 
 // inFlight is the capacity reserved by proposed commands that are not yet applied. Negative values
 // are capacity that may be released; see fitsWithoutPrepared.
@@ -234,7 +239,7 @@ type inFlight struct {
 func (l *Ledger) checkCapacity(d *demand, f inFlight) stock.Code {
 	used := l.usedBy(d.user, d.known)
 	switch {
-	case l.spec.Queue && !d.rise && l.ticketUsed(d):
+	case l.needsTicket(d) && l.ticketUsed(d):
 		return stock.TicketUsed
 	case l.spec.Mode != stock.ModeOnOrder && !d.rise && l.waiting+int64(len(l.records.voted))+f.waiting >= l.settings.MaxOpenOrders:
 		return stock.Overloaded
@@ -268,6 +273,7 @@ func (l *Ledger) checkUnits(d *demand, inFlight int64) stock.Code {
 		return code
 	case !l.allocation.fitsWave(l.entryOf(d).wave, d.units+inFlight):
 		return stock.WaveSoldOut
+	case l.recovers(d) && !d.options.orZero().Waitlist: // The lost order has had these units.
 	case l.entriesGoFirst():
 		return stock.EntriesWaiting
 	}

@@ -180,6 +180,9 @@ type Freeze struct {
 	Meta
 	SKU    string
 	Frozen bool
+	// Recovery makes the command begin or end a recovery instead; see sku_recovery.go. Its end
+	// leaves any other freeze in place, whereas a plain unfreeze ends both.
+	Recovery bool
 }
 
 // Kind implements [Request].
@@ -198,15 +201,34 @@ func (c *Freeze) apply(l *Ledger) stock.Outcome {
 		return refuse(stock.Frozen)
 	}
 	switch {
-	case c.Frozen && !l.frozen:
-		l.recordSKU(stock.EventFrozen, skuChange{})
-	case !c.Frozen && l.frozen:
+	case c.Recovery && l.Shadow():
+		return invalid("sku", "is a shadow SKU, which has no recovery")
+	case c.Recovery && c.Frozen:
+		l.beginRecovery()
+	case c.Recovery:
+		l.endRecovery()
+	case l.recovering() && !c.Frozen:
+		l.recovery.StaysFrozen = false
+		l.endRecovery()
+	case l.recovering():
+		l.recovery.StaysFrozen = true
+		l.setFrozen(true, "")
+	default:
+		l.setFrozen(c.Frozen, "")
+	}
+	return stock.Outcome{Code: stock.OK, SKU: l.View()}
+}
+
+func (l *Ledger) setFrozen(frozen bool, reason string) {
+	switch {
+	case frozen && !l.frozen:
+		l.recordSKU(stock.EventFrozen, skuChange{reason: reason})
+	case !frozen && l.frozen:
 		l.recordSKU(stock.EventUnfrozen, skuChange{})
 	}
-	if c.Frozen || l.frozen {
+	if frozen || l.frozen {
 		l.resetActivity()
 	}
-	l.frozen = c.Frozen
+	l.frozen = frozen
 	l.touch()
-	return stock.Outcome{Code: stock.OK, SKU: l.View()}
 }

@@ -82,6 +82,10 @@ func (c *Delete) apply(l *Ledger) stock.Outcome {
 	if out := l.checkUnused(); out.Code != 0 {
 		return out
 	}
+	if l.recovering() && (c.Number != 0 || !l.recovery.StaysFrozen) {
+		return l.refuseFrozen()
+	}
+	l.recovery = nil
 	l.keepCreation()
 	before := l.spec
 	l.spec.Hot = false
@@ -134,10 +138,14 @@ func (l *Ledger) nextDeletion() (stock.Time, bool) {
 	if l.Shadow() {
 		return l.shadowDeleteAt(), !l.Deleted()
 	}
-	if l.spec.DeleteAfterMS == 0 || l.Deleted() || l.broken || l.hasUnpaid() {
+	if l.spec.DeleteAfterMS == 0 || l.Deleted() || l.broken || l.hasUnpaid() || l.recovering() {
 		return 0, false
 	}
-	return max(deletionTime(&l.spec), l.deleteRetryAt), true
+	at := max(deletionTime(&l.spec), l.deleteRetryAt)
+	if l.recovery != nil { // The payments that the recovery has put off must find their orders.
+		at = max(at, l.recovery.PayUntil)
+	}
+	return at, true
 }
 
 // timedDelete has a deadline after that of every order from before closes_at, so that a real

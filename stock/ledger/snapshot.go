@@ -97,6 +97,7 @@ type ledgerHead struct {
 
 	Allocation *allocationState
 	Activity   *activity
+	Recovery   *recovery
 }
 
 // Cut captures the shard's state. The caller adds the detached ledgers with Cut.Add.
@@ -121,7 +122,7 @@ func (c *Cut) Add(l *LedgerCut) {
 
 func (b *Book) scalars() bookHead {
 	return bookHead{
-		Level: b.level, Epoch: b.epoch, Issuer: b.issuer, Partitions: b.partitions, Settings: b.settings,
+		Level: b.level, Epoch: b.epoch, Issuer: b.issuer, Partitions: b.partitions, Settings: *b.settings,
 		Now: b.now, Index: b.index, Flushed: b.flushed, Erasures: b.erasures,
 		Ledgers: uint64(len(b.slots)), LastNumber: b.lastNumber, LastShadow: b.lastShadow,
 	}
@@ -152,6 +153,9 @@ func (l *Ledger) head() ledgerHead {
 	if l.Deleted() {
 		h.Deletion = new(*l.deletion)
 	}
+	if l.recovery != nil {
+		h.Recovery = new(*l.recovery)
+	}
 	if h.Allocation != nil {
 		h.Allocation = new(*h.Allocation)
 	}
@@ -162,12 +166,13 @@ func (l *Ledger) head() ledgerHead {
 func (l *Ledger) scalars() ledgerHead {
 	c := l.balance.Counters()
 	return ledgerHead{
-		Spec: l.currentSpec(), Creation: *l.created(), Settings: l.settings, Available: c.Available, Held: c.Held, Sold: c.Sold,
+		Spec: l.currentSpec(), Creation: *l.created(), Settings: *l.settings, Available: c.Available, Held: c.Held, Sold: c.Sold,
 		Number: l.number, Epoch: l.epoch, Issuer: l.issuer, Frozen: l.frozen, Broken: l.broken,
 		Now: l.now, Index: l.index, Version: l.version,
 		Waiting: l.waiting, Rows: l.rows.len(), Users: l.users.len(), Returns: l.returns.Len(), Tables: l.hash,
 		Refunds: l.refunds.Len(), MaybeSold: l.maybeSold, Queue: l.queue, UnpaidAfter: l.unpaidAfter, Counts: c.Counts,
 		CreatedAt: l.createdAt, Deletion: l.deletion, Allocation: l.storedAllocation(), Activity: l.activity,
+		Recovery: l.recovery,
 	}
 }
 

@@ -60,6 +60,8 @@ func (h *ledgerHead) problem() string {
 		return "the name or the mode has changed since the creation"
 	case h.Version > h.Index:
 		return "the version is newer than the last command"
+	case h.Recovery != nil && h.Recovery.PayUntil == 0 && !h.Frozen:
+		return "a recovering SKU is not frozen"
 	case h.MaybeSold > h.Rows:
 		return "an order that was never placed may have been sold"
 	case h.UnpaidAfter > h.Rows:

@@ -73,6 +73,9 @@ func (h *ledgerHead) hash(specs statehash.Digest, callers []string, of listHashe
 	if x := h.Deletion; x != nil {
 		d.Words(uint64(x.At), uint64(x.KeepUntil), bit(x.Purge), bit(x.Succeeded))
 	}
+	if r := h.Recovery; r != nil {
+		d.Words(uint64(r.Since), uint64(r.PayUntil), bit(r.Extending), bit(r.StaysFrozen))
+	}
 	if h.Queue != nil {
 		hashQueue(&d, h.Queue)
 	}
@@ -147,7 +150,7 @@ func hashSettings(d *statehash.Digest, s *stock.Settings) {
 func hashSKU(d *statehash.Digest, s *stock.SKU) {
 	s.Spec.AddToHash(d)
 	d.Ints(s.Available, s.Held, s.Sold, s.SoldTotal, s.Shortfall, int64(s.CountedAt))
-	d.Words(uint64(s.Number), bit(s.Frozen), bit(s.Broken), s.Version)
+	d.Words(uint64(s.Number), bit(s.Frozen)|bit(s.Recovering)<<1, bit(s.Broken), s.Version)
 	d.Ints(int64(s.CreatedAt), int64(s.DeletedAt))
 	if s.Entries != 0 || s.Ranked() {
 		d.Ints(s.Entries, int64(s.DrawsAt))

@@ -306,7 +306,7 @@ func TestGoldenStateHash(t *testing.T) {
 
 // A hash mark hashes every changed SKU while its actor waits.
 func TestHashOfALedgerDoesNotAllocate(t *testing.T) {
-	l := newLedger(stock.DefaultSpec("tea"), 1, 1, stock.MaxIssuer, stock.DefaultSettings(), nil)
+	l := newLedger(stock.DefaultSpec("tea"), 1, 1, stock.MaxIssuer, new(stock.DefaultSettings()), nil)
 	if n := testing.AllocsPerRun(10, func() { l.Hash() }); n != 0 {
 		t.Errorf("%v allocations", n)
 	}

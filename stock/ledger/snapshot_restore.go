@@ -29,7 +29,7 @@ func ReadSnapshot(r io.Reader) (*Book, error) {
 	b.level = head.Level
 	b.epoch = head.Epoch
 	b.issuer = head.Issuer
-	b.settings = head.Settings
+	b.settings = new(head.Settings)
 	b.now = head.Now
 	b.index = head.Index
 	b.flushed = head.Flushed
@@ -96,11 +96,12 @@ func (b *Book) readLedgers(f *frameReader, n uint64) error {
 			return fmt.Errorf("%w: SKU number %d of %d", stock.ErrMalformed, l.number&^stock.ShadowBit, *b.lastNumberOf(l.Name()))
 		case !b.Owns(l.partition):
 			return fmt.Errorf("%w: SKU number %d belongs to another shard", stock.ErrMalformed, l.number)
-		case l.settings != b.settings:
+		case *l.settings != *b.settings:
 			return fmt.Errorf("%w: SKU number %d has other settings than its shard", stock.ErrMalformed, l.number)
 		case l.now > b.now || l.index > b.index:
 			return fmt.Errorf("%w: SKU number %d is newer than its shard", stock.ErrMalformed, l.number)
 		}
+		l.settings = b.settings
 		l.level = b.level
 		l.journal = b.journal
 		b.insert(len(b.slots), l)
@@ -128,7 +129,7 @@ func readLedger(f *frameReader) (*Ledger, error) {
 	if err := f.value(frameLedger, &h); err != nil {
 		return nil, err
 	}
-	l := newLedger(h.Spec, h.Number, h.Epoch, h.Issuer, h.Settings, nil)
+	l := newLedger(h.Spec, h.Number, h.Epoch, h.Issuer, &h.Settings, nil)
 	err := l.restore(&h)
 	if err == nil {
 		err = (&restorer{Ledger: l}).readTables(f, &h)
@@ -163,6 +164,7 @@ func (l *Ledger) restore(h *ledgerHead) error {
 	l.createdAt = h.CreatedAt
 	l.deletion = h.Deletion
 	l.activity = h.Activity
+	l.recovery = h.Recovery
 	if h.Allocation != nil {
 		l.setAllocation(h.Allocation)
 	}

@@ -4,7 +4,7 @@
 // A ledger has one balance, Ledger.balance. Besides move, it has these users:
 //
 //   - Rules call checkStock or Balance.Takeable before they take units.
-//   - Adjust, Upsert and Withhold change the stock itself, and a Repair voids a sale.
+//   - Adjust and Upsert change the stock itself, and a Repair voids a sale.
 //   - The queue paces its users by it, and admission sizes its limits by it.
 //   - View, Availability and the events report it.
 //   - checkInvariants checks it, and ledgerHead stores it for snapshots and the state hash.

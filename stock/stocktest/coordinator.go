@@ -166,7 +166,7 @@ func (o *Oracle) beginChange(s *sku, r *row, at stock.Position, c *ledger.BeginC
 	if r.lastChange == c.Key {
 		return r.outcome()
 	}
-	if r.due(at.Now) && !s.row.Broken && !late(&c.Meta, at.Now) {
+	if s.due(r, at.Now) && !s.row.Broken && !late(&c.Meta, at.Now) {
 		s.release(r, at)
 	}
 	latest := s.latestDeadline(r)
@@ -268,7 +268,7 @@ func (s *sku) decide(at stock.Position, c *ledger.Decide) stock.Outcome {
 		return refuse(stock.Frozen)
 	case late(&c.Meta, at.Now):
 		return refuse(stock.DeadlineExceeded)
-	case r.due(at.Now):
+	case s.due(r, at.Now):
 		s.release(r, at)
 	case c.Commit && at.Now < r.until:
 		return s.commit(r, at)

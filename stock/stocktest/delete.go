@@ -76,7 +76,11 @@ func (o *Oracle) delete(s *sku, at stock.Position, c *ledger.Delete) stock.Outco
 			return refuseWith(stock.SKUInUse, stock.Detail{Reason: "unpaid_orders"})
 		case s.hadOrders && !s.row.Frozen && !s.ended(at.Now):
 			return refuseWith(stock.SKUInUse, stock.Detail{Reason: "selling"})
+		case s.row.Recovering && (c.Number != 0 || !s.recovery.staysFrozen):
+			return s.frozen()
 		}
+		s.row.Recovering = false
+		s.recovery = recovery{}
 		s.row.Hot = false
 		s.row.Queue = false
 		s.row.ClosesAt = 0

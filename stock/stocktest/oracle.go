@@ -115,8 +115,6 @@ func (o *Oracle) apply(at stock.Position, c ledger.Command) (stock.Outcome, bool
 		o.expire(at, c)
 	case *ledger.AdvanceQueue:
 		o.advanceQueue(at, c)
-	case *ledger.Withhold:
-		o.withhold(at, c)
 	case *ledger.RaiseEpoch:
 		if c.Epoch > o.epoch {
 			o.issuer = c.Issuer
@@ -193,7 +191,7 @@ func (o *Oracle) handle(at stock.Position, request ledger.Request) stock.Outcome
 	case *ledger.Update:
 		return s.update(at, c, o.settings.RetentionMS)
 	case *ledger.Freeze:
-		return s.freeze(at, c)
+		return o.freeze(s, at, c)
 	case *ledger.Delete:
 		return o.delete(s, at, c)
 	case *ledger.SubmitDraw:
@@ -262,6 +260,10 @@ func (o *Oracle) unlessRefused(s *sku, at stock.Position, c ledger.Command, run 
 func (o *Oracle) expire(at stock.Position, c *ledger.Expire) {
 	s, _ := o.find(c.SKU)
 	if s == nil || s.row.Broken {
+		return
+	}
+	if s.recovery.extending {
+		o.extendHolds(s, at)
 		return
 	}
 	for left := o.settings.ExpiryBatch; s.releaseNext(at); left-- {

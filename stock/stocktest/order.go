@@ -86,12 +86,16 @@ func (s *sku) checkSale(now stock.Time, d demand) stock.Outcome {
 	ticket := s.checkTicket(d.ticket)
 	options := s.checkOptions(now, d)
 	switch {
+	case s.recovers(d) && !s.row.Broken:
+		ticket = stock.Outcome{}
 	case s.row.Frozen || s.row.Broken:
-		return refuse(stock.Frozen)
+		return s.frozen()
 	case spec.OpensAt != 0 && now < spec.OpensAt:
 		return refuseWith(stock.NotStarted, stock.Detail{OpensAt: max(spec.OpensAt, s.wave(d.Wave).OpensAt)})
 	case spec.ClosesAt != 0 && now >= spec.ClosesAt:
 		return refuseWith(stock.Ended, stock.Detail{ClosesAt: spec.ClosesAt})
+	}
+	switch {
 	case options.Code != 0:
 		return options
 	case ticket.Code != 0 && !d.rise:
@@ -111,8 +115,11 @@ func (o *Oracle) blocked(s *sku, now stock.Time, d demand) stock.Outcome {
 	limit := s.row.LimitPerUser
 	used := s.used(d.buyer)
 	short := s.lacksStock(d.Wave, d.units)
+	if short.Code == stock.EntriesWaiting && s.recovers(d) && !d.Waitlist {
+		short = stock.Outcome{}
+	}
 	switch {
-	case !d.rise && s.queue != nil && int(d.ticket.Cohort) < s.queue.gaveBack[d.buyer]:
+	case !d.rise && !s.recovers(d) && s.queue != nil && int(d.ticket.Cohort) < s.queue.gaveBack[d.buyer]:
 		return refuse(stock.TicketUsed)
 	case !d.rise && s.row.Mode != stock.ModeOnOrder && s.waiting()+s.votes() >= o.settings.MaxOpenOrders:
 		return refuseWith(stock.Overloaded, stock.Detail{Bound: "max_open_orders_per_sku"})
@@ -224,10 +231,12 @@ func (s *sku) confirm(r *row, at stock.Position, c *ledger.Confirm) stock.Outcom
 		return refuse(stock.Frozen)
 	case late(&c.Meta, at.Now):
 		return refuse(stock.DeadlineExceeded)
+	case s.row.Recovering && (r.entered() || r.order.State == stock.StateExpired || r.changedFrom(c.Revision)):
+		return s.frozen()
 	case r.entered(): // The shop may void the payment, so it must not buy the order after a win.
 		s.decline(p, stock.RefundNotWon)
 		return invalidState(r, 0)
-	case r.due(at.Now):
+	case s.due(r, at.Now):
 		s.release(r, at)
 		fallthrough
 	case r.order.State == stock.StateExpired:
@@ -250,7 +259,7 @@ func (s *sku) confirm(r *row, at stock.Position, c *ledger.Confirm) stock.Outcom
 // payOpen takes stock for an open order, or declines the payment for good (R7).
 func (s *sku) payOpen(r *row, p payment, at stock.Position) stock.Outcome {
 	if s.row.Frozen {
-		return refuse(stock.Frozen)
+		return s.frozen()
 	}
 	if s.row.Available < r.order.Qty {
 		s.decline(p, stock.RefundSoldOut)
@@ -289,7 +298,7 @@ func (s *sku) cancel(r *row, at stock.Position, c *ledger.Cancel) stock.Outcome 
 		return refuse(stock.Frozen)
 	case late(&c.Meta, at.Now):
 		return refuse(stock.DeadlineExceeded)
-	case r.due(at.Now):
+	case s.due(r, at.Now):
 		s.release(r, at)
 		return invalidState(r, 0)
 	}

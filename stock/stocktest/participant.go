@@ -114,7 +114,7 @@ func (o *Oracle) Check(now stock.Time, q *ledger.Check) stock.Outcome {
 	switch {
 	case no.Code == 0:
 		return stock.Outcome{Code: stock.OK}
-	case next != nil && next.deadline() <= now, o.waits(s, now, d):
+	case next != nil && s.deadline(next) <= now, o.waits(s, now, d):
 		return refuse(stock.Busy)
 	default:
 		return no

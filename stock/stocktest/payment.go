@@ -132,6 +132,8 @@ func (o *Oracle) pay(s *sku, r *row, p payment, at stock.Position, c *ledger.Pay
 		return refuse(stock.Frozen)
 	case late(&c.Meta, at.Now):
 		return refuse(stock.DeadlineExceeded)
+	case len(p.known) > 0 && s.row.Recovering:
+		return s.frozen()
 	case len(p.known) > 0:
 		return refundDue(r, p.known[0], at)
 	}
@@ -143,12 +145,15 @@ func (o *Oracle) pay(s *sku, r *row, p payment, at stock.Position, c *ledger.Pay
 			return out
 		}
 	}
+	if s.row.Recovering {
+		return s.frozen()
+	}
 	return refundDue(r, s.decline(p, reason), at)
 }
 
 // payOrder returns either the reason for a refund or the outcome.
 func (o *Oracle) payOrder(s *sku, r *row, at stock.Position, c *ledger.Pay) (_ stock.RefundReason, out stock.Outcome) {
-	if r.due(at.Now) {
+	if s.due(r, at.Now) {
 		s.release(r, at)
 	}
 	window := stock.Time(min(s.row.LatePaymentMS, o.settings.RetentionMS))
@@ -161,11 +166,11 @@ func (o *Oracle) payOrder(s *sku, r *row, at stock.Position, c *ledger.Pay) (_ s
 		return stock.RefundCancelled, out
 	case state == stock.StateEntered, state == stock.StateLost:
 		return stock.RefundNotWon, out
-	case state == stock.StateExpired && (at.Now-r.order.ExpiredAt >= window || r.order.Link().Cart != stock.OrderID{}):
+	case state == stock.StateExpired && (s.lateBy(r, at.Now) >= window || r.order.Link().Cart != stock.OrderID{}):
 		return stock.RefundTooLate, out
 	case state == stock.StateHeld, state == stock.StateConfirmed:
-	case s.row.Frozen:
-		return 0, refuse(stock.Frozen)
+	case s.row.Frozen && (!c.Recovery || !s.row.Recovering):
+		return 0, s.frozen()
 	default:
 		reason := s.shortage(r)
 		for n := int64(0); reason != 0 && !r.pending() && n < o.settings.ExpiryBatch && s.releaseNext(at); n++ {
@@ -243,7 +248,7 @@ func (s *sku) amend(r *row, at stock.Position, c *ledger.Amend) stock.Outcome {
 		return refuse(stock.Frozen)
 	case late(&c.Meta, at.Now):
 		return refuse(stock.DeadlineExceeded)
-	case r.due(at.Now):
+	case s.due(r, at.Now):
 		s.release(r, at)
 		return invalidState(r, 0)
 	case c.ExpiresAt <= r.order.ExpiresAt:

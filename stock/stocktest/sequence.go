@@ -100,7 +100,7 @@ type generator struct {
 
 // mix selects optional groups of commands. A short sequence reaches the corners of a rule more
 // often if it has fewer kinds of commands.
-type mix struct{ payments, queues, counts, erasures, deletions, carts, entries, autoFreezes, shadows bool }
+type mix struct{ payments, queues, counts, erasures, deletions, carts, entries, autoFreezes, shadows, recoveries bool }
 
 // generate returns n steps: Init, Open, two Creates, then random commands.
 func generate(roll func(int) int, n int, m mix) []Step {
@@ -147,6 +147,9 @@ func (g *generator) any() ledger.Command {
 	}
 	if g.shadows && (len(g.oracle.skus) == 0 || g.roll(7) == 6) {
 		return g.shadowCommand()
+	}
+	if g.recoveries && g.roll(6) == 5 {
+		return g.recoveryCommand()
 	}
 	if g.autoFreezes && g.roll(12) == 11 {
 		return g.autoFreezeCommand()
@@ -214,9 +217,6 @@ func (g *generator) any() ledger.Command {
 
 // internal draws an internal command.
 func (g *generator) internal() ledger.Command {
-	if g.counts && g.roll(3) == 2 {
-		return g.withhold()
-	}
 	switch g.roll(4) {
 	case 3:
 		epoch := g.oracle.epoch + uint16(g.roll(2))

@@ -35,6 +35,7 @@ type sku struct {
 	deletion ledger.Delete
 	draw     draw
 	history  history
+	recovery recovery
 	// announced has the waves that have had their event.
 	announced []string
 	// evictedWaveUnits counts the units of evicted confirmed orders per wave.
@@ -112,15 +113,15 @@ func (s *sku) waiting() (n int64) {
 
 // deadline returns when the order's hold or transaction ends, or 0. A participant has no deadline
 // (R31).
-func (r *row) deadline() stock.Time {
+func (s *sku) deadline(r *row) stock.Time {
 	switch {
 	case r.participant:
 		return 0
-	case r.open != nil && r.pending():
+	case r.open != nil && r.pending() && s.holdsExpire():
 		return min(r.until, r.order.ExpiresAt)
 	case r.open != nil:
 		return r.until
-	case r.pending():
+	case r.pending() && s.holdsExpire():
 		return r.order.ExpiresAt
 	}
 	return 0
@@ -130,7 +131,7 @@ func (r *row) deadline() stock.Time {
 func (s *sku) earliest() *row {
 	var first *row
 	for _, r := range s.rows {
-		if r.deadline() != 0 && (first == nil || r.deadline() < first.deadline()) {
+		if s.deadline(r) != 0 && (first == nil || s.deadline(r) < s.deadline(first)) {
 			first = r
 		}
 	}
@@ -140,9 +141,9 @@ func (s *sku) earliest() *row {
 // releaseNext ends the earliest hold or transaction if it is due, and reports whether it did.
 func (s *sku) releaseNext(at stock.Position) bool {
 	switch r := s.earliest(); {
-	case r == nil || r.deadline() > at.Now:
+	case r == nil || s.deadline(r) > at.Now:
 		return false
-	case r.due(r.deadline()):
+	case s.due(r, s.deadline(r)):
 		s.release(r, at)
 	default:
 		s.abort(r, at)
@@ -173,7 +174,7 @@ func (s *sku) outOfStock() stock.Outcome {
 	case s.row.Available > 0:
 		return refuseWith(stock.InsufficientStock, stock.Detail{Available: s.row.Available})
 	case s.row.Held > 0:
-		return refuseWith(stock.SoldOutPending, stock.Detail{Held: s.row.Held, NextReleaseAt: cmp.Or(s.earliest(), new(row)).deadline()})
+		return refuseWith(stock.SoldOutPending, stock.Detail{Held: s.row.Held, NextReleaseAt: s.deadline(cmp.Or(s.earliest(), new(row)))})
 	}
 	return refuse(stock.SoldOut)
 }
@@ -192,7 +193,9 @@ func (r *row) sold() bool {
 	return r.order.State == stock.StateConfirmed || r.order.State == stock.StateReturned
 }
 
-func (r *row) due(now stock.Time) bool { return r.pending() && r.order.ExpiresAt <= now }
+func (s *sku) due(r *row, now stock.Time) bool {
+	return r.pending() && r.order.ExpiresAt <= now && s.holdsExpire()
+}
 
 func (r *row) touch(at stock.Position) {
 	r.order.UpdatedAt = at.Now
@@ -362,17 +365,6 @@ func set[T any](field, value *T) {
 	}
 }
 
-func (s *sku) freeze(at stock.Position, c *ledger.Freeze) stock.Outcome {
-	return once(s.done, at, &c.Meta, func() stock.Outcome {
-		if s.row.Broken {
-			return refuse(stock.Frozen)
-		}
-		s.row.Frozen = c.Frozen
-		s.touch(at)
-		return s.outcome()
-	})
-}
-
 func (o *Oracle) adjust(s *sku, at stock.Position, c *ledger.Adjust) stock.Outcome {
 	for i := range s.adjusted {
 		if scopeOf(&s.adjusted[i].command.Meta) == scopeOf(&c.Meta) {
@@ -422,7 +414,7 @@ func (a *adjustment) replay(c *ledger.Adjust) stock.Outcome {
 // mark evicts settled rows, refunds and old adjustment keys (R27).
 func (o *Oracle) mark(at stock.Position, c *ledger.FlushSpan) {
 	for _, s := range o.skus {
-		if s.row.Broken || s.row.Number < c.First || s.row.Number > c.Last {
+		if s.row.Broken || s.row.Recovering || s.row.Number < c.First || s.row.Number > c.Last {
 			continue
 		}
 		s.records = slices.DeleteFunc(s.records, func(v record) bool { return !v.voted && v.until <= at.Now })

@@ -60,6 +60,7 @@ function commands(entries) {
 const actions = [
   [/^POST .*\/freeze$/, 'Freeze'],
   [/^POST .*\/unfreeze$/, 'Unfreeze'],
+  [/^POST .*\/cluster\/reopen$/, 'Reopen after a restore'],
   [/^POST .*\/adjustments$/, 'Adjust'],
   [/^POST .*\/counts$/, 'Count'],
   [/^POST .*\/draw$/, 'Draw'],

@@ -121,6 +121,7 @@ function row(state, s) {
   const short = number(s.shortfall);
   return h('tr',
     h('th', { scope: 'row' }, h('a', { href: saleLink(s.sku) }, s.sku), s.public && h('span.tag', 'public'),
+      s.recovering === true && h('span.tag', 'recovering'),
       s.entries > 0 && h('span.tag', `${number(s.entries)} entered`), poolsNote(s.pools), autoFreezeNote(s)),
     h('td.state', { 'data-colour': colour }, h('span', { 'aria-hidden': 'true' }, symbol, ' '), label),
     units('Available', s.available), units('Held', s.held), units('Sold', s.sold),

@@ -28,7 +28,8 @@ func (a *app) clusterCommand() *cobra.Command {
 		a.clusterStatusCommand(r), a.clusterNodesCommand(r), a.clusterShardsCommand(r), a.clusterCheckCommand(r),
 		a.clusterAddCommand(r), a.clusterRemoveCommand(r), a.clusterBalanceCommand(r), a.clusterRebuildCommand(r),
 		a.clusterAbortCommand(r), a.clusterTransferCommand(r), a.clusterSnapshotCommand(r), a.clusterSetCommand(r),
-		a.clusterLimitsCommand(r), a.clusterRotateCommand(r), a.clusterBackupCommand(r), a.clusterSwitchCommand(r))
+		a.clusterLimitsCommand(r), a.clusterRotateCommand(r), a.clusterBackupCommand(r), a.clusterSwitchCommand(r),
+		a.clusterReopenCommand(r))
 	for _, sub := range cmd.Commands() {
 		r.admin(sub)
 		sub.PersistentFlags().Lookup("timeout").DefValue = clusterTimeout.String()

@@ -209,7 +209,8 @@ func (a *app) clusterRestoreCommand() *cobra.Command {
 		Example: "  holdfast cluster restore holdfast-2026-11-11.tar --data-dir /var/lib/holdfast --node-id n1",
 		Long: `Verify FILE and write the data directory of a new cluster's first node. Start that node with
 'holdfast serve' and let other nodes join it. Orders placed after the backup are lost. An order
-with several SKUs that the backup holds only in part is cancelled and printed.
+with several SKUs that the backup holds only in part is cancelled and printed. Every SKU starts
+frozen, and no hold expires, until 'holdfast cluster reopen'.
 
 The new cluster has a new id. It rejects the old nodes, and it uses the old database only with
 --adopt-sink. The exit code is 4 if FILE is damaged, and 1 if FILE or the directory is unusable.`,
@@ -251,6 +252,7 @@ func (a *app) restore(ctx context.Context, path string, cfg node.Config) error {
 	a.note("Restored into %s: cluster %s, epoch %d. Start it: holdfast serve --data-dir %s --node-id %s",
 		cfg.DataDir, r.ClusterID, r.Epoch, cfg.DataDir, cfg.NodeID)
 	a.noteAdoption(r.Contents.ClusterID)
+	a.noteRecovery()
 	return err
 }
 

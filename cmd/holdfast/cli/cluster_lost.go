@@ -20,7 +20,7 @@ func (a *app) clusterLostCommand() *cobra.Command {
 		Example: "  holdfast cluster lost point.tar --from old-n1 --from old-n2 -o json",
 		Long: `Compare the data directories of the old site's stopped nodes with FILE, the archive of a promotion
 or restore. Print the orders, refunds and SKUs that differ, as the old site has them. PROMOTED is
-what the new cluster started with, before any margin. It is id_reused if the new cluster has a
+what the new cluster started with. It is id_reused if the new cluster has a
 different order under that ID. The command changes nothing.
 
 The list also has lost erasures, creations, deletions, freezes, counts, draws, settings, limits and

@@ -13,14 +13,12 @@ import (
 
 	"holdfast/cluster/backup"
 	"holdfast/cmd/holdfast/node"
-	"holdfast/stock"
 )
 
 // promoteOptions are the arguments of cluster promote.
 type promoteOptions struct {
 	file, dataDir           string
 	from                    []string
-	margin                  *int64 // nil freezes the SKUs
 	dryRun, ignoreReachable bool
 }
 
@@ -28,8 +26,7 @@ func (a *app) clusterPromoteCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "promote FILE", Short: "Turn the standby site into a new cluster, offline", Args: exactly("FILE"),
 		Example: `  holdfast cluster promote point.tar --from standby-data --data-dir promoted --dry-run
-  holdfast cluster promote point.tar --from standby-data --data-dir promoted
-  holdfast cluster promote point.tar --from standby-data --data-dir promoted --margin 50`,
+  holdfast cluster promote point.tar --from standby-data --data-dir promoted`,
 		Long: `Replace a lost primary site. Orders that had not reached the standby are lost, so use 'holdfast
 cluster switch' while the primary site works. First cut that site off from its clients, and stop
 the standby nodes.
@@ -37,21 +34,17 @@ the standby nodes.
 The command backs up their directories into FILE, and restores FILE into --data-dir. Start the node
 of the first --from with that directory, at its old peer address. Old nodes stop when they reach it.
 
-Units of lost orders look available again, so every SKU starts frozen unless --margin is set. The
-exit code is 1 if another node is reachable, and 4 if a shard is missing or damaged.`,
+Units of lost orders look available again, so every SKU is frozen until 'holdfast cluster reopen'.
+The exit code is 1 if another node is reachable, and 4 if a shard is missing or damaged.`,
 	}
 	var o promoteOptions
 	f := cmd.Flags()
 	f.StringSliceVar(&o.from, "from", nil, "data directory of a stopped standby node; repeatable (required)")
 	f.StringVar(&o.dataDir, "data-dir", "", "empty or missing data directory for the first node (required)")
-	margin := f.Int64("margin", 0, "withhold up to this many units of each SKU instead of freezing it")
 	f.BoolVar(&o.dryRun, "dry-run", false, "show what may be lost, and write nothing")
 	f.BoolVar(&o.ignoreReachable, "ignore-reachable", false, "promote even if the peer address of another node accepts connections")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		o.file = args[0]
-		if f.Changed("margin") {
-			o.margin = margin
-		}
 		if err := o.check(); err != nil {
 			return err
 		}
@@ -68,8 +61,6 @@ func (o *promoteOptions) check() error {
 		return usagef("FILE is empty")
 	case len(o.from) == 0 || slices.Contains(o.from, ""):
 		return usagef("--from is missing or empty")
-	case o.margin != nil && (*o.margin < 0 || *o.margin > stock.MaxStock):
-		return usagef("--margin must be 0 to %d", int64(stock.MaxStock))
 	case o.dataDir == "" && o.dryRun:
 		return nil
 	case o.dataDir == "":
@@ -142,7 +133,7 @@ func (a *app) promote(ctx context.Context, o *promoteOptions) error {
 		return err
 	}
 	defer archive.Close()
-	r, err := site.Promote(ctx, archive, o.margin)
+	r, err := site.Promote(ctx, archive)
 	if err != nil {
 		err = errors.Join(err, archive.Close(), os.Remove(o.file))
 		return archiveError(fmt.Errorf("%w. The standby's directories are unchanged, so the command can be repeated", err))
@@ -191,15 +182,10 @@ func (a *app) printShardEnds(result jsonObject, sources []backup.Source, more ..
 func (a *app) notePromoted(o *promoteOptions, site *node.StandbySite, r node.Restored) {
 	a.noteCancelled(r.Cancelled)
 	first := site.First
-	list := shellWord(filepath.Join(o.dataDir, node.WithheldFile))
 	a.note("Promoted site %s: cluster %s, epoch %d.", first.Site, r.ClusterID, r.Epoch)
 	a.note("Start it with its usual flags, so that it has the peer address %s: holdfast serve --data-dir %s --node-id %s --site %s",
 		first.Peer, shellWord(o.dataDir), shellWord(first.ID), shellWord(first.Site))
 	a.noteAdoption(r.Contents.ClusterID)
-	if o.margin == nil {
-		a.note("Every SKU is frozen. Correct the stock, then reopen them: holdfast sku unfreeze --file %s", list)
-	} else {
-		a.note("Each SKU withholds up to %d units until its next stock count; see %s.", *o.margin, list)
-	}
+	a.noteRecovery()
 	a.note("Keep %s. With the old site's disks, it lists the lost orders: holdfast cluster lost %[1]s --from DIR", shellWord(o.file))
 }

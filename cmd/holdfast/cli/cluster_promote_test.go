@@ -75,7 +75,6 @@ func TestClusterPromote(t *testing.T) {
 	_ = primary.Close()
 	wantExit(t, 1, "cluster promote point.tar --from primary --data-dir promoted", "n1 is not a standby")
 	wantExit(t, 1, promote+" --from missing", "no node.json")
-	wantExit(t, 2, promote+" --margin -1", "--margin must be")
 	wantExit(t, 2, "cluster promote promoted/point.tar --from standby --data-dir promoted", "FILE is in --data-dir")
 	wantExit(t, 2, "cluster promote point.tar --from standby --data-dir standby", "only read")
 	if files, err := os.ReadDir("."); err != nil || len(files) != 2 {
@@ -105,14 +104,16 @@ func TestClusterPromote(t *testing.T) {
 
 	addrs := siteNode(t, "promoted", "s1", "west").Addrs()
 	order := "order place cap --user ada --timeout 50s --addr " + addrs.HTTP
-	unfreeze := "sku unfreeze -o json --timeout 50s --admin-addr " + addrs.Admin
-	wantExit(t, 1, order, "frozen")
-	wantExit(t, 0, unfreeze+" --file promoted/promotion.csv", `"unfrozen": 1`)
+	admin := " --timeout 50s --admin-addr " + addrs.Admin
+	wantExit(t, 1, order, "holdfast cluster reopen")
+	wantExit(t, 0, "sku list"+admin, "recovering")
+	wantExit(t, 0, order+" --recovery", "held")
+	wantExit(t, 0, "cluster reopen -o json"+admin, `"cap"`)
 	wantExit(t, 0, order, "held")
-	_ = os.WriteFile("more.csv", []byte("sku,withheld\ngone,0\ncap,0\n"), 0o600)
-	wantExit(t, 1, unfreeze+" --file more.csv", "1 of 2 SKUs do not exist")
-	wantExit(t, 2, unfreeze+" --file promoted/node.json", "unknown header")
-	wantExit(t, 2, unfreeze+" cap --file more.csv", "choose one")
+	wantExit(t, 0, "sku freeze cap --recovery"+admin, "recovering")
+	wantExit(t, 0, "sku freeze cap"+admin, "recovering")
+	wantExit(t, 0, "cluster reopen"+admin, "frozen by an operator")
+	wantExit(t, 1, order+" --recovery", "frozen")
 }
 
 // Two promoted standby nodes would be two clusters that sell the same stock.

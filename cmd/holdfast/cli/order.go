@@ -19,7 +19,8 @@ import (
 func (a *app) orderCommand() *cobra.Command {
 	r := &remote{credentials: credentials{env: a.Env}}
 	cmd := groupCommand("order", "Place and manage orders", "  holdfast order place sneaker --user ada",
-		a.placeCommand(r), a.orderUpdateCommand(r), a.confirmCommand(r), a.payCommand(r), a.refundedCommand(r),
+		r.withRecoveryFlag(a.placeCommand(r)), r.withRecoveryFlag(a.orderUpdateCommand(r)),
+		a.confirmCommand(r), r.withRecoveryFlag(a.payCommand(r)), a.refundedCommand(r),
 		a.cancelCommand(r), a.returnCommand(r), a.orderListCommand(r), a.refundsCommand(r))
 	cmd.AddCommand(&cobra.Command{
 		Use: "get ID", Short: "Show an order", Args: exactly("ID"),

@@ -35,6 +35,7 @@ type remote struct {
 	addr, adminAddr string
 	timeout         time.Duration
 	conns           int // 0 means 1
+	recovery        bool
 	credentials
 }
 
@@ -76,6 +77,9 @@ func (r *remote) stream(ctx context.Context, do func(context.Context, *client.Cl
 		return err
 	}
 	defer c.Close()
+	if r.recovery {
+		c = c.ForRecovery()
+	}
 	return remoteError(r.withHint(do(ctx, c)))
 }
 

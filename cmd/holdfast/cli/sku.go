@@ -27,9 +27,11 @@ func (a *app) skuCommand() *cobra.Command {
 		return sub.Flags()
 	}
 	add("get", "Show a SKU", (*client.Client).SKU)
-	add("freeze", "Stop accepting orders; existing holds can still be confirmed or cancelled", (*client.Client).Freeze).
+	freeze := add("freeze", "Stop accepting orders; existing holds can still be confirmed or cancelled", (*client.Client).Freeze)
+	freeze.StringVar(&reason, "reason", "", "reason, recorded in the audit log")
+	freeze.BoolVar(&r.recovery, "recovery", false, "freeze the SKU as a restore does, until 'cluster reopen'")
+	add("unfreeze", "Resume accepting orders", (*client.Client).Unfreeze).
 		StringVar(&reason, "reason", "", "reason, recorded in the audit log")
-	cmd.AddCommand(a.unfreezeCommand(r))
 	r.admin(cmd)
 	return cmd
 }
@@ -243,8 +245,12 @@ func skuTable(skus ...client.SKU) table {
 	t := newTable("SKU", "STOCK", "AVAILABLE", "HELD", "SOLD", "MODE", "HOLD TTL",
 		"LIMIT", "MAX QTY", "OPENS", "CLOSES", "FROZEN", "HOT", "SHARD")
 	for _, s := range skus {
+		var frozen any = s.Frozen
+		if s.Recovering {
+			frozen = "recovering"
+		}
 		t.add(s.SKU, s.Stock, s.Available, s.Held, s.Sold, s.Mode, time.Duration(s.HoldTTLMS)*time.Millisecond,
-			s.LimitPerUser, s.MaxQty, s.OpensAt, s.ClosesAt, s.Frozen, s.Hot, s.Shard)
+			s.LimitPerUser, s.MaxQty, s.OpensAt, s.ClosesAt, frozen, s.Hot, s.Shard)
 	}
 	return t
 }

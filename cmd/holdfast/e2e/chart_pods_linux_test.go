@@ -93,7 +93,7 @@ func (k *fakeKubelet) promoteStandby(order string) {
 	first := k.prepare(promoted, "StatefulSet/holdfast-west", "holdfast-west-0", "d")
 	second := k.prepare(promoted, "StatefulSet/holdfast-west", "holdfast-west-1", "e")
 	startPods(first, second)
-	first.exec(`SKIPPED\n1 `, "sku unfreeze --file /var/lib/holdfast/generation-2/promotion.csv")
+	first.exec(`BROKEN\n1 `, "cluster reopen")
 	second.exec("ada", "order get "+order)
 }
 

@@ -240,7 +240,7 @@ func (s *twoSites) checkPromoted() {
 
 func (s *twoSites) sellAtBothSites() {
 	n := s.west[0]
-	s.run(n, cli.ExitOK, "sku", "unfreeze", "--file", filepath.Join(n.DataDir, "promotion.csv"))
+	s.run(n, cli.ExitOK, "cluster", "reopen")
 	s.old.sell(s.main)()
 	s.promoted.sell(s.west[:1])()
 	s.promoted.check(n, s.west[:1])

@@ -40,6 +40,7 @@ var testedPages = []struct {
 	{page: "docs/tutorials/carts.md", needs: [][2]string{{"curl", "curl"}, {"cut", "coreutils"}, {"awk", "mawk"}}, guide: true},
 	{page: "docs/guides/promotions.md", needs: [][2]string{{"curl", "curl"}, {"jq", "jq"}}, guide: true},
 	{page: "docs/operating/rehearsal.md", needs: [][2]string{{"jq", "jq"}}, guide: true},
+	{page: "docs/operating/recovery.md", needs: [][2]string{{"awk", "mawk"}}, guide: true},
 	{page: "docs/guides/payments.md", needs: [][2]string{{"awk", "mawk"}}, guide: true},
 	{page: "docs/guides/waiting-room.md", needs: [][2]string{{"curl", "curl"}, {"sed", "sed"}}, guide: true},
 	{page: "docs/guides/allocation.md", needs: [][2]string{{"curl", "curl"}, {"awk", "mawk"}, {"sed", "sed"}}, guide: true},

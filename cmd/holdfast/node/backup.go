@@ -47,7 +47,7 @@ func CheckRestoreDir(dir string) error {
 	if markErr == nil && errors.Is(idErr, fs.ErrNotExist) {
 		return nil
 	}
-	if _, err := os.Stat(filepath.Join(dir, WithheldFile)); err == nil {
+	if id, err := readIdentity(dir); err == nil && len(id.Origin.Replaced) > 0 {
 		return dirError(dir, "it is not empty, but holds a promoted site: start its node; "+
 			"another --data-dir would create a second cluster with the same stock")
 	}
@@ -58,8 +58,8 @@ func CheckRestoreDir(dir string) error {
 	return err
 }
 
-// restoreArchive takes a nil promotion for a plain restore.
-func restoreArchive(ctx context.Context, archive io.ReadSeeker, cfg Config, p *sitePromotion) (r Restored, err error) {
+// restoreArchive takes a nil site for a plain restore.
+func restoreArchive(ctx context.Context, archive io.ReadSeeker, cfg Config, site *StandbySite) (r Restored, err error) {
 	dir := cfg.DataDir
 	reader := contextReader{ctx, archive}
 	if err := cmp.Or(cfg.check(), CheckRestoreDir(dir)); err != nil {
@@ -94,9 +94,12 @@ func restoreArchive(ctx context.Context, archive io.ReadSeeker, cfg Config, p *s
 	if err != nil {
 		return r, err
 	}
+	if site != nil {
+		site.recordPromotion(&id)
+	}
 	r.ClusterID = id.ClusterID
 	r.Epoch = id.Epoch
-	r.Cancelled, err = cfg.restore(reader, r.Contents, &id, p)
+	r.Cancelled, err = cfg.restore(reader, r.Contents, &id)
 	if err != nil {
 		return r, errors.Join(err, removeRestored(dir))
 	}
@@ -105,7 +108,7 @@ func restoreArchive(ctx context.Context, archive io.ReadSeeker, cfg Config, p *s
 
 // removeRestored removes the files of a restore that has failed or was killed.
 func removeRestored(dir string) (err error) {
-	for _, path := range []string{filepath.Join(dir, identityFile), filepath.Join(dir, WithheldFile), walDir(dir), snapshotDir(dir)} {
+	for _, path := range []string{filepath.Join(dir, identityFile), walDir(dir), snapshotDir(dir)} {
 		err = errors.Join(err, os.RemoveAll(path))
 	}
 	return err
@@ -131,7 +134,7 @@ func restoredIdentity(node string, c *backup.Contents) (id Identity, err error) 
 	id.Origin = origin{
 		Ancestors: c.Lineage(), Indexes: make(map[uint32]uint64),
 		RetentionMS: c.Settings.RetentionMS, MaxOpenOrders: c.Settings.MaxOpenOrders, MaxNodes: c.Settings.MaxNodes,
-		SoldRetentionMS: c.Settings.SoldRetentionMS, Promotions: c.Promotions, Replaced: c.Replaced,
+		SoldRetentionMS: c.Settings.SoldRetentionMS, Promotions: c.Promotions, Replaced: c.Replaced, Limits: c.Limits,
 	}
 	for _, shard := range c.Shards {
 		id.Origin.Indexes[shard.ID] = shard.Index
@@ -147,7 +150,7 @@ func (id *Identity) sharesIssuer(clusterID string) bool {
 }
 
 // restore writes node.json last, so that no node starts from an unfinished directory.
-func (c *Config) restore(archive io.Reader, contents *backup.Contents, id *Identity, p *sitePromotion) ([]ledger.PartialOrder, error) {
+func (c *Config) restore(archive io.Reader, contents *backup.Contents, id *Identity) ([]ledger.PartialOrder, error) {
 	cfg := c.logConfig()
 	cfg.ClusterID = id.clusterID()
 	log, err := wal.Open(cfg)
@@ -158,19 +161,11 @@ func (c *Config) restore(archive io.Reader, contents *backup.Contents, id *Ident
 		NodeID: c.NodeID, ClusterID: id.clusterID(), Dir: snapshotDir(c.DataDir),
 		Log: func(shard uint32) raftgroup.Log { return log.Group(shard) },
 	}
-	if p != nil {
-		to.Guard = &p.guard
-	}
 	cancelled, err := backup.Restore(archive, contents, to)
 	if closeErr := log.Close(); err != nil {
 		return nil, err
 	} else if closeErr != nil {
 		return nil, dirError(c.DataDir, "%w", closeErr)
-	}
-	if p != nil {
-		if err := p.record(c.DataDir, id); err != nil {
-			return nil, err
-		}
 	}
 	return cancelled, id.write(c.DataDir)
 }

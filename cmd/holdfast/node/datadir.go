@@ -76,6 +76,7 @@ type origin struct {
 	MaxOpenOrders   int64             `json:"max_open_orders_per_sku"`
 	MaxNodes        int64             `json:"max_nodes"`
 	SoldRetentionMS int64             `json:"sold_retention_ms"`
+	Limits          meta.Limits       `json:"limits,omitzero"`
 	Promotions      meta.Promotions   `json:"promotions,omitzero"`
 	Replaced        []string          `json:"replaced,omitempty"` // see meta.Table
 }

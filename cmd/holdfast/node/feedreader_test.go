@@ -144,8 +144,10 @@ func TestFeedAfterRestore(t *testing.T) {
 		t.Fatalf("a cursor before the backup: %v", expired)
 	}
 
+	reopen(t, founder)
 	o := mustPlace(t, founder, "shoe/new")
-	events, _ := followEvents(t, joiner, expired.OldestCursor, 1)
+	events, _ := followEvents(t, joiner, expired.OldestCursor, 4)
+	events = events[3:] // after the freeze, its end, and the extension of the kept hold
 	waittest.Until(t, "the row has the event's version", func() bool {
 		rows, _ := storage.ReadOrders(t.Context(), filepath.Join(restoredCfg.DataDir, "orders.db"))
 		return slices.ContainsFunc(rows, func(row storage.OrderRow) bool {

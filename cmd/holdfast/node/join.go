@@ -129,7 +129,7 @@ func (n *Node) createCommand() *meta.Create {
 		ClusterID: n.id.clusterID(), Epoch: n.id.Epoch, Level: n.cfg.World.Level, Settings: settings, Replaced: n.id.Origin.Replaced,
 		Node: n.cfg.NodeID, Incarnation: n.id.incarnation(), Addresses: n.advertised(), Binary: n.binary(),
 		Shards: uint32(n.id.Shards), Partitions: meta.Partitions(n.id.Shards), Promotions: n.id.Origin.Promotions,
-		Site: n.cfg.Site, Zone: n.cfg.Zone,
+		Site: n.cfg.Site, Zone: n.cfg.Zone, Limits: n.id.Origin.Limits,
 	}
 }
 

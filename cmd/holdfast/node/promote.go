@@ -4,17 +4,13 @@
 package node
 
 import (
-	"bytes"
 	"context"
-	"encoding/csv"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"net"
-	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -24,8 +20,6 @@ import (
 )
 
 const (
-	// WithheldFile lists the SKUs that a site promotion has changed. It is in the data directory.
-	WithheldFile = "promotion.csv"
 	// probeTimeout is how long a node of the lost site has to accept a connection.
 	probeTimeout = 3 * time.Second
 	// maxReplaced is how many site promotions in a row a cluster remembers.
@@ -150,38 +144,16 @@ func (s *StandbySite) Backup(ctx context.Context, to io.Writer) ([]backup.Source
 	return s.disks.Write(ctx, to)
 }
 
-// Promote restores the archive from Backup as a cluster that replaces the old one. Each SKU
-// withholds up to margin units, or starts frozen if margin is nil.
-func (s *StandbySite) Promote(ctx context.Context, archive io.ReadSeeker, margin *int64) (Restored, error) {
-	p := &sitePromotion{site: s.First.Site, replaces: s.Table.ID, rows: [][]string{{"sku", "withheld"}}}
-	p.guard = backup.Guard{Freeze: margin == nil, Changed: func(sku string, withheld int64) {
-		p.rows = append(p.rows, []string{sku, strconv.FormatInt(withheld, 10)})
-	}}
-	if margin != nil {
-		p.guard.Margin = *margin
-	}
-	return restoreArchive(ctx, archive, s.cfg, p)
+// Promote restores the archive from Backup as a cluster that replaces the old one.
+func (s *StandbySite) Promote(ctx context.Context, archive io.ReadSeeker) (Restored, error) {
+	return restoreArchive(ctx, archive, s.cfg, s)
 }
 
-// sitePromotion is what distinguishes a promotion from a plain restore.
-type sitePromotion struct {
-	site     string
-	replaces [16]byte
-	guard    backup.Guard
-	rows     [][]string // of WithheldFile
-}
-
-// record writes WithheldFile, and adds the promotion to the identity.
-func (p *sitePromotion) record(dir string, id *Identity) error {
-	replaced := append([]string{fmt.Sprintf("%x", p.replaces)}, id.Origin.Replaced...)
-	id.Site = p.site
+// recordPromotion adds all that distinguishes a promotion from a plain restore.
+func (s *StandbySite) recordPromotion(id *Identity) {
+	replaced := append([]string{fmt.Sprintf("%x", s.Table.ID)}, id.Origin.Replaced...)
+	id.Site = s.First.Site
 	id.Origin.Replaced = replaced[:min(len(replaced), maxReplaced)]
-	var text bytes.Buffer
-	_ = csv.NewWriter(&text).WriteAll(p.rows) // A buffer does not fail.
-	if err := writeDurably(filepath.Join(dir, WithheldFile), text.Bytes()); err != nil {
-		return dirError(dir, "%w", err)
-	}
-	return nil
 }
 
 // replaces implements peer.Config.Replaces. The founder accepts connections before it has a table.

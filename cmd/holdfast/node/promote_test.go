@@ -7,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 
 	"holdfast/client"
@@ -41,7 +40,7 @@ func (f *fleet) stopCaughtUp(standby, primary string) {
 }
 
 // promoteSite promotes a stopped node, whose next start then uses the new directory.
-func (f *fleet) promoteSite(id string, margin *int64) Restored {
+func (f *fleet) promoteSite(id string) Restored {
 	f.t.Helper()
 	cfg, ctx := f.config(id), f.t.Context()
 	from := cfg.DataDir
@@ -55,22 +54,13 @@ func (f *fleet) promoteSite(id string, margin *int64) Restored {
 	if _, err := site.Backup(ctx, &archive); err != nil {
 		f.t.Fatal(err)
 	}
-	r, err := site.Promote(ctx, bytes.NewReader(archive.Bytes()), margin)
+	r, err := site.Promote(ctx, bytes.NewReader(archive.Bytes()))
 	if err != nil {
 		f.t.Fatal(err)
 	}
 	cfg.AdoptSink = r.Contents.ClusterID
 	f.configs[id] = cfg
 	return r
-}
-
-func wantWithheld(t *testing.T, dir string, want ...string) {
-	t.Helper()
-	text, err := os.ReadFile(filepath.Join(dir, WithheldFile))
-	rows, hasHeader := strings.CutPrefix(string(text), "sku,withheld\n")
-	if err != nil || !hasHeader || !slices.Equal(slices.Sorted(strings.FieldsSeq(rows)), want) {
-		t.Errorf("%s has %q, want %q: %v", WithheldFile, text, want, err)
-	}
 }
 
 func TestSitePromotionFreezesEverySKU(t *testing.T) {
@@ -87,14 +77,15 @@ func TestSitePromotionFreezesEverySKU(t *testing.T) {
 	o.want("DELETE admin/v1/skus/deleted", "", 200)
 	cart, entry := o.order("seat", "", 201), o.order("raffle", "", 201, "state=entered")
 	o.await("GET admin/v1/skus/raffle/draw", `"state":"sealed"`)
+	o.want("PATCH admin/v1/cluster/limits", `{"reject_rps":777}`, 200)
 	discounts := storePromotions(t, f.client("n1"), largestPromotions(t)[:2])
 	f.stopCaughtUp("n2", "n1")
 	lost := o.order("hot", "", 201)
 	f.kill("n1")
 
-	f.promoteSite("n2", nil)
+	f.promoteSite("n2")
 	o.n = f.start("n2")
-	wantWithheld(t, o.n.cfg.DataDir, "hot,0", "pool,0", "raffle,0", "seat,0")
+	o.want("GET admin/v1/cluster/limits", "", 200, "reject_rps=777")
 	wantPromotions(t, "after the site promotion", f.client("n2"), discounts)
 	if table := o.n.members.Table(); table.PrimarySite != "west" || len(table.Nodes) != 1 {
 		t.Errorf("the primary site is %q, with the nodes %+v", table.PrimarySite, table.Nodes)
@@ -104,7 +95,7 @@ func TestSitePromotionFreezesEverySKU(t *testing.T) {
 		page, _ := f.client("n2").Feed(t.Context(), client.FeedQuery{Cursor: client.FeedStart})
 		frozen = nil
 		for _, e := range page.Events {
-			if e.Type == "sku.frozen" && string(e.Data) == `{"reason":"site_promoted"}` {
+			if e.Type == "sku.frozen" && string(e.Data) == `{"reason":"recovery"}` {
 				frozen = append(frozen, e.SKU)
 			}
 		}
@@ -118,9 +109,7 @@ func TestSitePromotionFreezesEverySKU(t *testing.T) {
 		o.await("GET /v1/skus/"+sku+"/availability", `"frozen"`)
 	}
 	o.want("GET "+entry, "", 200, "state=entered")
-	for _, sku := range frozen {
-		o.want("POST admin/v1/skus/"+sku+"/unfreeze", "", 200)
-	}
+	reopen(t, o.n)
 	o.await("GET "+entry, `"state":"held"`)
 
 	f.kill("n2") // The replay must not freeze the SKUs again.
@@ -130,7 +119,7 @@ func TestSitePromotionFreezesEverySKU(t *testing.T) {
 	o.order("paused", "", 423)
 }
 
-func TestSitePromotionWithholdsAMargin(t *testing.T) {
+func TestSitePromotionRepairsCartsAndAdoptsTheDatabase(t *testing.T) {
 	longtest.SkipOutsideGate(t, realCluster)
 	t.Parallel()
 	f := withStandby(t)
@@ -151,24 +140,21 @@ func TestSitePromotionWithholdsAMargin(t *testing.T) {
 	o.order("hot", "", 201)
 	f.stop("n1")
 
-	r := f.promoteSite("n2", new(int64(50)))
+	r := f.promoteSite("n2")
 	if len(r.Cancelled) != 1 || r.Cancelled[0].ID != partial {
 		t.Errorf("cancelled %+v, want %v", r.Cancelled, partial)
 	}
 	dir := f.config("n2").DataDir
-	wantWithheld(t, dir, "cap,10", "hot,50", "last,1", "shoe,10") // 2 caps are from the cart
 	// Like a shared database, that of n1 is ahead of the standby.
 	database := filepath.Join(dir, "orders.db")
 	if err := os.Rename(filepath.Join(f.config("n1").DataDir, "orders.db"), database); err != nil {
 		t.Fatal(err)
 	}
 	o.n = f.start("n2")
-	o.await("GET /v1/skus/hot/availability", `"available":20`)
-	o.want("GET admin/v1/skus/last", "", 200, "shortfall=1")
 	o.want("POST "+holder+"/cancel", "", 200)
-	o.want("GET admin/v1/skus/last", "", 200, "stock=0", "shortfall=0")
 	o.want("GET "+waiting, "", 200, "state=entered")
-	o.order("cap", "", 409, "code=sold_out")
+	reopen(t, o.n)
+	o.await("GET "+waiting, `"state":"held"`)
 	o.order("hot", "", 201)
 	f.stop("n2")
 
@@ -178,7 +164,7 @@ func TestSitePromotionWithholdsAMargin(t *testing.T) {
 		got = append(got, fmt.Sprintf("%s %d/%d", row.SKU, row.Available, row.Stock))
 	}
 	slices.Sort(got)
-	if want := []string{"cap 0/0", "hot 19/20", "last 0/0", "paused 10/10", "shoe 0/0"}; err != nil || !slices.Equal(got, want) {
+	if want := []string{"cap 10/10", "hot 69/70", "last 0/1", "paused 60/60", "shoe 10/10"}; err != nil || !slices.Equal(got, want) {
 		t.Errorf("the database has %q, want %q: %v", got, want, err)
 	}
 }
@@ -199,7 +185,7 @@ func TestSitePromotionStopsARunningOldSite(t *testing.T) {
 	t.Parallel()
 	f := withStandby(t)
 	f.stopCaughtUp("n2", "n1")
-	f.promoteSite("n2", nil)
+	f.promoteSite("n2")
 	f.start("n2")
 	select {
 	case err := <-f.node("n1").Fatal():
@@ -221,13 +207,13 @@ func TestSitePromotionRemembersEarlierOnes(t *testing.T) {
 	f := withStandby(t)
 	f.stopCaughtUp("n2", "n1")
 	f.stop("n1")
-	f.promoteSite("n2", nil)
+	f.promoteSite("n2")
 	f.start("n2")
 	f.start("n3")
 	f.settle()
 	f.stopCaughtUp("n3", "n2")
 	f.stop("n2")
-	f.promoteSite("n3", nil)
+	f.promoteSite("n3")
 	third := f.start("n3")
 	cfg := f.config("n2")
 	wantReplaced(t, "the second cluster", cfg)

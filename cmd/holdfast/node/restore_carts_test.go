@@ -61,6 +61,7 @@ func TestCartsAreRestored(t *testing.T) {
 			t.Errorf("after the restore: %+v", v)
 		}
 	}
+	reopen(t, n)
 	lines[1].Qty = 3
 	ok(n.carts.Change(ctx, &cart.Change{Order: whole, Revision: 1, Lines: lines}))
 	do(&ledger.Pay{Order: whole, PaymentID: "pay-2"})

@@ -174,6 +174,7 @@ func TestClustersIssueDifferentOrderIDs(t *testing.T) {
 		cfg, _ := restored(t, archive)
 		n := open(t, cfg)
 		defer drain(t, n)
+		reopen(t, n)
 		nodes = append(nodes, n)
 	}
 	var second []stock.OrderID
@@ -236,15 +237,17 @@ func TestQueueIsRestored(t *testing.T) {
 	drain(t, old)
 	n := open(t, cfg)
 	defer drain(t, n)
+	reopen(t, n)
 	// The ticket is checked before the unpaid orders.
 	if second := place(n, "2"); first != stock.OK || second != stock.TooManyUnpaid {
 		t.Errorf("%v before the backup, %v after the restore", first, second)
 	}
 }
 
-// keptOf compares a restored node with the acknowledged orders and returns the surviving orders.
+// keptOf reopens a restored node, compares it with the acknowledged orders, and returns those it has.
 func keptOf(t *testing.T, n *Node, before, all map[string]string) map[string]bool {
 	t.Helper()
+	reopen(t, n)
 	c := n.client(t)
 	kept := make(map[string]bool)
 	ids := make(map[string]bool)

@@ -49,7 +49,7 @@ promotion:
   enabled: false
   # The pod whose volume is promoted. Never promote a second one: both would sell the same stock.
   ordinal: 0
-  # For example [--dry-run] or [--margin=10].
+  # For example [--dry-run] or [--ignore-reachable].
   args: []
   # Any image with sh and coreutils. It copies the SQLite file, and is not used with other databases.
   shellImage: busybox:1.37

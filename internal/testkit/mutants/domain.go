@@ -178,7 +178,7 @@ var domain = []mutant{
 		"stock/ledger", "forLedger[Confirm](Traits{Class: Client,", "forLedger[Confirm](Traits{duplicates: byRule, Class: Client,",
 		"stock/ledger", "ConfirmRefusedByAFreeze"},
 	{"late-freeze-applies-again", "a delayed copy of a freeze stops a sale that was resumed",
-		"stock/ledger", "forLedger[Freeze](Traits{Class: Operator, duplicates: rememberOutcome})", "forLedger[Freeze](Traits{Class: Operator})",
+		"stock/ledger", "forLedger[Freeze](Traits{Class: Operator, duplicates: rememberOutcome,", "forLedger[Freeze](Traits{Class: Operator,",
 		"stock/ledger", "EveryKind"},
 	{"expiry-unbounded", "one apply releases any number of due holds",
 		"stock/ledger", "released < l.settings.ExpiryBatch && l.releaseOne()", "l.releaseOne()",

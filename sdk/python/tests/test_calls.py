@@ -271,6 +271,12 @@ class ArgumentTest(unittest.TestCase):
         keys = [request.headers["Authorization"] for request in script.requests]
         self.assertEqual(keys, ["Bearer shop", "Bearer ops"])
 
+    def test_only_a_recovery_client_marks_its_requests(self):
+        for recovery, header in (True, "true"), (False, None):
+            script = Script(ok(order()), recovery=recovery)
+            script.client.orders.get("id")
+            self.assertEqual(script.requests[0].headers.get("Holdfast-Recovery"), header)
+
     def test_a_missing_listener_is_named(self):
         with self.assertRaisesRegex(InvalidArgumentError, "admin_nodes"):
             Holdfast("a:1").skus.get("lamp")

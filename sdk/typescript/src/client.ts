@@ -36,9 +36,21 @@ export interface HoldfastOptions {
    * `false` sends each order in a separate request. By default, concurrent orders share requests.
    */
   grouping?: boolean | undefined;
+  /** Repeats orders, changes and payments that a restore has lost. Never set it for the requests of buyers. */
+  recovery?: boolean | undefined;
 }
 
-const OPTIONS = ['nodes', 'adminNodes', 'apiKey', 'adminApiKey', 'ca', 'timeoutMs', 'attemptTimeoutMs', 'grouping'];
+const OPTIONS = [
+  'nodes',
+  'adminNodes',
+  'apiKey',
+  'adminApiKey',
+  'ca',
+  'timeoutMs',
+  'attemptTimeoutMs',
+  'grouping',
+  'recovery',
+];
 
 /** A client of one cluster. Create it once, and share it in the whole process. */
 export class Holdfast {
@@ -64,7 +76,7 @@ export class Holdfast {
     }
     const apiKey = parseApiKey('apiKey', options.apiKey);
     const adminApiKey = parseApiKey('adminApiKey', options.adminApiKey) ?? apiKey;
-    const listeners = { routes: new Routes('nodes', options.nodes), apiKey };
+    const listeners = { routes: new Routes('nodes', options.nodes), apiKey, recovery: options.recovery === true };
     const admin = { routes: new Routes('adminNodes', options.adminNodes), apiKey: adminApiKey };
     if (listeners.routes.isEmpty && admin.routes.isEmpty) {
       throw invalidArgument("The option nodes is missing. For a local node, pass nodes: ['http://127.0.0.1:8080'].");

@@ -929,6 +929,33 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/cluster/reopen": {
+        parameters: {
+            query?: never;
+            header?: {
+                /** @description Time to wait for the outcome. */
+                "Request-Timeout-Ms"?: components["parameters"]["Request-Timeout-Ms"];
+                /** @description 1 to 128 visible ASCII characters. Any other value is replaced. */
+                "X-Request-Id"?: components["parameters"]["X-Request-Id"];
+                /** @description W3C Trace Context. */
+                traceparent?: components["parameters"]["traceparent"];
+            };
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * End the recovery of the SKUs after a restore
+         * @description Each unpaid order gets at least its SKU's hold_ttl_ms to be paid. One call covers 1,000 SKUs, so continue until next_cursor is absent. Every call can be repeated.
+         */
+        post: operations["reopenCluster"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/cluster/changes/{change}": {
         parameters: {
             query?: never;
@@ -2012,12 +2039,23 @@ export interface components {
             /** @description The SHA-256 of the draw's seed. Absent unless the SKU is ranked. */
             commitment?: components["schemas"]["Hash"];
             frozen: boolean;
+            /** @description True from a restore until the SKU is reopened. Otherwise absent. */
+            recovering?: boolean;
             shard: components["schemas"]["Count"];
             /** @description Node ID. Empty if there is no leader. */
             leader: string;
             as_of_index: components["schemas"]["LogIndex"];
             /** @description Only a shadow SKU has it. */
             shadow_ttl_ms?: components["schemas"]["Count"];
+        };
+        Reopened: {
+            reopened: string[];
+            /** @description SKUs that an operator or auto_freeze has frozen. Their recovery has ended. */
+            left_frozen: string[];
+            /** @description SKUs with a violated invariant, which accept no change. */
+            broken: string[];
+            /** @description Absent on the last page. */
+            next_cursor?: string;
         };
         Shortfall: {
             shortfall: components["schemas"]["Count"];
@@ -3271,7 +3309,7 @@ export interface components {
              * @description The setting auto_freeze, a violated invariant or the promotion of a standby site paused the sale. Absent if an operator did.
              * @enum {string}
              */
-            reason?: "auto_freeze" | "broken" | "site_promoted";
+            reason?: "auto_freeze" | "broken" | "recovery";
         };
     };
     responses: {
@@ -3390,6 +3428,8 @@ export interface components {
         profile: string;
         /** @description Requests with the same key take effect at most once. */
         "Idempotency-Key": components["schemas"]["IdempotencyKey"];
+        /** @description Marks an order, a change or a payment that a restore has lost, so that it may take units of a recovering SKU. With it, a freeze begins the recovery of a SKU, and an unfreeze ends only that. */
+        "Holdfast-Recovery": boolean;
         /** @description Set if an earlier attempt may be in flight. A refusal then covers that attempt. */
         "Idempotency-Retry": boolean;
         /** @description With the value high, in any letter case, orders pass limited_rps and priority_only. */
@@ -3537,6 +3577,8 @@ export interface operations {
                 "Idempotency-Retry"?: components["parameters"]["Idempotency-Retry"];
                 /** @description With the value high, in any letter case, orders pass limited_rps and priority_only. */
                 "Order-Priority"?: components["parameters"]["Order-Priority"];
+                /** @description Marks an order, a change or a payment that a restore has lost, so that it may take units of a recovering SKU. With it, a freeze begins the recovery of a SKU, and an unfreeze ends only that. */
+                "Holdfast-Recovery"?: components["parameters"]["Holdfast-Recovery"];
             };
             path?: never;
             cookie?: never;
@@ -3611,6 +3653,8 @@ export interface operations {
                 "Idempotency-Retry"?: components["parameters"]["Idempotency-Retry"];
                 /** @description With the value high, in any letter case, orders pass limited_rps and priority_only. */
                 "Order-Priority"?: components["parameters"]["Order-Priority"];
+                /** @description Marks an order, a change or a payment that a restore has lost, so that it may take units of a recovering SKU. With it, a freeze begins the recovery of a SKU, and an unfreeze ends only that. */
+                "Holdfast-Recovery"?: components["parameters"]["Holdfast-Recovery"];
             };
             path?: never;
             cookie?: never;
@@ -3767,6 +3811,8 @@ export interface operations {
                 "Idempotency-Retry"?: components["parameters"]["Idempotency-Retry"];
                 /** @description With the value high, in any letter case, orders pass limited_rps and priority_only. */
                 "Order-Priority"?: components["parameters"]["Order-Priority"];
+                /** @description Marks an order, a change or a payment that a restore has lost, so that it may take units of a recovering SKU. With it, a freeze begins the recovery of a SKU, and an unfreeze ends only that. */
+                "Holdfast-Recovery"?: components["parameters"]["Holdfast-Recovery"];
             };
             path: {
                 /** @description Order ID. */
@@ -3897,6 +3943,8 @@ export interface operations {
                 "X-Request-Id"?: components["parameters"]["X-Request-Id"];
                 /** @description W3C Trace Context. */
                 traceparent?: components["parameters"]["traceparent"];
+                /** @description Marks an order, a change or a payment that a restore has lost, so that it may take units of a recovering SKU. With it, a freeze begins the recovery of a SKU, and an unfreeze ends only that. */
+                "Holdfast-Recovery"?: components["parameters"]["Holdfast-Recovery"];
             };
             path: {
                 /** @description Order ID. */
@@ -5018,6 +5066,8 @@ export interface operations {
                 "X-Request-Id"?: components["parameters"]["X-Request-Id"];
                 /** @description W3C Trace Context. */
                 traceparent?: components["parameters"]["traceparent"];
+                /** @description Marks an order, a change or a payment that a restore has lost, so that it may take units of a recovering SKU. With it, a freeze begins the recovery of a SKU, and an unfreeze ends only that. */
+                "Holdfast-Recovery"?: components["parameters"]["Holdfast-Recovery"];
             };
             path: {
                 /** @description SKU name, percent-encoded. */
@@ -5041,6 +5091,8 @@ export interface operations {
                 "X-Request-Id"?: components["parameters"]["X-Request-Id"];
                 /** @description W3C Trace Context. */
                 traceparent?: components["parameters"]["traceparent"];
+                /** @description Marks an order, a change or a payment that a restore has lost, so that it may take units of a recovering SKU. With it, a freeze begins the recovery of a SKU, and an unfreeze ends only that. */
+                "Holdfast-Recovery"?: components["parameters"]["Holdfast-Recovery"];
             };
             path: {
                 /** @description SKU name, percent-encoded. */
@@ -5714,6 +5766,47 @@ export interface operations {
         responses: {
             200: components["responses"]["PlanOnly"];
             202: components["responses"]["ChangeStarted"];
+            default: components["responses"]["Problem"];
+        };
+    };
+    reopenCluster: {
+        parameters: {
+            query?: {
+                /** @description The next_cursor of the previous page. */
+                cursor?: components["parameters"]["cursor"];
+            };
+            header?: {
+                /** @description Time to wait for the outcome. */
+                "Request-Timeout-Ms"?: components["parameters"]["Request-Timeout-Ms"];
+                /** @description 1 to 128 visible ASCII characters. Any other value is replaced. */
+                "X-Request-Id"?: components["parameters"]["X-Request-Id"];
+                /** @description W3C Trace Context. */
+                traceparent?: components["parameters"]["traceparent"];
+            };
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: components["requestBodies"]["WithReason"];
+        responses: {
+            /** @description The SKUs of this page that were reopened or left out. */
+            200: {
+                headers: {
+                    "X-Request-Id": components["headers"]["X-Request-Id"];
+                    [name: string]: unknown;
+                };
+                content: {
+                    /**
+                     * @example {
+                     *       "reopened": [
+                     *         "sneaker"
+                     *       ],
+                     *       "left_frozen": [],
+                     *       "broken": []
+                     *     }
+                     */
+                    "application/json": components["schemas"]["Reopened"];
+                };
+            };
             default: components["responses"]["Problem"];
         };
     };

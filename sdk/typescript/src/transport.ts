@@ -49,6 +49,7 @@ export type Withdraw = () => boolean;
 export interface Listeners {
   routes: Routes;
   apiKey: string | undefined;
+  recovery?: boolean;
 }
 
 export class Transport {
@@ -126,9 +127,10 @@ export class Transport {
   }
 
   #open(node: Node, request: Request, attempt: Attempt): http.ClientRequest {
-    const { apiKey } = request.admin ? this.#admin : this.#public;
+    const { apiKey, recovery } = request.admin ? this.#admin : this.#public;
     const headers: http.OutgoingHttpHeaders = { ...request.headers };
     if (apiKey) headers['Authorization'] = `Bearer ${apiKey}`;
+    if (recovery) headers['Holdfast-Recovery'] = 'true';
     if (request.key) headers['Idempotency-Key'] = request.key;
     if (attempt.inDoubt) headers['Idempotency-Retry'] = 'true';
     if (request.body !== undefined) {

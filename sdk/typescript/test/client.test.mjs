@@ -82,6 +82,14 @@ test('every operation for shops has a method, which calls its route with the rig
   assert.deepEqual(covered.sort(), Object.keys(METHODS).sort());
 });
 
+test('only a recovery client marks its requests', async (t) => {
+  const { node, holdfast } = await scripted(t);
+  await assert.rejects(holdfast.orders.get('id'));
+  assert.equal(node.requests.pop().headers['holdfast-recovery'], undefined);
+  await assert.rejects(clientOf(t, node, { recovery: true }).orders.get('id'));
+  assert.equal(node.requests.pop().headers['holdfast-recovery'], 'true');
+});
+
 test('arguments that would arrive changed are rejected before any request', async (t) => {
   const { node, holdfast: h } = await scripted(t);
   const calls = {

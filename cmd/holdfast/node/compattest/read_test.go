@@ -107,9 +107,32 @@ func TestBackupOfEveryReleaseIsRestored(t *testing.T) {
 		_, err := node.Restore(t.Context(), bytes.NewReader(readFile(t, dir, "backup.tar")), cfg)
 		check(t, err)
 		s := start(t, cfg)
+		for _, a := range rec.Answers {
+			if a.Request.Method == "GET" {
+				expectRecovery(a.Body)
+			}
+		}
 		s.checkAnswers(rec)
+		s.do(asOperator("POST", "cluster/reopen", ""))
 		s.sell(rec)
 	})
+}
+
+// expectRecovery applies the freeze of a restore to the SKUs in a recorded response.
+func expectRecovery(body any) {
+	object, _ := body.(map[string]any)
+	switch {
+	case object["skus"] != nil:
+		for _, sku := range object["skus"].([]any) {
+			expectRecovery(sku)
+		}
+	case object["frozen"] != nil:
+		object["frozen"], object["recovering"] = true, true
+		delete(object, "as_of_index")
+	case object["available"] != nil && object["state"] != nil:
+		object["state"] = "frozen"
+		delete(object, "as_of_index")
+	}
 }
 
 // During a rolling upgrade, replicas of two releases compare their state hashes (R24).

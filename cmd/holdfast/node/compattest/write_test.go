@@ -132,8 +132,8 @@ func (s *scenario) finish() record {
 	return rec
 }
 
-// unrestored reports whether a request is for what a backup omits: shadow SKUs and rate limits.
-func unrestored(r request) bool { return r.Caller == "rehearsal" || r.Path == "/v1/cluster/limits" }
+// unrestored reports whether a request is for what a restore omits: shadow SKUs.
+func unrestored(r request) bool { return r.Caller == "rehearsal" }
 
 // writeBackup also leaves the node with one round in its snapshots, and another in the log.
 func writeBackup(s *scenario, out string) {
@@ -184,10 +184,11 @@ func writePromoted(s *scenario, out string) {
 	var archive bytes.Buffer
 	_, err = site.Backup(ctx, &archive)
 	check(t, err)
-	_, err = site.Promote(ctx, bytes.NewReader(archive.Bytes()), new(int64(1)))
+	_, err = site.Promote(ctx, bytes.NewReader(archive.Bytes()))
 	check(t, errors.Join(err, site.Close()))
 	promoted := *s
 	promoted.server, promoted.repeatable = start(t, next), slices.Clone(s.repeatable)
+	promoted.do(asOperator("POST", "cluster/reopen", ""))
 	promoted.play("b-")
 	pack(t, filepath.Dir(next.DataDir), promoted.finish(), out, "promoted")
 	s.rareCommands()

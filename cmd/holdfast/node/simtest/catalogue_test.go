@@ -159,7 +159,11 @@ func (s *sim) restoreBackup() {
 	}
 	want := newTables()
 	for _, sku := range items {
-		was, is := c.decide(sku, &ledger.GetSKU{SKU: sku}), n.Inside().Forwarder.Do(ctx, &ledger.GetSKU{SKU: sku})
+		was, is := c.decide(sku, &ledger.GetSKU{SKU: sku}), n.Inside().Forwarder.Do(ctx, &ledger.Freeze{SKU: sku, Recovery: true})
+		if was.SKU != nil && is.SKU != nil {
+			was.SKU = new(*was.SKU)
+			was.SKU.Version = is.SKU.Version // The reopening is a change.
+		}
 		if was.Code != is.Code || (was.SKU != nil && *was.SKU != *is.SKU) {
 			s.fail("%s was restored as %v %+v, want %v %+v", sku, is.Code, is.SKU, was.Code, was.SKU)
 		} else if was.SKU != nil {

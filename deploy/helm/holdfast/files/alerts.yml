@@ -199,6 +199,14 @@ groups:
           summary: "Holdfast {{ $labels.instance }}: a SKU is frozen: its counters do not add up"
           description: "An invariant of a SKU did not hold, and all changes of it are refused. Nothing more of it is sold."
           runbook: docs/operating/monitoring.md#holdfastskubroken
+      - alert: HoldfastSKUsRecovering
+        expr: 'max by (job) (holdfast_actors_recovering_skus) > 0'
+        labels:
+          severity: ticket
+        annotations:
+          summary: "Holdfast: SKUs are frozen after a restore"
+          description: "They refuse new orders, and their holds do not expire, until an operator reopens them."
+          runbook: docs/operating/monitoring.md#holdfastskusrecovering
       - alert: HoldfastSKUAutoFrozen
         expr: 'max by (job) (holdfast_actors_auto_frozen_skus) > 0'
         labels:

@@ -46,6 +46,8 @@ class Holdfast:
         admin_nodes: The admin listeners. Only `skus`, `draws` and `feed` need them.
         api_key: The API key, or the content of its file.
         admin_api_key: Replaces `api_key` on the admin listeners.
+        recovery: Repeats orders, changes and payments that a restore has lost. Never set it for
+            the requests of buyers.
         ca: A private CA, as the path or the content of a PEM file, or as a context. It replaces the
             system's CAs.
         timeout: The seconds for all attempts of a call. The default outlasts an election.
@@ -64,8 +66,9 @@ class Holdfast:
         timeout: float = 10,
         attempt_timeout: float = 5,
         max_connections: int = 256,
+        recovery: bool = False,
     ) -> None:
-        listeners = _listeners(nodes, admin_nodes, api_key, admin_api_key)
+        listeners = _listeners(nodes, admin_nodes, api_key, admin_api_key, recovery)
         self._network = BlockingNetwork(_tls(ca, listeners), _check_connections(max_connections))
         retrier = _retrier(self._network, listeners, timeout, attempt_timeout)
         self._addresses = _describe(listeners)
@@ -119,8 +122,9 @@ class AsyncHoldfast:
         attempt_timeout: float = 5,
         max_connections: int = 256,
         grouping: bool = True,
+        recovery: bool = False,
     ) -> None:
-        listeners = _listeners(nodes, admin_nodes, api_key, admin_api_key)
+        listeners = _listeners(nodes, admin_nodes, api_key, admin_api_key, recovery)
         self._network = AsyncNetwork(_tls(ca, listeners), _check_connections(max_connections))
         retrier = _retrier(self._network, listeners, timeout, attempt_timeout)
         self._addresses = _describe(listeners)
@@ -209,8 +213,9 @@ def _listeners(
     admin_nodes: str | Sequence[str] | None,
     api_key: object,
     admin_api_key: object,
+    recovery: bool,
 ) -> tuple[Listeners, Listeners]:
-    public = Listeners(Routes("nodes", nodes), _api_key("api_key", api_key))
+    public = Listeners(Routes("nodes", nodes), _api_key("api_key", api_key), recovery is True)
     admin_key = _api_key("admin_api_key", admin_api_key) or public.api_key
     admin = Listeners(Routes("admin_nodes", admin_nodes), admin_key)
     if not public.routes.nodes and not admin.routes.nodes:

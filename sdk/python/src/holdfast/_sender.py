@@ -45,6 +45,7 @@ class Request:
 class Listeners:
     routes: Routes
     api_key: str | None = field(repr=False)
+    recovery: bool = False
 
 
 @dataclass(frozen=True)
@@ -86,6 +87,8 @@ class Sender:
         api_key = self.listeners(request).api_key
         if api_key:
             headers["Authorization"] = f"Bearer {api_key}"
+        if self.listeners(request).recovery:
+            headers["Holdfast-Recovery"] = "true"
         if request.key:
             headers["Idempotency-Key"] = request.key
         if attempt.in_doubt:
