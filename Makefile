@@ -39,7 +39,7 @@ demo: ## a whole sale with a power cut in the middle, and a proof at the end
 	$(GO) run ./cmd/holdfast demo
 
 bench: ## one iteration of every benchmark, to see that they run
-	.ci/run bench
+	.ci/run bench scenarios
 
 ci: ## everything the merge gate does
 	.ci/run
