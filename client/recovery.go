@@ -1,10 +1,13 @@
 package client
 
-import "context"
+import (
+	"context"
+	"net/url"
+)
 
-// ForRecovery returns a client that shares c's connections, for repeating the requests that a restore
-// has lost. Its orders, changes and payments may take units of a recovering SKU, so never use it for
-// the requests of buyers. Its Freeze begins the recovery of a SKU, and its Unfreeze ends only that.
+// ForRecovery returns a client that shares c's connections, for repeating the requests that a
+// restore has lost. Its orders, changes and payments may take units of a recovering SKU, so never
+// use it for buyers. Its Freeze begins the recovery of a SKU, and its Unfreeze ends only that.
 func (c *Client) ForRecovery() *Client {
 	with := *c
 	with.recovery = true
@@ -22,8 +25,8 @@ type Reopened struct {
 	Broken []string `json:"broken"`
 }
 
-// Reopen ends the recovery of all SKUs after a restore. With an error, it also returns the result so
-// far, and another call does the rest.
+// Reopen ends the recovery of all SKUs after a restore. With an error, it also returns the result
+// so far, and another call does the rest.
 func (c *Client) Reopen(ctx context.Context) (Reopened, error) {
 	type response struct {
 		Reopened
@@ -31,7 +34,7 @@ func (c *Client) Reopen(ctx context.Context) (Reopened, error) {
 	}
 	all := Reopened{Reopened: []string{}, LeftFrozen: []string{}, Broken: []string{}}
 	for cursor := ""; ; {
-		path := "/v1/cluster/reopen?" + pageQuery(cursor, 0).Encode()
+		path := "/v1/cluster/reopen?cursor=" + url.QueryEscape(cursor)
 		page, err := do[response](ctx, c, c.admin.call("POST", path, c.withReason(object{})))
 		all.Reopened = append(all.Reopened, page.Reopened.Reopened...)
 		all.LeftFrozen = append(all.LeftFrozen, page.LeftFrozen...)

@@ -54,7 +54,7 @@ type Ticket struct {
 // recoveryQueue is above every log index, so no signed ticket has it.
 const recoveryQueue = math.MaxUint64
 
-// RecoveryTicket returns the ticket of an order that repeats one which a restore has lost. It admits
+// RecoveryTicket returns the ticket of an order that is placed again after a restore. It admits
 // the order to a recovering SKU, and has no effect on any other.
 func RecoveryTicket() *Ticket { return &Ticket{Queue: recoveryQueue} }
 

@@ -26,7 +26,8 @@ func (w *warehouse) refusesAsFrozen(c Command) {
 
 func TestRecoveryDecidesNothingFinal(t *testing.T) {
 	w := newWarehouse(t, 4)
-	sold, paid, changed := w.sell(1), w.hold(1), w.hold(1)
+	sold := w.sell(1)
+	paid, changed := w.hold(1), w.hold(1)
 	w.recoverMuchLater()
 	w.has(1, 2, 1, 0)
 	w.refusesAsFrozen(&Place{SKU: "tea", User: "bob", Qty: 1})

@@ -178,6 +178,11 @@ func (g *generator) any() ledger.Command {
 	if g.payments && g.roll(5) < 2 {
 		return g.paymentCommand()
 	}
+	return g.basicCommand()
+}
+
+// basicCommand draws a command that every mix has.
+func (g *generator) basicCommand() ledger.Command {
 	switch k := g.roll(100); {
 	case k < 32:
 		return g.place()

@@ -25,7 +25,7 @@ func TestRecoverySurvivesASecondRestore(t *testing.T) {
 	o.create("shoe", 9, `"queue":true,"limit_per_user":1`)
 	o.create("before", 9, farClose)
 	o.create("meanwhile", 9, farClose)
-	o.want("PATCH admin/v1/cluster/limits", `{"reject_rps":777,"degradation":"reduced"}`, 200)
+	o.want("PATCH admin/v1/cluster/limits", `{"reject_rps":777}`, 200)
 	for _, sku := range []string{"before", "meanwhile"} {
 		o.want("POST admin/v1/skus/"+sku+"/freeze", "", 200)
 		cfg, _ := restored(t, backedUp(t, o.n))

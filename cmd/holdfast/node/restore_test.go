@@ -244,7 +244,7 @@ func TestQueueIsRestored(t *testing.T) {
 	}
 }
 
-// keptOf reopens a restored node, compares it with the acknowledged orders, and returns those it has.
+// keptOf reopens a restored node, checks the acknowledged orders, and returns the surviving ones.
 func keptOf(t *testing.T, n *Node, before, all map[string]string) map[string]bool {
 	t.Helper()
 	reopen(t, n)
