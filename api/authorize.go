@@ -49,6 +49,10 @@ func (req *request) checkAccess(role access.Role) *problem {
 		req.selectScope(req.caller)
 	}
 	switch {
+	case keys == nil && access.HasKey(req.r.Header["Authorization"]):
+		// Ignoring the key would drop its limits: its role, its name and its shadow mark.
+		return explained(unauthenticated, "This node has no --api-keys file, so it cannot verify the API key. "+
+			"Start it with that file. Requests without a key act on real stock.")
 	case keys != nil && !req.caller.Role.Includes(role):
 		return wrongRole(req.caller.Role, role)
 	case crossOrigin.Check(req.r) != nil:
@@ -61,6 +65,14 @@ func (req *request) checkAccess(role access.Role) *problem {
 		return fieldProblem(forbidden, "", "Without API keys, use an IP address or localhost as Host. "+useKeys)
 	}
 	return nil
+}
+
+// rejectShadowKey keeps a rehearsal out of the real queues.
+func (req *request) rejectShadowKey() *problem {
+	if !access.HasShadowKey(req.r.Header["Authorization"]) {
+		return nil
+	}
+	return explained(forbidden, "The waiting-room listener serves only real SKUs. Use the shadow key on the public listener.")
 }
 
 // recognizeShadowKey selects the scope of a request that needs no key.

@@ -65,6 +65,9 @@ func noValidKey(authorization []string) *problem {
 	if _, wellFormed := access.Bearer(authorization); !wellFormed {
 		return explained(unauthenticated, "Authorization must have the word Bearer, a space and the API key.")
 	}
+	if access.HasShadowKey(authorization) {
+		return explained(unauthenticated, "This node does not accept the shadow key. Its --api-keys file needs the key's entry, with shadow: true.")
+	}
 	return explained(unauthenticated, "This node does not accept the API key. Send the secret, not its sha256 or an "+
 		"identity key. After a change of the --api-keys file, each node needs SIGHUP.")
 }

@@ -39,6 +39,9 @@ info:
 
     Every response has Cache-Control. It is no-store, except for availability and this document.
 
+    A command with If-Match, If-None-Match or If-Unmodified-Since gets invalid_value, unless the
+    operation lists that header.
+
     Malformed HTTP is rejected in plain text.
 servers:
   - {url: /, description: The listener that served this document.}

@@ -33,7 +33,7 @@ const (
 func promotionRoutes() []*route {
 	return []*route{
 		newRoute(query, "GET /v1/promotions", (*request).getPromotions).allow(access.RoleRead),
-		newRoute(command, "PUT /v1/promotions", (*request).replacePromotions),
+		newRoute(command, "PUT /v1/promotions", (*request).replacePromotions).withCondition("If-Match"),
 	}
 }
 

@@ -38,6 +38,8 @@ type route struct {
 	shadow    shadowAccess
 	// queryParams names the query parameters that the route takes; see request.parseQuery.
 	queryParams []string
+	// condition is the conditional header that the handler evaluates, or "".
+	condition string
 }
 
 func newRoute(kind routeKind, name string, handle handler) *route {
@@ -64,6 +66,22 @@ func (r *route) forShadow(a shadowAccess) *route {
 func (r *route) withQuery(names ...string) *route {
 	r.queryParams = names
 	return r
+}
+
+// withCondition declares that the handler evaluates a conditional header.
+func (r *route) withCondition(header string) *route {
+	r.condition = header
+	return r
+}
+
+// checkConditions rejects a command with a condition that its handler would ignore.
+func (r *route) checkConditions(h http.Header) *problem {
+	for _, name := range [...]string{"If-Match", "If-None-Match", "If-Unmodified-Since"} {
+		if len(h[name]) > 0 && name != r.condition {
+			return invalid(name, "cannot be checked by this call; GET /openapi.json lists its conditions, such as if_id or revision")
+		}
+	}
+	return nil
 }
 
 // readsBody is true for commands, and for a query whose arguments are too long for a URL.
@@ -131,17 +149,23 @@ func (rt *router) dispatch(req *request) *problem {
 		req.route = route.metrics
 		req.probe = route.kind == probe
 	}
-	if !rt.waitingRoom && (route == nil || route.kind != probe) {
+	switch {
+	case req.probe:
+		req.recognizeShadowKey()
+	case rt.waitingRoom:
+		p = cmp.Or(p, req.rejectShadowKey())
+	default:
 		// 401 and 403 take precedence, so unauthorized clients cannot discover routes.
 		p = cmp.Or(req.authorize(route), p)
-	} else {
-		req.recognizeShadowKey()
 	}
 	if p == nil && req.scope.shadow {
 		p = req.shedShadow(route)
 	}
 	if p == nil && req.r.URL.RawQuery != "" {
 		p = req.parseQuery(route)
+	}
+	if p == nil && route.kind == command {
+		p = route.checkConditions(req.r.Header)
 	}
 	if req.r.ContentLength != 0 {
 		req.setBodyDeadline(p == nil && route.readsBody())

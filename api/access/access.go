@@ -43,7 +43,7 @@ const (
 	// maxKeys is small because every request is compared with every key.
 	maxKeys = 1000
 	// maxTokenBytes bounds what an unauthenticated request can make the node hash. A generated key
-	// has 46 bytes.
+	// has at most 53 bytes.
 	maxTokenBytes       = 256
 	maxIdentityKeys     = 8  // a forged token is checked against each
 	minIdentityKeyBytes = 32 // RFC 7518, section 3.2
@@ -97,7 +97,7 @@ func (c Caller) Party() string {
 // Label identifies the caller in audit records and spans, which are also limited per label.
 func (c Caller) Label() string {
 	if c.Shadow {
-		return c.Name + " (shadow)"
+		return c.Name + " " + share.Shadow
 	}
 	return c.Name
 }
@@ -117,7 +117,7 @@ func NewKey(random io.Reader) (string, error) {
 	if _, err := io.ReadFull(random, raw[:]); err != nil {
 		return "", fmt.Errorf("access: generate key: %w", err)
 	}
-	return "hf_" + base64.RawURLEncoding.EncodeToString(raw[:]), nil
+	return keyPrefix + base64.RawURLEncoding.EncodeToString(raw[:]), nil
 }
 
 // KeyFileLine returns the line for key in the key file, or ErrName or ErrShadowRole.
@@ -198,19 +198,14 @@ func identityKeys(credentials []credential) (keys [][]byte) {
 	return keys
 }
 
-// ShadowOnly in front of a key makes it valid only as a shadow key. A node whose entry lacks the
-// mark then rejects the request instead of selling real stock.
-const ShadowOnly = "shadow."
-
 // Identify returns the caller for the Authorization headers of a request, if the key is valid.
 func (k *Keys) Identify(authorization []string) (Caller, bool) {
 	key, ok := Bearer(authorization)
 	if !ok {
 		return Caller{}, false
 	}
-	key, shadowOnly := strings.CutPrefix(key, ShadowOnly)
-	caller, ok := identify(*k.credentials.Load(), key)
-	if shadowOnly && !caller.Shadow {
+	caller, ok := identify(*k.credentials.Load(), strings.TrimPrefix(key, ShadowOnly))
+	if isShadowOnly(key) && !caller.Shadow {
 		return Caller{}, false
 	}
 	return caller, ok

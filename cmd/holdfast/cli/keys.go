@@ -62,6 +62,9 @@ func (a *app) newKey(name, roleName, file string, shadow bool) error {
 	if err != nil {
 		return err
 	}
+	if shadow {
+		key = access.AsShadowKey(key)
+	}
 	entry, err := access.KeyFileLine(access.Caller{Name: name, Role: role, Shadow: shadow}, key)
 	if errors.Is(err, access.ErrShadowRole) {
 		return usagef("--shadow needs --role order or admin, not %q", roleName)

@@ -4,6 +4,8 @@ package mutants
 var scopes = []mutant{
 	{"id-crosses-scopes", "a real payment confirms an order of a rehearsal",
 		"api", "ok && id.Shadow() == sc.shadow", "ok", "api", "TestShadowScope$"},
+	{"open-node-ignores-keys", "a shadow key buys real stock on a node without keys",
+		"api", "keys == nil && access.HasKey(", "false && access.HasKey(", "api", "TestNodeWithoutKeysRejectsKeys"},
 	{"shadow-key-opens-all-routes", "a rehearsal's key downloads a backup",
 		"api", "r.shadow == shadowClosed", "false", "api", "TestShadowScope$"},
 	{"shadow-key-lists-real-skus", "a rehearsal's key reads the real catalogue",

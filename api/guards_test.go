@@ -1,0 +1,51 @@
+package api
+
+import (
+	"net/http"
+	"strings"
+	"testing"
+
+	"holdfast/api/access"
+)
+
+func TestNodeWithoutKeysRejectsKeys(t *testing.T) {
+	s := newFixture(t)
+	s.sku("shoe", `{"stock":1}`)
+	const order = `{"sku":"shoe","user":"ada"}`
+	for _, value := range []string{
+		"Bearer shadow.k", "Bearer hf_shadow_k", "Bearer hf_k", "hf_shadow_k", `bearer "shadow.k"`, "Basic eDp5,Bearer hf_k",
+	} {
+		s.want(s.public("POST /v1/orders", order, "Idempotency-Key: k", "Authorization: "+value), 401, "unauthenticated")
+		s.want(s.admin("DELETE /v1/skus/shoe", "", "Authorization: "+value), 401, "unauthenticated")
+	}
+	s.want(s.public("GET /livez", "", "Authorization: Bearer hf_k"), 200, "")
+	s.want(s.public("POST /v1/orders", order, "Idempotency-Key: k", "Authorization: Bearer for.a.proxy"), 201, "")
+}
+
+func TestGeneratedShadowKeyIsNeverReal(t *testing.T) {
+	marked, unmarked := access.AsShadowKey("hf_a"), access.AsShadowKey("hf_b")
+	s := newFixture(t, withKeys(t, shadowEntry("admin", marked), entryOf("shop", "admin", unmarked)))
+	s.want(s.using(marked).admin("GET /v1/skus", ""), 200, "")
+	s.want(s.using(access.ShadowOnly+marked).admin("GET /v1/skus", ""), 200, "")
+	s.want(s.using(unmarked).admin("GET /v1/skus", ""), 401, "unauthenticated")
+	room := http.HandlerFunc(s.server.waitingRoom.ServeHTTP)
+	s.want(serveRequest(t, room, "POST /v1/queues/shoe/tickets", "", "Authorization: Bearer "+marked), 403, "forbidden")
+}
+
+func TestNoCommandIgnoresACondition(t *testing.T) {
+	s := newFixture(t)
+	for _, rt := range []*router{s.server.public, s.server.admin, s.server.waitingRoom} {
+		for _, r := range rt.routes {
+			for _, name := range []string{"If-Match", "If-None-Match", "If-Unmodified-Since"} {
+				if r.kind != command || (r.name == putPromotions && name == "If-Match") {
+					continue
+				}
+				call := strings.NewReplacer("{", "", "}", "").Replace(r.name)
+				got := serveRequest(t, http.HandlerFunc(rt.ServeHTTP), call, "", name+`: "1"`)
+				if s.want(got, 400, "invalid_value")["field"] != name {
+					t.Errorf("%s with %s: %s", r.name, name, got.body)
+				}
+			}
+		}
+	}
+}
