@@ -8,6 +8,7 @@ import (
 
 	"holdfast/api/access"
 	"holdfast/api/monitor/audit"
+	"holdfast/internal/share"
 )
 
 // authorize checks access and writes a denial to the audit log. r is nil if no route matched.
@@ -101,6 +102,12 @@ func crossSiteProblem(r *http.Request) *problem {
 func (req *request) trustConnection() *problem {
 	if !req.conn.Trust(req.r, req.caller.Party()) {
 		return overloaded(req.router.connBound).closing()
+	}
+	if req.scope.shadow {
+		req.hasShadowSlot = req.router.shadowRequests.Take(share.Shadow, 1, req.router.maxConns)
+		if !req.hasShadowSlot {
+			return overloaded(req.router.connBound).closing()
+		}
 	}
 	return nil
 }

@@ -1,9 +1,11 @@
 package api
 
 import (
+	"net"
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
 	"holdfast/api/access"
 )
@@ -47,5 +49,36 @@ func TestNoCommandIgnoresACondition(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+// The first request of each connection decides to which party the connection belongs.
+func TestShadowKeysGetAQuarterOfTheConnections(t *testing.T) {
+	const limit = 20
+	for name, c := range map[string]struct {
+		first, later string
+		want         int
+	}{
+		"their own connection":           {shadowKey, shadowKey, 5},
+		"a real key's connection":        {realKey, shadowKey, 5},
+		"a real key on their connection": {shadowKey, realKey, 16},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onWire(t, func(w *wire) {
+				f := dialHTTP2(w.t.(*testing.T), w.publicAt)
+				f.order("k", "authorization: Bearer "+c.first)
+				<-time.After(time.Millisecond)
+				waiting, release := w.blockOrders()
+				for range limit {
+					f.order("k", "authorization: Bearer "+c.later)
+					<-time.After(time.Millisecond)
+				}
+				if got := int(waiting.Load()); got != c.want {
+					t.Errorf("%d orders are running, want %d", got, c.want)
+				}
+				release()
+				closeAll([]net.Conn{f})
+			}, withKeys(t, entryOf("shop", "order", realKey), shadowEntry("order", shadowKey)), func(c *Config) { c.MaxConns = limit })
+		})
 	}
 }

@@ -272,7 +272,10 @@ func (req *request) reserve(n int64) bool {
 	if req.router.waitingRoom {
 		return true
 	}
-	if !req.server.bodyMemory.Take(req.caller.Party(), n, req.scope.memoryLimit) {
+	if req.scope.shadow && req.server.bodyMemory.Used()+n > req.scope.memoryLimit {
+		return false
+	}
+	if !req.server.bodyMemory.Take(req.caller.Party(), n, req.server.real.memoryLimit) {
 		return false
 	}
 	req.reserved += n

@@ -19,6 +19,7 @@ import (
 
 	"holdfast/api/access"
 	"holdfast/api/transport"
+	"holdfast/internal/share"
 	"holdfast/stock"
 )
 
@@ -45,8 +46,9 @@ type request struct {
 	users    []string      // scratch space of recordRefusals
 	reserved int64         // share of Server.bodyMemory
 
-	hasTurn      bool // occupies an element of Server.turns
-	awaitedQueue bool // has waited for the state of a queue
+	hasTurn       bool // occupies an element of Server.turns
+	hasShadowSlot bool // counts in router.shadowRequests
+	awaitedQueue  bool // has waited for the state of a queue
 
 	status       int  // 0 until the response starts
 	aborted      bool // a streamed response failed part-way
@@ -105,6 +107,9 @@ func (req *request) finish() {
 	req.scope.metrics.sent.Add(float64(req.sent))
 	if req.reserved > 0 {
 		s.bodyMemory.Return(req.caller.Party(), req.reserved)
+	}
+	if req.hasShadowSlot {
+		req.router.shadowRequests.Return(share.Shadow, 1)
 	}
 	*req = request{in: reusable(req.in), out: reusable(req.out), users: req.users[:0]}
 	requestPool.Put(req)

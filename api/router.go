@@ -11,6 +11,7 @@ import (
 	"holdfast/api/access"
 	"holdfast/api/console"
 	"holdfast/api/transport"
+	"holdfast/internal/share"
 	"holdfast/stock"
 )
 
@@ -99,12 +100,16 @@ type router struct {
 	routes      []*route
 	unmatched   *routeMetrics
 	openAPI     func() openAPIDocument
+	// shadowRequests has the running requests of shadow keys, as a share of maxConns. The transport
+	// misses those that a proxy sends on the connections of a real key.
+	shadowRequests share.Pool
+	maxConns       int64
 }
 
 func (s *Server) newRouter(listener string, routes []*route, maxConns int, connBound string) *router {
 	rt := &router{
 		server: s, admin: listener == adminName, waitingRoom: listener == waitingRoomName,
-		connBound: connBound, routes: routes, unmatched: s.metrics.route("none"),
+		maxConns: int64(maxConns), connBound: connBound, routes: routes, unmatched: s.metrics.route("none"),
 	}
 	for _, r := range routes {
 		r.metrics = s.metrics.route(r.name)

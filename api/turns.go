@@ -5,6 +5,8 @@ import (
 	"runtime"
 	"sync"
 	"time"
+
+	"holdfast/internal/share"
 )
 
 // readTurns limits the processors that one key name can occupy with quotes, and with the expensive
@@ -22,7 +24,12 @@ type turnKey struct{ party, route string }
 // halfOfProcessors is the number of turns for work that must leave room for orders.
 func halfOfProcessors() int { return max(1, runtime.GOMAXPROCS(0)/2) }
 
-func (t *readTurns) of(key turnKey) chan struct{} { return t.sized(key, halfOfProcessors()) }
+func (t *readTurns) of(key turnKey) chan struct{} {
+	if key.party == share.Shadow {
+		return t.sized(key, max(1, halfOfProcessors()/2))
+	}
+	return t.sized(key, halfOfProcessors())
+}
 
 // sized is like of, for a route that has n turns.
 func (t *readTurns) sized(key turnKey, n int) chan struct{} {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/go-logr/logr"
@@ -57,18 +58,23 @@ func newSpanBuffer(ctx context.Context, cfg Config, client sdktrace.SpanExporter
 func (b *spanBuffer) OnEnd(s sdktrace.ReadOnlySpan) {
 	switch {
 	case !s.SpanContext().IsSampled():
-	case !b.waiting.Take(callerOf(s), 1, b.size):
+	case !b.waiting.Take(partyOf(s), 1, b.size):
 		b.countLost(b.dropped, 1, "the buffer is full")
 	default:
 		b.SpanProcessor.OnEnd(s)
 	}
 }
 
-func callerOf(s sdktrace.ReadOnlySpan) string {
+// partyOf returns the party for the access.Caller.Label of a span.
+func partyOf(s sdktrace.ReadOnlySpan) string {
 	for _, a := range s.Attributes() {
-		if a.Key == callerKey {
-			return a.Value.AsString()
+		if a.Key != callerKey {
+			continue
 		}
+		if strings.HasSuffix(a.Value.AsString(), share.Shadow) {
+			return share.Shadow
+		}
+		return a.Value.AsString()
 	}
 	return ""
 }
@@ -95,7 +101,7 @@ func (s *sender) ExportSpans(ctx context.Context, spans []sdktrace.ReadOnlySpan)
 	defer context.AfterFunc(s.running, cancel)()
 	defer func() {
 		for _, span := range spans {
-			s.buffer.waiting.Return(callerOf(span), 1)
+			s.buffer.waiting.Return(partyOf(span), 1)
 		}
 	}()
 	if err := s.SpanExporter.ExportSpans(ctx, spans); err != nil {

@@ -23,7 +23,7 @@ func ConnOf(r *http.Request) Conn {
 	return Conn{conn}
 }
 
-// Trust gives the slots of an authorized request to a party, unless they already have one. It
+// Trust gives the slots of an authorized request to a party, unless a real party has them. It
 // returns false if the party has used up its share of the listener, or if the request was evicted
 // while it was anonymous. The request must then not execute. The party "" has no share to use up.
 func (c Conn) Trust(r *http.Request, party string) bool {

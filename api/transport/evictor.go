@@ -119,8 +119,8 @@ type slot struct {
 	// An evicted or released slot has neither party nor source. released guards against late calls:
 	// HTTP/2 handlers can outlive their connection.
 	evicted, released bool
-	// trusted is read without the lock.
-	trusted atomic.Bool
+	// trusted and shadow are read without the lock. shadow is set if the party is share.Shadow.
+	trusted, shadow atomic.Bool
 	// interrupted is true from eviction until a request arrives. It is read without the lock.
 	interrupted atomic.Bool
 }
@@ -184,15 +184,21 @@ func (e *evictor) takeLocked(limit int, from *source) bool {
 	return true
 }
 
-// trust gives an anonymous slot to a party. It returns false if the party has used up its share, or
+// serves reports whether a request of a party can use s as it is. A real request takes a slot over
+// from shadow keys, because their small share must not limit the connection of a proxy.
+func (s *slot) serves(name string) bool {
+	return s.trusted.Load() && (name == share.Shadow || !s.shadow.Load())
+}
+
+// trust gives a slot to a party. It returns false if the party has used up its share, or
 // if the slot has been evicted. The request must then not execute.
 func (e *evictor) trust(s *slot, name string) bool {
-	if s.trusted.Load() {
+	if s.serves(name) {
 		return true
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if s.trusted.Load() {
+	if s.serves(name) {
 		return true
 	}
 	if s.evicted || s.released || !e.claimShareLocked(name) {
@@ -204,14 +210,19 @@ func (e *evictor) trust(s *slot, name string) bool {
 }
 
 // claimShareLocked reports whether a party may have one more slot. A party that has used up its
-// share must first evict a waiting slot. That slot comes from the party with the most slots, which
-// may be the same party.
+// share must first evict a waiting slot. That slot comes from shadow keys, or else from the party
+// with the most slots, which may be the same party. Shadow keys evict only their own slots.
 func (e *evictor) claimShareLocked(name string) bool {
 	p := e.parties[name]
 	if name == "" || p == nil || share.Allows(name, int64(p.slots), int64(e.limit-e.trusted), 1) {
 		return true
 	}
-	return e.evictLocked(e.waitingLocked(p.slots, time.Now().Add(-evictableAfter)))
+	cutoff := time.Now().Add(-evictableAfter)
+	victim := e.parties[share.Shadow].waiting(cutoff)
+	if victim == nil && name != share.Shadow {
+		victim = e.waitingLocked(p.slots, cutoff)
+	}
+	return e.evictLocked(victim)
 }
 
 func (e *evictor) joinLocked(s *slot, name string) {
@@ -224,6 +235,7 @@ func (e *evictor) joinLocked(s *slot, name string) {
 	s.party = e.parties[name]
 	s.party.slots++
 	e.trusted++
+	s.shadow.Store(name == share.Shadow)
 	s.trusted.Store(true)
 	s.link()
 }
@@ -407,17 +419,28 @@ func oldest(conns *list.List, cutoff time.Time) *slot {
 }
 
 // waitingLocked returns a slot that has been waiting since cutoff, or nil. It chooses the largest
-// party that has one and holds at least minSlots, and prefers a slow body to an idle connection.
+// party that has one and holds at least minSlots.
 func (e *evictor) waitingLocked(minSlots int, cutoff time.Time) (victim *slot) {
 	for _, p := range e.parties {
-		for _, s := range []*slot{p.slow.first, p.idle.first} {
-			if s != nil && p.slots >= minSlots && !s.since.After(cutoff) {
-				victim = s
-				minSlots = p.slots + 1
-			}
+		if s := p.waiting(cutoff); s != nil && p.slots >= minSlots {
+			victim = s
+			minSlots = p.slots + 1
 		}
 	}
 	return victim
+}
+
+// waiting is waitingLocked for one party, or nil. It prefers a slow body to an idle connection.
+func (p *party) waiting(cutoff time.Time) *slot {
+	if p == nil {
+		return nil
+	}
+	for _, s := range []*slot{p.slow.first, p.idle.first} {
+		if s != nil && !s.since.After(cutoff) {
+			return s
+		}
+	}
+	return nil
 }
 
 // evictLocked evicts s unless it is nil or too many evictions are pending, and reports success.

@@ -3,7 +3,8 @@
 // A party is the name of an API key. It may hold four fifths of what the other parties leave. The
 // first party can therefore take four fifths of the resource, the second four fifths of the rest,
 // and so on. A node without API keys has only one party, with the empty name, which can take
-// everything. Room is the only formula for a share.
+// everything. Shadow gets only a quarter of what the others leave. Room is the only formula for a
+// share.
 //
 // The ledger's admission imports this package, so it must use no clock, randomness or I/O (R1).
 package share
@@ -23,6 +24,10 @@ func Room(party string, held, free int64) int64 {
 		return max(0, free)
 	}
 	leftByOthers := held + free
+	if party == Shadow {
+		quarter := max(1, leftByOthers/4)
+		return max(0, min(free, quarter-held))
+	}
 	return max(0, free-leftByOthers/5)
 }
 

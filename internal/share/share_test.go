@@ -16,6 +16,9 @@ func TestRoom(t *testing.T) {
 		"others came later":    {"a", 800, 40, 0},
 		"a reserve is in use":  {"a", 0, -10, 0},
 		"the largest limit":    {"a", 0, math.MaxInt64, math.MaxInt64 - math.MaxInt64/5},
+		"shadow keys":          {Shadow, 50, 950, 200},
+		"shadow beside a sale": {Shadow, 0, 200, 50},
+		"shadow and full":      {Shadow, 0, 0, 0},
 		"no API keys":          {"", 800, 200, 200},
 		"no API keys and full": {"", 800, -1, 0},
 	} {

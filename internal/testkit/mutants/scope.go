@@ -6,6 +6,8 @@ var scopes = []mutant{
 		"api", "ok && id.Shadow() == sc.shadow", "ok", "api", "TestShadowScope$"},
 	{"open-node-ignores-keys", "a shadow key buys real stock on a node without keys",
 		"api", "keys == nil && access.HasKey(", "false && access.HasKey(", "api", "TestNodeWithoutKeysRejectsKeys"},
+	{"shadow-keys-get-a-full-share", "a rehearsal takes four fifths of the connections",
+		"internal/share", "party == Shadow", "false", "api/transport", "TestShadowConnectionsGiveWay"},
 	{"shadow-key-opens-all-routes", "a rehearsal's key downloads a backup",
 		"api", "r.shadow == shadowClosed", "false", "api", "TestShadowScope$"},
 	{"shadow-key-lists-real-skus", "a rehearsal's key reads the real catalogue",
