@@ -36,7 +36,7 @@ type Cluster interface {
 	ChangeLimits(ctx context.Context, patch meta.LimitsPatch) (meta.Limits, error)
 	RotateTicketKey(ctx context.Context, revoke bool) (meta.Rotation, error)
 	Promotions(ctx context.Context) (meta.Promotions, error)
-	ReplacePromotions(ctx context.Context, document string, ifVersion *uint64) (meta.Promotions, error)
+	ReplacePromotions(ctx context.Context, document, ifTag string) (meta.Promotions, error)
 }
 
 const (

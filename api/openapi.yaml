@@ -1810,7 +1810,7 @@ components:
       name: If-Match
       in: header
       description: The ETag of the set that the call may replace, or * for any.
-      schema: {type: string, pattern: '^(\*|(W/)?"[0-9]{1,18}")$'}
+      schema: {type: string, pattern: '^(\*|(W/)?"[^"]+")$'}
     If-None-Match:
       name: If-None-Match
       in: header
@@ -1922,9 +1922,9 @@ components:
       required: true
       schema: {type: string, pattern: '^W/"[0-9a-f]{16}"$'}
     PromotionsETag:
-      description: The version in double quotes. Validator for If-Match and If-None-Match.
+      description: Identifies the set, also across restores. Validator for If-Match and If-None-Match.
       required: true
-      schema: {type: string, pattern: '^"[0-9]+"$'}
+      schema: {type: string, pattern: '^"[0-9]+-[0-9a-f]{16}"$'}
     Holdfast-Shard:
       description: Shard of the order's SKU. For a batch, the shard of its first order.
       schema: {type: integer, minimum: 1}

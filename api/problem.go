@@ -202,7 +202,7 @@ var problemTypes = [numCodes]problemType{
 		"Use an earlier export of the draw, or the table `orders`."},
 
 	preconditionFailed: {412, "precondition_failed", "Precondition failed",
-		"The promotions have another version than If-Match names. Read them, and decide again.",
+		"The promotions have another ETag than If-Match names. Read them, and decide again.",
 		"Read the promotions again, and send your change with the new `ETag`."},
 
 	stock.IdempotencyKeyReused: {422, "idempotency_key_reused", "Idempotency key reused",

@@ -13,7 +13,6 @@ import (
 	"math"
 	"net/http"
 	"regexp"
-	"strconv"
 	"strings"
 
 	"holdfast/api/access"
@@ -45,7 +44,7 @@ func (req *request) getPromotions() *problem {
 	if !req.reserveLarge(len(stored.Document)) {
 		return req.outOfMemory()
 	}
-	if req.notModified(versionETag(stored.Version)) {
+	if req.notModified(promotionsETag(stored)) {
 		return nil
 	}
 	return req.writeJSON(http.StatusOK, promotionsJSON(stored))
@@ -55,7 +54,7 @@ func (req *request) replacePromotions() *problem {
 	if p := req.readBody(maxPromotionsBodyBytes, requiredBody); p != nil {
 		return p
 	}
-	ifVersion, p := ifMatch(req.r.Header)
+	ifTag, p := ifMatch(req.r.Header)
 	if p != nil {
 		return p
 	}
@@ -72,11 +71,11 @@ func (req *request) replacePromotions() *problem {
 		return p
 	}
 	return req.callCluster(func(ctx context.Context, c Cluster) (any, error) {
-		stored, err := c.ReplacePromotions(ctx, string(document), ifVersion)
+		stored, err := c.ReplacePromotions(ctx, string(document), ifTag)
 		if err != nil {
 			return nil, err
 		}
-		req.w.Header().Set("ETag", versionETag(stored.Version))
+		req.w.Header().Set("ETag", promotionsETag(stored))
 		return promotionsJSON(stored), nil
 	})
 }
@@ -87,27 +86,26 @@ func promotionsJSON(stored meta.Promotions) json.RawMessage {
 	return fmt.Appendf(nil, `{"version":%d,%s`, stored.Version, strings.TrimPrefix(document, "{"))
 }
 
-func versionETag(version uint64) string { return fmt.Sprintf(`"%d"`, version) }
+func promotionsETag(p meta.Promotions) string { return `"` + p.Tag() + `"` }
 
-// versionTag also matches a weak tag, because a proxy that compresses a response weakens its ETag.
-var versionTag = regexp.MustCompile(`^(?:W/)?"([^"]+)"$`)
+// entityTag also matches a weak tag, because a proxy that compresses a response weakens its ETag.
+var entityTag = regexp.MustCompile(`^(?:W/)?"([^"]+)"$`)
 
-// ifMatch returns the version that the request may replace, or nil for any version.
-func ifMatch(h http.Header) (*uint64, *problem) {
+// ifMatch returns the tag of the set that the request may replace, or "" for any set.
+func ifMatch(h http.Header) (string, *problem) {
 	values := withoutRepeats(h["If-Match"])
 	tag := strings.Join(values, ", ")
 	if len(values) == 0 || tag == "*" {
-		return nil, nil
+		return "", nil
 	}
-	match := versionTag.FindStringSubmatch(tag)
+	match := entityTag.FindStringSubmatch(tag)
 	if match == nil {
-		return nil, invalid("If-Match", `must be one ETag of GET /v1/promotions with its double quotes, such as "7"`)
+		return "", invalid("If-Match", "must be one ETag of GET /v1/promotions, with its double quotes")
 	}
-	version, err := strconv.ParseUint(match[1], 10, 64)
-	if err != nil {
-		return nil, &problem{code: preconditionFailed} // The tag is well formed, but no set has it.
+	if len(match[1]) > meta.MaxTagBytes {
+		return "", &problem{code: preconditionFailed} // The tag is well formed, but no set has it.
 	}
-	return &version, nil
+	return match[1], nil
 }
 
 // decodePromotions checks the outer object as every route does, and leaves the list to pricing.

@@ -43,20 +43,26 @@ func (s *fixture) wantQuote(t *testing.T, want string, headers ...string) {
 func TestPromotionsHonourIfMatch(t *testing.T) {
 	s := newPromotionFixture(t)
 	const empty = `{"promotions":[]}`
+	tag := func(version uint64, document string) string {
+		set, _ := decodePromotions([]byte(document))
+		return promotionsETag(meta.Promotions{Version: version, Document: string(set.JSON())})
+	}
+	first := tag(1, couponAndGift)
 	for _, c := range []struct {
 		ifMatch, body string
 		status        int
 		code, etag    string
 	}{
-		{`"0"`, empty, 412, "precondition_failed", `"1"`},
-		{`"0"`, couponAndGift, 412, "precondition_failed", `"1"`},
-		{`"other"`, empty, 412, "precondition_failed", `"1"`},
-		{`1`, empty, 400, "invalid_value", `"1"`},
-		{`""`, empty, 400, "invalid_value", `"1"`},
-		{`"1"`, s.admin(getPromotions, "").body, 200, "", `"1"`},
-		{`"1"`, empty, 200, "", `"2"`},
-		{`W/"2"`, couponAndGift, 200, "", `"3"`},
-		{`*`, empty, 200, "", `"4"`},
+		{tag(1, empty), empty, 412, "precondition_failed", first},
+		{tag(0, couponAndGift), couponAndGift, 412, "precondition_failed", first},
+		{`"1"`, empty, 412, "precondition_failed", first},
+		{`"` + long(64) + `"`, empty, 412, "precondition_failed", first},
+		{`1`, empty, 400, "invalid_value", first},
+		{`""`, empty, 400, "invalid_value", first},
+		{first, s.admin(getPromotions, "").body, 200, "", first},
+		{first, empty, 200, "", tag(2, empty)},
+		{"W/" + tag(2, empty), couponAndGift, 200, "", tag(3, couponAndGift)},
+		{`*`, empty, 200, "", tag(4, empty)},
 	} {
 		put := s.admin(putPromotions, c.body, "If-Match: "+c.ifMatch)
 		s.want(put, c.status, c.code)
@@ -145,7 +151,7 @@ func TestQuotesTakeTurns(t *testing.T) {
 func TestQuoteWithUnreadablePromotions(t *testing.T) {
 	s := newFixture(t)
 	s.wantQuote(t, "v0 1000 []")
-	if _, err := s.cluster.ReplacePromotions(t.Context(), `{"promotions":[],"later":1}`, nil); err != nil {
+	if _, err := s.cluster.ReplacePromotions(t.Context(), `{"promotions":[],"later":1}`, ""); err != nil {
 		t.Fatal(err)
 	}
 	s.want(s.public(postQuote, cartWithCode), 500, "internal")

@@ -336,14 +336,17 @@ func (c *Client) Backup(ctx context.Context, w io.Writer) (int64, error) {
 // serves the routes that have no method here, such as those of cluster management. The path
 // includes the query; body may be nil. Timeouts, retries and errors are those of the other methods.
 func (c *Client) CallAdmin(ctx context.Context, method, path string, body, result any) error {
-	return c.CallAdminIfMatch(ctx, method, path, "", body, result)
+	_, err := c.CallAdminIfMatch(ctx, method, path, "", body, result)
+	return err
 }
 
-// CallAdminIfMatch is CallAdmin with the header If-Match, unless etag is empty.
-func (c *Client) CallAdminIfMatch(ctx context.Context, method, path, etag string, body, result any) error {
+// CallAdminIfMatch is CallAdmin with the header If-Match, unless etag is empty. It returns the ETag
+// of the response.
+func (c *Client) CallAdminIfMatch(ctx context.Context, method, path, etag string, body, result any) (string, error) {
 	k := c.admin.call(method, path, body)
 	k.ifMatch = etag
-	return c.fetch(ctx, k, func(response []byte) error { return decode(response, result) })
+	err := c.fetch(ctx, k, func(response []byte) error { return decode(response, result) })
+	return k.header.Get("ETag"), err
 }
 
 // WithReason returns a client that shares c's connections. Its Freeze, Unfreeze and UpdateSKU

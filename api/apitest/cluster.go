@@ -256,8 +256,8 @@ func (c *Cluster) Promotions(ctx context.Context) (meta.Promotions, error) {
 }
 
 // ReplacePromotions stores the document as the meta group would.
-func (c *Cluster) ReplacePromotions(ctx context.Context, document string, ifVersion *uint64) (meta.Promotions, error) {
-	out, err := run(ctx, c, operation{name: "promotions"}, func() meta.Outcome { return c.promotions.Replace(document, ifVersion) })
+func (c *Cluster) ReplacePromotions(ctx context.Context, document, ifTag string) (meta.Promotions, error) {
+	out, err := run(ctx, c, operation{name: "promotions"}, func() meta.Outcome { return c.promotions.Replace(document, ifTag) })
 	return meta.Promotions{Version: out.Detail.Version, Document: document}, cmp.Or(err, out.Err())
 }
 

@@ -2,7 +2,6 @@ package operator
 
 import (
 	"context"
-	"fmt"
 
 	"holdfast/client"
 	"holdfast/stock/pricing"
@@ -12,22 +11,20 @@ import (
 type PromotionSet struct {
 	Version    uint64              `json:"version"`
 	Promotions []pricing.Promotion `json:"promotions"`
+	// ETag is the condition for replacing this set. It is empty if a proxy has removed the header.
+	ETag string `json:"-"`
 }
 
 // Promotions returns the promotions that the node uses for quotes.
-func Promotions(ctx context.Context, c *client.Client) (PromotionSet, error) {
-	return call[PromotionSet](ctx, c, "GET", "/v1/promotions", nil)
+func Promotions(ctx context.Context, c *client.Client) (set PromotionSet, err error) {
+	set.ETag, err = c.CallAdminIfMatch(ctx, "GET", "/v1/promotions", "", nil, &set)
+	return set, err
 }
 
-// ReplacePromotions replaces all promotions. If ifVersion is not nil and the cluster has another
-// version, it fails with precondition_failed.
-func ReplacePromotions(ctx context.Context, c *client.Client, list []pricing.Promotion, ifVersion *uint64) (PromotionSet, error) {
-	var etag string
-	if ifVersion != nil {
-		etag = fmt.Sprintf(`"%d"`, *ifVersion)
-	}
+// ReplacePromotions replaces all promotions. If etag is not empty and the cluster has another set,
+// it fails with precondition_failed.
+func ReplacePromotions(ctx context.Context, c *client.Client, list []pricing.Promotion, etag string) (set PromotionSet, err error) {
 	body := PromotionSet{Promotions: append([]pricing.Promotion{}, list...)} // never null
-	var result PromotionSet
-	err := c.CallAdminIfMatch(ctx, "PUT", "/v1/promotions", etag, body, &result)
-	return result, err
+	set.ETag, err = c.CallAdminIfMatch(ctx, "PUT", "/v1/promotions", etag, body, &set)
+	return set, err
 }

@@ -254,13 +254,13 @@ func (m *Manager) Promotions(context.Context) (meta.Promotions, error) {
 // ReplacePromotions commits a document; see meta.Promotions.Replace. It returns when this node has
 // the resulting version, also after a failed condition, so that the caller's next read is current.
 // Like ChangeLimits, it does not wait for other nodes.
-func (m *Manager) ReplacePromotions(ctx context.Context, document string, ifVersion *uint64) (meta.Promotions, error) {
+func (m *Manager) ReplacePromotions(ctx context.Context, document, ifTag string) (meta.Promotions, error) {
 	ctx, cancel := withDefaultTimeout(ctx)
 	defer cancel()
 	if !m.Table().Created() {
 		return meta.Promotions{}, errNoLeader
 	}
-	out, err := m.Do(ctx, &meta.SetPromotions{IfVersion: ifVersion, Document: document})
+	out, err := m.Do(ctx, &meta.SetPromotions{IfTag: ifTag, Document: document})
 	if err != nil {
 		return meta.Promotions{}, err
 	}

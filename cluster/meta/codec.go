@@ -167,7 +167,7 @@ func oversized(c Command) bool {
 		return oversizedNode(c.Node, c.Addresses, c.Binary) || len(c.Partitions) > stock.Partitions || oversizedLimits(c.Limits) ||
 			len(c.Promotions.Document) > MaxPromotionsBytes || max(len(c.Site), len(c.Zone)) > MaxNodeIDBytes
 	case *SetPromotions:
-		return len(c.Document) > MaxPromotionsBytes
+		return len(c.Document) > MaxPromotionsBytes || len(c.IfTag) > MaxTagBytes
 	case *AddNode:
 		return oversizedNode(c.Node, c.Addresses, c.Binary) || max(len(c.Site), len(c.Zone)) > MaxNodeIDBytes
 	case *UpdateZone:

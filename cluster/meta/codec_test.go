@@ -65,7 +65,7 @@ func everyCommand() []Command {
 		&SetLimits{Header: keyed("k-limits"), Patch: everyLimit()},
 		&CreateTicketKey{Header: keyed("k-ticket"), TicketKey: TicketKey{1, 31: 0xff}},
 		&RotateTicketKey{Header: keyed("k-rotate"), TicketKey: TicketKey{2, 31: 0xfe}, Revoke: true},
-		&SetPromotions{Header: keyed("k-promotions"), IfVersion: new(uint64(7)), Document: `{"promotions":[]}`},
+		&SetPromotions{Header: keyed("k-promotions"), IfTag: "7-0123456789abcdef", Document: `{"promotions":[]}`},
 		&UpdateZone{Header: keyed("k-zone"), Node: "n2", Incarnation: 300, Zone: "c"},
 		&Begin{Header: keyed("k-switch"), Goal: Goal{Kind: Switching, Site: "west"}, Base: 1},
 	}
@@ -219,7 +219,7 @@ func drawCommand(t *rapid.T) Command {
 	case *CreateTicketKey:
 		c.TicketKey = TicketKey{byte(born)}
 	case *SetPromotions:
-		c.IfVersion, c.Document = rapid.Ptr(rapid.Uint64(), true).Draw(t, "version"), node
+		c.IfTag, c.Document = Promotions{Version: rapid.Uint64().Draw(t, "version")}.Tag(), node
 	case *RotateTicketKey:
 		c.TicketKey, c.Revoke = TicketKey{byte(born)}, rapid.Bool().Draw(t, "revoke")
 	}

@@ -1,6 +1,12 @@
 package meta
 
-import "holdfast/stock"
+import (
+	"fmt"
+
+	"github.com/cespare/xxhash/v2"
+
+	"holdfast/stock"
+)
 
 // MaxPromotionsBytes limits Promotions.Document.
 const MaxPromotionsBytes = 512 << 10
@@ -16,10 +22,19 @@ type Promotions struct {
 	Document string `json:"document"`
 }
 
-// Replace stores a document, unless ifVersion is set and differs from the current version. The
+// MaxTagBytes is the longest result of Promotions.Tag.
+const MaxTagBytes = 20 + 1 + 16
+
+// Tag identifies the set in conditions. It covers the document, because a restored cluster uses the
+// lost versions again.
+func (p Promotions) Tag() string {
+	return fmt.Sprintf("%d-%016x", p.Version, xxhash.Sum64String(p.Document))
+}
+
+// Replace stores a document, unless ifTag is set and differs from the current Tag. The
 // outcome's Detail.Version is the version afterwards.
-func (p *Promotions) Replace(document string, ifVersion *uint64) Outcome {
-	if ifVersion != nil && *ifVersion != p.Version {
+func (p *Promotions) Replace(document, ifTag string) Outcome {
+	if ifTag != "" && ifTag != p.Tag() {
 		return refuse(PreconditionFailed, Detail{Version: p.Version})
 	}
 	out := assign(&p.Document, document)
@@ -30,14 +45,14 @@ func (p *Promotions) Replace(document string, ifVersion *uint64) Outcome {
 	return out
 }
 
-// SetPromotions replaces the promotions. Apply checks IfVersion, so that of two changes that are
+// SetPromotions replaces the promotions. Apply checks IfTag, so that of two changes that are
 // based on the same version, only one takes effect.
 type SetPromotions struct {
 	Header
-	IfVersion *uint64
-	Document  string
+	IfTag    string
+	Document string
 }
 
 func (c *SetPromotions) apply(t *Table, _ stock.Time) Outcome {
-	return t.Promotions.Replace(c.Document, c.IfVersion)
+	return t.Promotions.Replace(c.Document, c.IfTag)
 }

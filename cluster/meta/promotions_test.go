@@ -12,7 +12,7 @@ import (
 func TestPromotionsChangeOncePerKeyAndVersion(t *testing.T) {
 	s, _ := createdState(t) // with version 7 from a backup
 	first := &SetPromotions{Header: keyed("first"), Document: "a"}
-	early := &SetPromotions{keyed("early"), new(uint64(9)), "d"}
+	early := &SetPromotions{keyed("early"), Promotions{9, "b"}.Tag(), "d"}
 	for _, step := range []struct {
 		name    string
 		command *SetPromotions
@@ -21,10 +21,11 @@ func TestPromotionsChangeOncePerKeyAndVersion(t *testing.T) {
 		want    Promotions
 	}{
 		{"no condition", first, OK, 8, Promotions{8, "a"}},
-		{"the same document", &SetPromotions{keyed("same"), nil, "a"}, OK, 8, Promotions{8, "a"}},
+		{"the same document", &SetPromotions{keyed("same"), "", "a"}, OK, 8, Promotions{8, "a"}},
 		{"a future version", early, PreconditionFailed, 8, Promotions{8, "a"}},
-		{"the current version", &SetPromotions{keyed("wins"), new(uint64(8)), "b"}, OK, 9, Promotions{9, "b"}},
-		{"a concurrent change", &SetPromotions{keyed("loses"), new(uint64(8)), "c"}, PreconditionFailed, 9, Promotions{9, "b"}},
+		{"a version that the restore lost", &SetPromotions{keyed("lost"), Promotions{8, "z"}.Tag(), "y"}, PreconditionFailed, 8, Promotions{8, "a"}},
+		{"the current version", &SetPromotions{keyed("wins"), Promotions{8, "a"}.Tag(), "b"}, OK, 9, Promotions{9, "b"}},
+		{"a concurrent change", &SetPromotions{keyed("loses"), Promotions{8, "a"}.Tag(), "c"}, PreconditionFailed, 9, Promotions{9, "b"}},
 		{"a delayed copy of a change", first, OK, 8, Promotions{9, "b"}},
 		{"a delayed copy of a refused change", early, PreconditionFailed, 8, Promotions{9, "b"}},
 	} {

@@ -98,7 +98,7 @@ var codes = [...]struct{ name, text, hint string }{
 	Draining:         {"draining", "the node is shutting down", "use another node"},
 	OutcomeUnknown:   {"outcome_unknown", "the operation may or may not have taken effect", seeStatus},
 	Internal:         {"internal", "internal error", "check the node's log"},
-	PreconditionFailed: {"precondition_failed", "the promotions have version {version}, and the change is based on another",
+	PreconditionFailed: {"precondition_failed", "the promotions have version {version}, and the change is based on another set",
 		"read them, and decide again"},
 	SiteUnreachable: {"unreachable", "node {node} of the new primary site is unreachable", "start the node, or remove it first"},
 	StandbyBehind: {"standby_behind", "the replica of {shard} on node {node} {reason}",

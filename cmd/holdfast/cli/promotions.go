@@ -106,7 +106,10 @@ func (a *app) applyPromotions(ctx context.Context, c *client.Client, list []pric
 	}
 	changes := diffPromotions(set.Promotions, list)
 	if !dryRun {
-		set, err = operator.ReplacePromotions(ctx, c, list, &set.Version)
+		if set.ETag == "" {
+			return errors.New("the promotions came without an ETag, so a concurrent change could be lost; let your proxy pass that header on")
+		}
+		set, err = operator.ReplacePromotions(ctx, c, list, set.ETag)
 	}
 	if err != nil {
 		a.adviseRetry(err, "")

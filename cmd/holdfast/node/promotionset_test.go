@@ -37,12 +37,12 @@ func largestPromotions(t *testing.T) []pricing.Promotion {
 func storePromotions(t *testing.T, c *client.Client, list []pricing.Promotion) operator.PromotionSet {
 	t.Helper()
 	set, err := acrossElections(t, func() (operator.PromotionSet, error) {
-		return operator.ReplacePromotions(t.Context(), c, list, nil)
+		return operator.ReplacePromotions(t.Context(), c, list, "")
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return operator.PromotionSet{Version: set.Version, Promotions: list}
+	return operator.PromotionSet{Version: set.Version, Promotions: list, ETag: set.ETag}
 }
 
 func wantPromotions(t *testing.T, when string, c *client.Client, want operator.PromotionSet) {
@@ -79,14 +79,14 @@ func TestPromotionsSurviveRestartAndRestore(t *testing.T) {
 func TestPromotionsChangeAtAnyNode(t *testing.T) {
 	t.Parallel()
 	f, list := fleetOf(t, 3, func(*Config) {}), largestPromotions(t)
-	var set operator.PromotionSet
+	set := storePromotions(t, f.client("n1"), nil)
 	for i, id := range []string{"n1", "n2", "n3"} {
 		list[0].PercentOff = int64(i + 1)
-		c, old := f.client(id), set.Version
+		c, old := f.client(id), set.ETag
 		set = storePromotions(t, c, list)
 		wantPromotions(t, "after the change at "+id, c, set)
 		_, err := acrossElections(t, func() (operator.PromotionSet, error) {
-			return operator.ReplacePromotions(t.Context(), c, nil, &old)
+			return operator.ReplacePromotions(t.Context(), c, nil, old)
 		})
 		if client.CodeOf(err) != "precondition_failed" {
 			t.Errorf("an outdated change at %s: %v", id, err)

@@ -96,7 +96,7 @@ func (s *soak) openRound(round int) *catalogue {
 		_, err := operator.ReplacePromotions(ctx, s.client, []pricing.Promotion{
 			{ID: "coupon", Scope: pricing.Platform, SKUs: promoted, Type: pricing.Discount, PercentOff: percentOff, Coupon: c.sku("coupon")},
 			{ID: "gift", Scope: pricing.Platform, SKUs: promoted, Type: pricing.Gift, Gift: c.sku("gift")},
-		}, nil)
+		}, "")
 		return err
 	})
 	return c

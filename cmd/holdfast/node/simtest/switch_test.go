@@ -213,7 +213,7 @@ func (w *switcher) setPromotions(ctx context.Context) {
 		if n == nil {
 			continue
 		}
-		set, err := n.Inside().Control.ReplacePromotions(ctx, fmt.Sprintf(`{"promotions":[%*s]}`, i, ""), nil)
+		set, err := n.Inside().Control.ReplacePromotions(ctx, fmt.Sprintf(`{"promotions":[%*s]}`, i, ""), "")
 		if err != nil {
 			continue
 		}
