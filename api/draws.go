@@ -22,7 +22,7 @@ func drawRoutes() []*route {
 	return []*route{
 		newRoute(query, "GET /v1/skus/{sku}/draw", withSKU((*request).getDraw)).
 			allow(access.RoleRead).withQuery("limit", "cursor").forShadow(shadowOpen),
-		newRoute(command, "POST /v1/skus/{sku}/draw", withSKU((*request).submitDraw)).forShadow(shadowOpen),
+		newRoute(command, "POST /v1/skus/{sku}/draw", withSKU((*request).submitDraw)).withQuery("if_id").forShadow(shadowOpen),
 	}
 }
 
@@ -79,7 +79,7 @@ func (req *request) getDraw(sku string) *problem {
 }
 
 func (req *request) submitDraw(sku string) *problem {
-	c := &ledger.SubmitDraw{Meta: req.commandMeta(), SKU: sku}
+	c := &ledger.SubmitDraw{Meta: req.commandMeta(), SKU: sku, IfID: req.ifID}
 	value := field{name: "public_value", dst: &c.PublicValue, min: 1, max: stock.MaxPublicValueBytes, required: true}
 	if p := req.decode(requiredBody, value); p != nil {
 		return p

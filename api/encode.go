@@ -13,6 +13,7 @@ import (
 func (req *request) appendSKU(b []byte, k *stock.SKU) []byte {
 	shard, leader := req.scope.core.Locate(k.SKU)
 	b = appendString(append(b, `{"sku":`...), k.SKU)
+	b = constField(b, "id", k.ID().String())
 	b = intField(b, "stock", k.Stock)
 	b = intField(b, "available", k.Available)
 	b = intField(b, "held", k.Held)

@@ -82,3 +82,24 @@ func TestShadowKeysGetAQuarterOfTheConnections(t *testing.T) {
 		})
 	}
 }
+
+func (s *fixture) skuID(name string) string {
+	return s.want(s.admin("GET /v1/skus/"+name, ""), 200, "")["id"].(string)
+}
+
+func TestRepeatedDeleteSparesTheSuccessor(t *testing.T) {
+	for _, key := range []string{realKey, shadowKey} {
+		s := newTwins(t).using(key)
+		s.sku("shoe", `{"stock":1}`)
+		old := s.skuID("shoe")
+		if got := s.want(s.admin("DELETE /v1/skus/shoe", ""), 200, "")["id"]; got != old {
+			t.Errorf("deleted %v, want %s", got, old)
+		}
+		s.sku("shoe", `{"stock":1}`)
+		s.want(s.admin("DELETE /v1/skus/shoe", ""), 409, "sku_id_required")
+		s.want(s.admin("DELETE /v1/skus/shoe?if_id="+old, ""), 409, "sku_replaced")
+		s.want(s.admin("DELETE /v1/skus/shoe?if_id=", ""), 400, "invalid_value")
+		s.want(s.admin("POST /v1/skus/shoe/freeze?if_id=s0000000000000000", ""), 400, "invalid_value")
+		s.want(s.admin("DELETE /v1/skus/shoe?if_id="+s.skuID("shoe"), ""), 200, "")
+	}
+}

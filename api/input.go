@@ -80,6 +80,13 @@ func (req *request) parseQuery(r *route) *problem {
 		}
 	}
 	req.query = params
+	if params.Has("if_id") {
+		id, ok := stock.ParseSKUID(params.Get("if_id"))
+		if !ok {
+			return invalid("if_id", "must be the id from GET /v1/skus/{sku}")
+		}
+		req.ifID = id
+	}
 	return nil
 }
 

@@ -689,7 +689,7 @@ paths:
             application/json:
               schema: {$ref: '#/components/schemas/SkuPage'}
               example:
-                {skus: [{sku: sneaker, stock: 3, available: 3, held: 0, sold: 0, mode: hold,
+                {skus: [{sku: sneaker, id: s3e0babb1934968de, stock: 3, available: 3, held: 0, sold: 0, mode: hold,
                  sold_total: 0, shortfall: 0, counted_at: '2026-11-11T12:00:00.000Z',
                  max_hold_ms: 120000, late_payment_ms: 0,
                  hold_ttl_ms: 120000, limit_per_user: 2, max_qty: 2, opens_at: null,
@@ -760,7 +760,7 @@ paths:
             application/json:
               schema: {$ref: '#/components/schemas/Sku'}
               example:
-                {sku: sneaker, stock: 3, available: 3, held: 0, sold: 0, mode: hold,
+                {sku: sneaker, id: s3e0babb1934968de, stock: 3, available: 3, held: 0, sold: 0, mode: hold,
                  sold_total: 0, shortfall: 0, counted_at: '2026-11-11T12:00:00.000Z',
                  max_hold_ms: 120000, late_payment_ms: 0,
                  hold_ttl_ms: 120000, limit_per_user: 2, max_qty: 2, opens_at: null,
@@ -778,6 +778,7 @@ paths:
       tags: [skus]
       parameters:
         - $ref: '#/components/parameters/sku'
+        - $ref: '#/components/parameters/if_id'
       requestBody:
         required: true
         content:
@@ -788,16 +789,18 @@ paths:
         '200': {$ref: '#/components/responses/Sku'}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
-      x-problem-codes: [sku_not_found, frozen]
+      x-problem-codes: [sku_not_found, sku_replaced, frozen]
     delete:
       operationId: deleteSku
       summary: Delete a SKU that is not in use, and free its name
       description: >-
+        The call needs if_id if the name may have belonged to an earlier SKU, so it is safe to repeat.
         The reason of sku_in_use is unpaid_orders, selling or pool. The call needs a leader for
         every shard, because any of them may have a SKU that draws from this one.
       tags: [skus]
       parameters:
         - $ref: '#/components/parameters/sku'
+        - $ref: '#/components/parameters/if_id'
         - name: purge
           in: query
           description: Forget the SKU's orders without waiting for retries and payments.
@@ -812,10 +815,10 @@ paths:
           content:
             application/json:
               schema: {$ref: '#/components/schemas/DeletedSku'}
-              example: {sku: mistake, deleted_at: '2026-11-11T12:02:00.000Z'}
+              example: {sku: mistake, id: sf835b7da1e9559d5, deleted_at: '2026-11-11T12:02:00.000Z'}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
-      x-problem-codes: [sku_not_found, sku_in_use, frozen]
+      x-problem-codes: [sku_not_found, sku_replaced, sku_id_required, sku_in_use, frozen]
     get:
       operationId: getSku
       summary: Get a SKU
@@ -836,6 +839,7 @@ paths:
       tags: [skus]
       parameters:
         - $ref: '#/components/parameters/sku'
+        - $ref: '#/components/parameters/if_id'
         - $ref: '#/components/parameters/Idempotency-Key'
         - $ref: '#/components/parameters/Idempotency-Retry'
       requestBody:
@@ -855,7 +859,7 @@ paths:
             application/json:
               schema: {$ref: '#/components/schemas/Sku'}
               example:
-                {sku: sneaker, stock: 8, available: 7, held: 0, sold: 1, mode: hold,
+                {sku: sneaker, id: s3e0babb1934968de, stock: 8, available: 7, held: 0, sold: 1, mode: hold,
                  sold_total: 2, shortfall: 0, counted_at: '2026-11-11T12:00:00.000Z',
                  max_hold_ms: 120000, late_payment_ms: 0,
                  hold_ttl_ms: 120000, limit_per_user: 2, max_qty: 1, opens_at: null,
@@ -866,7 +870,7 @@ paths:
                  shard: 1, leader: n1, as_of_index: 13}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
-      x-problem-codes: [sku_not_found, idempotency_key_reused, insufficient_stock, frozen]
+      x-problem-codes: [sku_not_found, sku_replaced, idempotency_key_reused, insufficient_stock, frozen]
 
   /v1/skus/{sku}/counts:
     parameters: *common
@@ -922,12 +926,13 @@ paths:
       parameters:
         - $ref: '#/components/parameters/sku'
         - $ref: '#/components/parameters/Holdfast-Recovery'
+        - $ref: '#/components/parameters/if_id'
       requestBody: {$ref: '#/components/requestBodies/WithReason'}
       responses:
         '200': {$ref: '#/components/responses/Sku'}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
-      x-problem-codes: [sku_not_found, frozen]
+      x-problem-codes: [sku_not_found, sku_replaced, frozen]
 
   /v1/skus/{sku}/unfreeze:
     parameters: *common
@@ -938,12 +943,13 @@ paths:
       parameters:
         - $ref: '#/components/parameters/sku'
         - $ref: '#/components/parameters/Holdfast-Recovery'
+        - $ref: '#/components/parameters/if_id'
       requestBody: {$ref: '#/components/requestBodies/WithReason'}
       responses:
         '200': {$ref: '#/components/responses/Sku'}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
-      x-problem-codes: [sku_not_found, frozen]
+      x-problem-codes: [sku_not_found, sku_replaced, frozen]
 
   /v1/skus/{sku}/draw:
     parameters: *common
@@ -977,6 +983,7 @@ paths:
       tags: [skus]
       parameters:
         - $ref: '#/components/parameters/sku'
+        - $ref: '#/components/parameters/if_id'
       requestBody:
         required: true
         content:
@@ -987,7 +994,7 @@ paths:
         '200': {$ref: '#/components/responses/Draw'}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
-      x-problem-codes: [sku_not_found, invalid_state, frozen]
+      x-problem-codes: [sku_not_found, sku_replaced, invalid_state, frozen]
 
   /v1/users:erase:
     parameters: *common
@@ -1806,6 +1813,11 @@ components:
       in: header
       description: W3C Trace Context.
       schema: {type: string}
+    if_id:
+      name: if_id
+      in: query
+      description: The id of the SKU that the call is meant for. Another SKU with the name gets sku_replaced.
+      schema: {$ref: '#/components/schemas/SkuId'}
     If-Match:
       name: If-Match
       in: header
@@ -2662,11 +2674,16 @@ components:
           minimum: 1000
           maximum: 86400000
           description: Only with a shadow key. It must match that of an existing SKU.
+    SkuId:
+      description: Distinguishes a SKU from earlier and later SKUs with its name. It never changes.
+      type: string
+      pattern: '^s[0-9a-f]{16}$'
     DeletedSku:
       type: object
-      required: [sku, deleted_at]
+      required: [sku, id, deleted_at]
       properties:
         sku: {$ref: '#/components/schemas/SkuName'}
+        id: {$ref: '#/components/schemas/SkuId'}
         deleted_at: {$ref: '#/components/schemas/Time'}
     AdjustSku:
       type: object
@@ -2969,9 +2986,10 @@ components:
         - type: object
           required:
             [sku, stock, available, held, sold, sold_total, shortfall, counted_at, entries, frozen,
-             shard, leader, as_of_index]
+             id, shard, leader, as_of_index]
           properties:
             sku: {$ref: '#/components/schemas/SkuName'}
+            id: {$ref: '#/components/schemas/SkuId'}
             stock: {$ref: '#/components/schemas/Count'}
             available: {$ref: '#/components/schemas/Count'}
             held: {$ref: '#/components/schemas/Count'}
@@ -3237,7 +3255,7 @@ components:
          identity_invalid, challenge_required, ticket_required, ticket_not_active,
          ticket_used, too_many_unpaid, rate_limited,
          payment_refused, payment_bought_order, too_many_refunds, diverted, degraded,
-         entries_waiting, wave_sold_out, draw_expired, precondition_failed]
+         entries_waiting, wave_sold_out, draw_expired, precondition_failed, sku_replaced, sku_id_required]
     ProblemStatus:
       type: integer
       enum: [307, 400, 401, 403, 404, 405, 408, 409, 410, 412, 413, 415, 422, 423, 429, 500, 503, 504]

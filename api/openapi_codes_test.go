@@ -297,6 +297,12 @@ var provokers = map[stock.Code]func(t *testing.T, a *attempt){
 
 	preconditionFailed: func(_ *testing.T, a *attempt) { a.header.Set("If-Match", `"7"`) },
 
+	stock.SKUReplaced: func(_ *testing.T, a *attempt) { a.path += "?if_id=s0000000000000001" },
+	stock.SKUIDRequired: func(t *testing.T, a *attempt) {
+		a.send(t)
+		a.s.sku("unused", `{"stock":1}`)
+	},
+
 	cursorExpired: func(_ *testing.T, a *attempt) { a.s.feed.Err = &feedreader.ExpiredError{Oldest: "7"} },
 	clusterRestored: func(_ *testing.T, a *attempt) {
 		a.s.feed.Err = &feedreader.RestoredError{LostAfter: map[uint32]uint64{2: 1841}}

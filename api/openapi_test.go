@@ -282,7 +282,7 @@ POST /v1/skus/sneaker/adjustments, Idempotency-Key: found-1
 POST /v1/skus/sneaker/freeze
 POST /v1/skus/sneaker/unfreeze
 GET /v1/promotions
-GET /v1/promotions, If-None-Match: "0"
+GET /v1/promotions, If-None-Match: "0-ef46db3751d8e999"
 PUT /v1/promotions
 POST /v1/quotes
 GET /v1/cluster

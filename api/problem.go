@@ -188,6 +188,13 @@ var problemTypes = [numCodes]problemType{
 	stock.StaleCount: {409, "stale_count", "Stale count",
 		"The SKU was created, adjusted or counted at counted_at, and this count is not later. Count again.",
 		"Drop this count, or count again with a time after `counted_at`."},
+	stock.SKUReplaced: {409, "sku_replaced", "SKU replaced",
+		"The name belongs to another SKU than if_id names. Nothing was changed. Read the SKU, and decide again.",
+		"The SKU that you meant is gone. Use the new `id` only if you also mean the new SKU."},
+	stock.SKUIDRequired: {409, "sku_id_required", "SKU id required",
+		"The name may have belonged to an earlier SKU, so this call could be a repetition. Nothing was deleted. " +
+			"To delete the current SKU, send its id as the query parameter if_id.",
+		"If this was a retry, nothing is left to do. Otherwise read the SKU, and pass its `id` as `if_id`."},
 	stock.SKUInUse: {409, "sku_in_use", "SKU in use",
 		"The SKU is in use. Freeze it before you delete it.",
 		"If `reason` is `selling`, freeze the SKU. If it is `unpaid_orders`, also cancel them or wait. If it is `pool`, first delete the SKUs that draw from it."},

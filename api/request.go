@@ -40,6 +40,7 @@ type request struct {
 	id       string
 	params   [2]string     // path parameters
 	query    url.Values    // set by parseQuery; each parameter has one value
+	ifID     stock.SKUID   // the query parameter if_id, or 0
 	caller   access.Caller // zero without API keys
 	timeout  time.Duration // time left for the Core
 	in, out  []byte        // request body and response body

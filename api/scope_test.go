@@ -45,7 +45,7 @@ func (s *fixture) confine() {
 	}
 }
 
-var varying = regexp.MustCompile(`"[hr]\w\wk7m2q\w+"|,"(as_of_index|request_id|commitment|digest|seed|ticket|shadow_ttl_ms)":[^,}]+`)
+var varying = regexp.MustCompile(`"[hr]\w\wk7m2q\w+"|"s[0-9a-f]{16}"|,"(as_of_index|request_id|commitment|digest|seed|ticket|shadow_ttl_ms)":[^,}]+`)
 
 // essence returns what must be equal in both scopes.
 func essence(a response) string {

@@ -28,23 +28,23 @@ const (
 )
 
 // typicalSKUBytes is the estimated size of a SKU in a page, used to preallocate.
-const typicalSKUBytes = 550
+const typicalSKUBytes = 575
 
 func skuRoutes() []*route {
 	return []*route{
 		newRoute(command, "PUT /v1/skus/{sku}", withSKU((*request).createSKU)).forShadow(shadowOpen),
 		newRoute(command, "POST /v1/skus:batch", (*request).upsertSKUs).withQuery("dry_run").forShadow(shadowOpen),
-		newRoute(command, "PATCH /v1/skus/{sku}", withSKU((*request).updateSKU)).forShadow(shadowOpen),
-		newRoute(command, "DELETE /v1/skus/{sku}", withSKU((*request).deleteSKU)).withQuery("purge").forShadow(shadowNeverShed),
+		newRoute(command, "PATCH /v1/skus/{sku}", withSKU((*request).updateSKU)).withQuery("if_id").forShadow(shadowOpen),
+		newRoute(command, "DELETE /v1/skus/{sku}", withSKU((*request).deleteSKU)).withQuery("purge", "if_id").forShadow(shadowNeverShed),
 		newRoute(query, "GET /v1/skus/{sku}", withSKU((*request).getSKU)).allow(access.RoleView).forShadow(shadowOpen),
 		newRoute(query, "GET /v1/skus", rejectedFrom(meta.DegradationReduced, (*request).listSKUs)).
 			allow(access.RoleView).withQuery("prefix", "shortfall", "limit", "cursor").forShadow(shadowOpen),
-		newRoute(command, "POST /v1/skus/{sku}/adjustments", (*request).adjustSKU).forShadow(shadowOpen),
+		newRoute(command, "POST /v1/skus/{sku}/adjustments", (*request).adjustSKU).withQuery("if_id").forShadow(shadowOpen),
 		newRoute(command, "POST /v1/skus/{sku}/counts", withSKU((*request).countSKU)).forShadow(shadowOpen),
 		newRoute(query, "GET /v1/skus/{sku}/shortfall", withSKU((*request).getShortfall)).allow(access.RoleRead).
 			forShadow(shadowOpen),
-		newRoute(command, "POST /v1/skus/{sku}/freeze", setFrozen(true)).forShadow(shadowOpen),
-		newRoute(command, "POST /v1/skus/{sku}/unfreeze", setFrozen(false)).forShadow(shadowOpen),
+		newRoute(command, "POST /v1/skus/{sku}/freeze", setFrozen(true)).withQuery("if_id").forShadow(shadowOpen),
+		newRoute(command, "POST /v1/skus/{sku}/unfreeze", setFrozen(false)).withQuery("if_id").forShadow(shadowOpen),
 	}
 }
 
@@ -70,11 +70,11 @@ func (req *request) updateSKU(sku string) *problem {
 	if p := invalidIf(patch.Check()); p != nil {
 		return p
 	}
-	return req.doSKU(sku, &ledger.Update{Meta: req.commandMeta(), SKU: sku, Patch: patch})
+	return req.doSKU(sku, &ledger.Update{Meta: req.commandMeta(), SKU: sku, Patch: patch, IfID: req.ifID})
 }
 
 func (req *request) adjustSKU() *problem {
-	c := &ledger.Adjust{Meta: req.commandMeta(), SKU: req.params[0]}
+	c := &ledger.Adjust{Meta: req.commandMeta(), SKU: req.params[0], IfID: req.ifID}
 	if p := cmp.Or(req.readIdempotencyHeaders(&c.Meta), invalidIf("sku", stock.CheckSKU(c.SKU))); p != nil {
 		return p
 	}
@@ -93,7 +93,7 @@ func setFrozen(frozen bool) handler {
 		if p := cmp.Or(p, req.decode(optionalBody, reasonField())); p != nil {
 			return p
 		}
-		return req.doSKU(sku, &ledger.Freeze{Meta: req.commandMeta(), SKU: sku, Frozen: frozen, Recovery: recovery})
+		return req.doSKU(sku, &ledger.Freeze{Meta: req.commandMeta(), SKU: sku, Frozen: frozen, Recovery: recovery, IfID: req.ifID})
 	})
 }
 
@@ -115,14 +115,16 @@ func (req *request) deleteSKU(sku string) *problem {
 	if p := req.checkNotAPool(sku); p != nil {
 		return p
 	}
-	out, p := req.doDelete(&ledger.Delete{Meta: req.commandMeta(), SKU: sku, Purge: purge})
+	out, p := req.doDelete(&ledger.Delete{Meta: req.commandMeta(), SKU: sku, Purge: purge, IfID: req.ifID, IfFirst: req.ifID == 0})
 	if p != nil {
 		return p
 	}
 	if p := outcomeProblem(&out, out.SKU != nil); p != nil {
 		return p
 	}
-	b := timeField(appendString(append(req.out, `{"sku":`...), sku), "deleted_at", out.SKU.DeletedAt)
+	b := appendString(append(req.out, `{"sku":`...), sku)
+	b = constField(b, "id", out.SKU.ID().String())
+	b = timeField(b, "deleted_at", out.SKU.DeletedAt)
 	return req.writeJSON(http.StatusOK, append(b, '}'))
 }
 

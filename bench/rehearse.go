@@ -47,8 +47,9 @@ type Rehearsal struct {
 type ClonesError struct {
 	error
 	SKUs      []string
-	AdminAddr string    // a listener that can delete them
-	Expires   time.Time // the latest end of their shadow_ttl_ms
+	IDs       map[string]string // by name, if known
+	AdminAddr string            // a listener that can delete them
+	Expires   time.Time         // the latest end of their shadow_ttl_ms
 }
 
 // KeyRejected reports whether the cluster has stopped accepting the key as a shadow key.
@@ -210,7 +211,7 @@ func (h *rehearser) withClones(ctx context.Context, use func() error) error {
 	remaining, failure := h.target.Delete(ctx, created)
 	if failure != nil {
 		failure = fmt.Errorf("delete the shadow SKU %s: %w", strings.Join(remaining, ", "), failure)
-		return errors.Join(err, &ClonesError{failure, remaining, h.target.Admin, expires})
+		return errors.Join(err, &ClonesError{failure, remaining, h.target.CloneIDs, h.target.Admin, expires})
 	}
 	return err
 }
@@ -230,7 +231,7 @@ func (h *rehearser) createClones(ctx context.Context) (created []string, _ error
 }
 
 func (h *rehearser) checkNamesFree(ctx context.Context) error {
-	taken := &ClonesError{AdminAddr: h.target.Admin}
+	taken := &ClonesError{IDs: map[string]string{}, AdminAddr: h.target.Admin}
 	for _, spec := range h.clones {
 		s, err := h.target.Client().SKU(ctx, spec.SKU)
 		if client.CodeOf(err) == "sku_not_found" {
@@ -239,6 +240,7 @@ func (h *rehearser) checkNamesFree(ctx context.Context) error {
 			return fmt.Errorf("read the shadow SKU %s: %w", spec.SKU, err)
 		}
 		taken.SKUs = append(taken.SKUs, spec.SKU)
+		taken.IDs[spec.SKU] = s.ID
 		// CountedAt is the creation, or later if the stock was changed.
 		if expires := s.CountedAt.Add(time.Duration(s.ShadowTTLMS) * time.Millisecond); expires.After(taken.Expires) {
 			taken.Expires = expires

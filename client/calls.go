@@ -11,6 +11,7 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 	"unicode/utf8"
 )
@@ -206,13 +207,13 @@ func (c *Client) CreateSKU(ctx context.Context, spec SKUSpec) (SKU, error) {
 
 // UpdateSKU changes a SKU's settings for future orders.
 func (c *Client) UpdateSKU(ctx context.Context, sku string, p SKUPatch) (SKU, error) {
-	return do[SKU](ctx, c, c.admin.call("PATCH", skuPath(sku), p.body(c.reason)))
+	return do[SKU](ctx, c, c.admin.call("PATCH", c.conditional(skuPath(sku)), p.body(c.reason)))
 }
 
 // AdjustSKU adds delta units to the stock. A negative delta removes available units.
 func (c *Client) AdjustSKU(ctx context.Context, key, sku string, delta int64, reason string) (SKU, error) {
 	body := object{"delta": delta, "reason": reason}
-	return do[SKU](ctx, c, c.admin.call("POST", skuPath(sku)+"/adjustments", body).withKey(key))
+	return do[SKU](ctx, c, c.admin.call("POST", c.conditional(skuPath(sku)+"/adjustments"), body).withKey(key))
 }
 
 // CountSKU sets the stock from an absolute count. It needs no key, because a repetition changes
@@ -228,23 +229,25 @@ func (c *Client) Shortfall(ctx context.Context, sku string) (Shortfall, error) {
 
 // Freeze pauses the sale of a SKU.
 func (c *Client) Freeze(ctx context.Context, sku string) (SKU, error) {
-	return do[SKU](ctx, c, c.admin.call("POST", skuPath(sku)+"/freeze", c.withReason(object{})))
+	return do[SKU](ctx, c, c.admin.call("POST", c.conditional(skuPath(sku)+"/freeze"), c.withReason(object{})))
 }
 
 // Unfreeze resumes the sale of a SKU.
 func (c *Client) Unfreeze(ctx context.Context, sku string) (SKU, error) {
-	return do[SKU](ctx, c, c.admin.call("POST", skuPath(sku)+"/unfreeze", c.withReason(object{})))
+	return do[SKU](ctx, c, c.admin.call("POST", c.conditional(skuPath(sku)+"/unfreeze"), c.withReason(object{})))
 }
 
 // DeletedSKU is the result of DeleteSKU.
 type DeletedSKU struct {
 	SKU       string    `json:"sku"`
+	ID        string    `json:"id"`
 	DeletedAt time.Time `json:"deleted_at"`
 }
 
 // DeleteSKU deletes a SKU that is not in use. With purge, the cluster forgets its orders without
-// waiting for retries and payments. Even a retrying client sends the call only once, because a
-// repetition could delete a new SKU with the name.
+// waiting for retries and payments. It needs IfID if the name may have belonged to an earlier SKU,
+// so it is safe to repeat. Even a retrying client sends it only once, because the refusal of a
+// repetition does not show whether the first attempt succeeded.
 func (c *Client) DeleteSKU(ctx context.Context, sku string, purge bool) (DeletedSKU, error) {
 	path := skuPath(sku)
 	if purge {
@@ -252,7 +255,7 @@ func (c *Client) DeleteSKU(ctx context.Context, sku string, purge bool) (Deleted
 	}
 	once := *c
 	once.retry = nil
-	return do[DeletedSKU](ctx, &once, c.admin.call("DELETE", path, c.withReason(object{})))
+	return do[DeletedSKU](ctx, &once, c.admin.call("DELETE", c.conditional(path), c.withReason(object{})))
 }
 
 // SKU returns the current state of a SKU.
@@ -355,6 +358,25 @@ func (c *Client) WithReason(reason string) *Client {
 	with := *c
 	with.reason = reason
 	return &with
+}
+
+// IfID returns a client that shares c's connections. Its UpdateSKU, AdjustSKU, Freeze, Unfreeze,
+// DeleteSKU and SubmitDraw fail with sku_replaced unless the SKU has this SKU.ID.
+func (c *Client) IfID(id string) *Client {
+	with := *c
+	with.ifID = &id
+	return &with
+}
+
+// conditional adds the condition of IfID to a path.
+func (c *Client) conditional(path string) string {
+	switch {
+	case c.ifID == nil:
+		return path
+	case strings.Contains(path, "?"):
+		return path + "&if_id=" + url.QueryEscape(*c.ifID)
+	}
+	return path + "?if_id=" + url.QueryEscape(*c.ifID)
 }
 
 // Reason returns the reason that WithReason has set, for calls that are made with CallAdmin.

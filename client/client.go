@@ -103,6 +103,7 @@ type Client struct {
 	transport     *http.Transport // nil with Config.HTTP
 	retry         *RetryPolicy    // nil sends each request once
 	reason        string          // see WithReason
+	ifID          *string         // see IfID
 	inDoubt       bool            // see AsRetry
 	recovery      bool            // see ForRecovery
 }

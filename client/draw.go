@@ -81,7 +81,7 @@ func (c *Client) Draw(ctx context.Context, sku, cursor string, limit int) (Draw,
 // SubmitDraw gives a draw the value of its public source, and returns the draw without entries. It
 // needs no key, because a repetition changes nothing.
 func (c *Client) SubmitDraw(ctx context.Context, sku, publicValue string) (Draw, error) {
-	return do[Draw](ctx, c, c.admin.call("POST", skuPath(sku)+"/draw", object{"public_value": publicValue}))
+	return do[Draw](ctx, c, c.admin.call("POST", c.conditional(skuPath(sku)+"/draw"), object{"public_value": publicValue}))
 }
 
 // ExportDraw returns a draw with all its entries, for publication and for Draw.Verify. It works

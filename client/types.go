@@ -223,7 +223,9 @@ func (p SKUPatch) body(reason string) patchBody {
 
 // SKU is the administrative view of a SKU. Stock == Available + Held + Sold.
 type SKU struct {
-	SKU       string `json:"sku"`
+	SKU string `json:"sku"`
+	// ID distinguishes the SKU from others that had or will have its name; see Client.IfID.
+	ID        string `json:"id"`
 	Stock     int64  `json:"stock"`
 	Available int64  `json:"available"`
 	Held      int64  `json:"held"`

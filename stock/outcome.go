@@ -187,6 +187,11 @@ const (
 	// DrawExpired: entries of the draw have left memory.
 	DrawExpired
 
+	// SKUReplaced: the SKU with the name has another ID than the command names.
+	SKUReplaced
+	// SKUIDRequired: the deletion names no ID, and may have been meant for an earlier SKU.
+	SKUIDRequired
+
 	endOfCodes
 	// MaxCode is the highest code.
 	MaxCode = endOfCodes - 1
@@ -260,6 +265,8 @@ var codes = [math.MaxUint8 + 1]struct {
 	Outdated:             {name: "outdated", effect: notExecuted},
 	EntriesWaiting:       {name: "entries_waiting", effect: refused, temporary: true, everyone: true, forStock: true},
 	WaveSoldOut:          {name: "wave_sold_out", effect: refused, temporary: true, forStock: true},
+	SKUReplaced:          {name: "sku_replaced", effect: refused},
+	SKUIDRequired:        {name: "sku_id_required", effect: refused},
 	DrawExpired:          {name: "draw_expired", effect: refused},
 }
 

@@ -25,16 +25,18 @@ type Shadow struct {
 	Unreachable []error
 	// Admin is an admin listener that has responded.
 	Admin string
+	// CloneIDs has the ID of each name's latest clone, or "" if its creation got no response.
+	CloneIDs map[string]string
 
 	opts Options // with the shadow key
 }
 
 // OpenShadow connects with a shadow key, and only reads. opts.APIKey is the real key.
 //
-// Each node has its own keys file, and a node that lacks the mark would sell real stock. So the
+// Each node has its own keys file, and a real key would sell real stock. So the
 // target uses only listeners that have confirmed the mark, and then demands it in every request.
 func OpenShadow(ctx context.Context, addrs []string, shadowKey string, opts Options) (*Shadow, error) {
-	t := &Shadow{}
+	t := &Shadow{CloneIDs: map[string]string{}}
 	realKey := opts.APIKey
 	opts.APIKey = shadowKey
 	admins, err := t.confirmed(ctx, strings.Split(opts.AdminAddr, ","), opts, func(c *client.Client) error {
@@ -117,13 +119,14 @@ func (t *Shadow) Clone(ctx context.Context, spec client.SKUSpec) error {
 	if err != nil {
 		return err
 	}
-	_, err = c.CreateSKU(ctx, spec)
+	clone, err := c.CreateSKU(ctx, spec)
 	if transport.status == http.StatusOK {
 		return errors.New("another rehearsal has just created it; wait until that ends")
 	}
 	if err != nil {
-		_, err = t.retrying.CreateSKU(ctx, spec)
+		clone, err = t.retrying.CreateSKU(ctx, spec)
 	}
+	t.CloneIDs[spec.SKU] = clone.ID
 	return err
 }
 
@@ -149,18 +152,23 @@ func (t *Shadow) Delete(ctx context.Context, skus []string) (remaining []string,
 	return remaining, cmp.Or(errs...)
 }
 
-// deleteOne retries until the SKU is gone, or the key is rejected.
+// deleteOne retries until the clone is gone or the call is rejected. It spares the clone of a later
+// rehearsal.
 func (t *Shadow) deleteOne(ctx context.Context, sku string) error {
+	c := t.client
+	if id := t.CloneIDs[sku]; id != "" {
+		c = c.IfID(id)
+	}
 	var rejected error
 	err := Retry(ctx, func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, CallTimeout)
 		defer cancel()
-		_, err := t.client.DeleteSKU(ctx, sku, false)
+		_, err := c.DeleteSKU(ctx, sku, false)
 		switch client.CodeOf(err) {
-		case "unauthenticated":
+		case "unauthenticated", "sku_id_required":
 			rejected = err
 			return nil
-		case "sku_not_found":
+		case "sku_not_found", "sku_replaced":
 			return nil
 		}
 		return err

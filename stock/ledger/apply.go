@@ -44,6 +44,8 @@ func (l *Ledger) applyOnce(c Command) stock.Outcome {
 	switch {
 	case l.isCartLine(c.Target()):
 		return refuseCartLine()
+	case l.isForAnotherSKU(c, l.now):
+		return refuse(stock.SKUReplaced)
 	case TraitsOf(c).duplicates == rememberOutcome:
 		return l.withSKU(l.rememberingOutcome(rule))
 	case l.remembersRefusal(c):

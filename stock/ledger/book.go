@@ -30,6 +30,7 @@ type Book struct {
 	// lastNumber is the number of the newest real SKU, and lastShadow that of the newest shadow SKU
 	// without ShadowBit. Numbers are never reused (R6).
 	lastNumber, lastShadow uint32
+	realNames, shadowNames nameHistory
 
 	slots []*slot // sorted by SKU number
 	// byName has the newest ledger of each name, which may be deleted.
@@ -235,11 +236,8 @@ func (b *Book) applyToSKU(at stock.Position, c Command, noReply bool) stock.Outc
 		panic(fmt.Sprintf("stock: %T for a detached ledger", c))
 	}
 	s := o.slot
-	if _, ok := c.(*Delete); ok && !s.deleted() && b.predecessorsWithKeys(s) >= MaxDeletedPerName {
-		o.Ledger.allocTables()
-		o.Ledger.deleteRetryAt = at.Now.Add(deleteRetryMS)
-		b.reschedule(s)
-		return refuseWith(stock.Overloaded, stock.Detail{Bound: BoundDeletedPerName})
+	if deletion, ok := c.(*Delete); ok {
+		return b.applyDelete(s, at, deletion)
 	}
 	b.markDirty(s)
 	b.journal.noReply = noReply

@@ -158,6 +158,9 @@ func (c *RaiseEpoch) fields(codec *stock.Codec) {
 
 func (c *RaiseEpoch) applyToShard(b *Book, _ stock.Position) stock.Outcome {
 	if c.Epoch > b.epoch {
+		// The lost entries may have deleted any name.
+		b.realNames.endAt(b.lastNumber)
+		b.shadowNames.endAt(b.lastShadow)
 		b.epoch = c.Epoch
 		b.issuer = c.Issuer
 	}

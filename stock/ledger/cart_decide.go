@@ -67,6 +67,10 @@ func (l *Ledger) cartInProgress(id stock.OrderID) (row, *cart) {
 	return r, r.loadCart()
 }
 
+// revisionsPerEpoch separates the revisions of a restored order from those of its lost changes,
+// which a payment may still name (R36).
+const revisionsPerEpoch = 1_000_000
+
 // commit makes the open transaction the order's next revision. The row takes over the coordinator's
 // prepared units.
 func (l *Ledger) commit(counter uint64, r *row, k *cart) stock.Outcome {
@@ -88,6 +92,9 @@ func (l *Ledger) commit(counter uint64, r *row, k *cart) stock.Outcome {
 	k.change = t.change
 	k.open = nil
 	k.Revision++
+	if !placing && id.Issuer != l.issuer {
+		k.Revision = max(k.Revision, int64(l.epoch)*revisionsPerEpoch+1)
+	}
 	k.Rows = 1 + k.Others(l.address())
 	k.Pool = own.Pool
 	if k.Rows > 1 {

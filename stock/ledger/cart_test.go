@@ -314,3 +314,17 @@ func TestShortfallOmitsCartsWithoutItsUnits(t *testing.T) {
 		t.Errorf("the shortfall lists %+v, want only %v", orders, holder)
 	}
 }
+
+func TestRestoreSkipsLostRevisions(t *testing.T) {
+	t.Parallel()
+	n := newEntryNode(t, quantities{"shoe": 10})
+	restored := n.want(order("shoe", "ann", "k", 1), stock.OK).Order.ID
+	n.apply(n.now, &RaiseEpoch{Epoch: 3, Issuer: 77})
+	fresh := n.want(order("shoe", "bob", "l", 1), stock.OK).Order.ID
+	n.want(n.change(restored, 1, quantities{"shoe": 5}), stock.OK)
+	n.want(n.change(fresh, 1, quantities{"shoe": 2}), stock.OK)
+	n.want(&Confirm{Order: restored, PaymentID: "for-a-lost-change", Revision: 2}, stock.RevisionMismatch)
+	n.want(n.change(restored, 3_000_001, quantities{"shoe": 4}), stock.OK)
+	n.want(&Confirm{Order: restored, PaymentID: "p", Revision: 3_000_002}, stock.OK)
+	n.want(&Confirm{Order: fresh, PaymentID: "q", Revision: 2}, stock.OK)
+}

@@ -225,6 +225,7 @@ type SubmitDraw struct {
 	Meta
 	SKU         string
 	PublicValue string
+	IfID        stock.SKUID // if not zero, the SKU must have this ID
 }
 
 // Kind implements [Request].
@@ -234,9 +235,10 @@ func (*SubmitDraw) Kind() Kind { return KindSubmitDraw }
 func (c *SubmitDraw) Target() Target { return skuTarget(c.SKU) }
 
 func (c *SubmitDraw) fields(codec *stock.Codec) {
-	codeKeyed(codec, KindSubmitDraw, &c.Meta, 2)
+	codeKeyed(codec, KindSubmitDraw, &c.Meta, 3)
 	codec.SKUName(&c.SKU)
 	codec.Text(&c.PublicValue, stock.MaxPublicValueBytes)
+	stock.Uint(codec, &c.IfID, math.MaxUint64)
 }
 
 func (c *SubmitDraw) apply(l *Ledger) stock.Outcome {

@@ -188,7 +188,7 @@ func paymentRequests() []Request {
 		&Pay{m, id, "pay", 0, false}, &MarkRefunded{m, id, "paid"}, &MarkRefunded{Meta{Key: "k", Admin: true}, id, "paid"},
 		&Amend{Meta: m, Order: id, ExpiresAt: 8000},
 		&Create{Meta: m, Spec: stock.Spec{SKU: "cup", MaxHoldMS: 5, LatePaymentMS: 6}},
-		&Update{m, "tea", stock.Patch{MaxHoldMS: new(int64(0))}}, &Update{m, "tea", stock.Patch{LatePaymentMS: new(int64(7))}},
+		&Update{Meta: m, SKU: "tea", Patch: stock.Patch{MaxHoldMS: new(int64(0))}}, &Update{Meta: m, SKU: "tea", Patch: stock.Patch{LatePaymentMS: new(int64(7))}},
 	}
 }
 

@@ -12,6 +12,7 @@ type Adjust struct {
 	SKU    string
 	Delta  int64
 	Reason string
+	IfID   stock.SKUID // if not zero, the SKU must have this ID
 }
 
 // Kind implements [Request].

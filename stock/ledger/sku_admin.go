@@ -109,6 +109,7 @@ type Update struct {
 	Meta
 	SKU   string
 	Patch stock.Patch
+	IfID  stock.SKUID // if not zero, the SKU must have this ID
 }
 
 // Kind implements [Request].
@@ -183,6 +184,7 @@ type Freeze struct {
 	// Recovery makes the command begin or end a recovery instead; see sku_recovery.go. Its end
 	// leaves any other freeze in place, whereas a plain unfreeze ends both.
 	Recovery bool
+	IfID     stock.SKUID // if not zero, the SKU must have this ID
 }
 
 // Kind implements [Request].

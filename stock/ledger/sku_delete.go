@@ -41,6 +41,9 @@ type Delete struct {
 	// Number is 0, except in the timed deletion that the leader proposes for Spec.DeleteAfterMS
 	// or Spec.ShadowTTLMS. It keeps a delayed command from deleting a successor.
 	Number uint32
+	IfID   stock.SKUID // if not zero, the SKU must have this ID
+	// IfFirst requires that the name has had no other SKU. The API sets either this or IfID.
+	IfFirst bool
 }
 
 // deletion is the state that only a deleted ledger has.
@@ -62,10 +65,35 @@ func (*Delete) Kind() Kind { return KindDelete }
 func (c *Delete) Target() Target { return skuTarget(c.SKU) }
 
 func (c *Delete) fields(codec *stock.Codec) {
-	codeKeyed(codec, KindDelete, &c.Meta, 3)
+	codeKeyed(codec, KindDelete, &c.Meta, 5)
 	codec.SKUName(&c.SKU)
 	codec.Bool(&c.Purge)
 	stock.Uint(codec, &c.Number, math.MaxUint32)
+	stock.Uint(codec, &c.IfID, math.MaxUint64)
+	codec.Bool(&c.IfFirst)
+}
+
+// applyDelete adds the rules that depend on the earlier SKUs with the name.
+func (b *Book) applyDelete(s *slot, at stock.Position, c *Delete) stock.Outcome {
+	l := s.ledger
+	history := b.historyOf(l)
+	switch {
+	case l.hasKeyOf(c, at.Now), l.isForAnotherSKU(c, at.Now): // The ledger has the answer.
+	case c.IfFirst && !history.isFirst(l):
+		return refuse(stock.SKUIDRequired)
+	case b.predecessorsWithKeys(s) >= MaxDeletedPerName:
+		l.allocTables()
+		l.deleteRetryAt = at.Now.Add(deleteRetryMS)
+		b.reschedule(s)
+		return refuseWith(stock.Overloaded, stock.Detail{Bound: BoundDeletedPerName})
+	}
+	b.markDirty(s)
+	out := l.Apply(at, c)
+	if l.Deleted() {
+		history.add(c.SKU, *b.lastNumberOf(c.SKU))
+	}
+	b.reschedule(s)
+	return out
 }
 
 // apply clears the settings that would give the ledger an actor, delay its eviction or let it sell.
@@ -107,6 +135,9 @@ func (c *Delete) apply(l *Ledger) stock.Outcome {
 // preview keeps a mistaken Delete from demoting a SKU in the middle of its sale. Only the log
 // refuses a retry (R4) or ends a sale (R9).
 func (c *Delete) preview(l *Ledger) (stock.Outcome, bool) {
+	if l.isForAnotherSKU(c, l.now) {
+		return refuse(stock.SKUReplaced), true
+	}
 	mayHaveEnded := l.waiting == 0 && l.spec.ClosesAt != 0
 	if c.Retry || l.Shadow() || l.broken || l.Deleted() || mayHaveEnded {
 		return stock.Outcome{}, false

@@ -166,3 +166,64 @@ func TestCatalogueDeletionVoidsTickets(t *testing.T) {
 	s.want(stock.TicketRequired, &ledger.Place{SKU: "tea", User: "ada", Qty: 1, Ticket: old})
 	s.want(stock.OK, &ledger.Place{SKU: "tea", User: "ada", Qty: 1, Ticket: current})
 }
+
+func (s *deletionShard) restart() {
+	var snapshot bytes.Buffer
+	_, err := s.Cut().WriteTo(&snapshot)
+	if err == nil {
+		s.Book, err = ledger.ReadSnapshot(&snapshot)
+	}
+	if err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+func TestRepeatedDeletionSparesTheSuccessor(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"tea", stock.ShadowName("tea")} {
+		s := newDeletionShard(t)
+		old := s.create(name).ID()
+		s.want(stock.OK, &ledger.Delete{SKU: name, Purge: true, IfFirst: true})
+		if s.markAfter(1_000_000, "tea") {
+			t.Fatal("the ledger stays")
+		}
+		s.restart()
+		deletion := &ledger.Delete{SKU: name, IfID: s.create(name).ID()}
+		s.want(stock.SKUIDRequired, &ledger.Delete{SKU: name, Purge: true, IfFirst: true})
+		s.want(stock.SKUReplaced, &ledger.Delete{SKU: name, IfID: old})
+		s.want(stock.OK, deletion)
+		s.create(name)
+		s.want(stock.OK, deletion) // A node's copy gets the first outcome.
+		s.want(stock.OK, &ledger.Freeze{SKU: name})
+	}
+}
+
+func TestDeletionAfterARestoreNeedsEvidence(t *testing.T) {
+	t.Parallel()
+	lost, s := newDeletionShard(t), newDeletionShard(t)
+	kept := lost.create("cup").ID()
+	s.create("cup")
+	s.now++
+	s.want(stock.OK, &ledger.RaiseEpoch{Epoch: 1, Issuer: 7})
+	s.create("tea")
+	s.want(stock.SKUReplaced, &ledger.Delete{SKU: "tea", IfID: lost.create("tea").ID()})
+	s.want(stock.SKUIDRequired, &ledger.Delete{SKU: "tea", IfFirst: true})
+	s.want(stock.OK, &ledger.Delete{SKU: "cup", IfFirst: true, IfID: kept})
+}
+
+func TestDeletionNeedsAnIDOnceTheHistoryIsFull(t *testing.T) {
+	t.Parallel()
+	s := &deletionShard{Book: ledger.NewBook(), t: t, now: 1}
+	all := make([]stock.Partition, stock.Partitions)
+	for i := range all {
+		all[i] = stock.Partition(i)
+	}
+	s.want(stock.OK, &ledger.Init{Partitions: all, Settings: stock.DefaultSettings()})
+	s.create("cup")
+	for i := range ledger.MaxDeletedNames + 1 {
+		s.want(stock.OK, &ledger.Delete{SKU: s.create(fmt.Sprint(i)).SKU, IfFirst: true})
+	}
+	s.restart()
+	s.want(stock.SKUIDRequired, &ledger.Delete{SKU: s.create(fmt.Sprint(ledger.MaxDeletedNames)).SKU, IfFirst: true})
+	s.want(stock.OK, &ledger.Delete{SKU: "cup", IfFirst: true})
+}

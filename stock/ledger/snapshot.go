@@ -62,6 +62,8 @@ type bookHead struct {
 	Ledgers    uint64
 	LastNumber uint32
 	LastShadow uint32
+
+	RealNames, ShadowNames nameHistory
 }
 
 // ledgerHead is a ledger's state without its tables.
@@ -125,6 +127,7 @@ func (b *Book) scalars() bookHead {
 		Level: b.level, Epoch: b.epoch, Issuer: b.issuer, Partitions: b.partitions, Settings: *b.settings,
 		Now: b.now, Index: b.index, Flushed: b.flushed, Erasures: b.erasures,
 		Ledgers: uint64(len(b.slots)), LastNumber: b.lastNumber, LastShadow: b.lastShadow,
+		RealNames: b.realNames, ShadowNames: b.shadowNames,
 	}
 }
 

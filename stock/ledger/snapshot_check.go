@@ -30,6 +30,8 @@ func (h *bookHead) problem() string {
 		return "the shard has too many partitions, or an unknown partition"
 	case len(h.Erasures) > MaxPendingErasures:
 		return "too many pending erasures"
+	case max(len(h.RealNames.Deleted), len(h.ShadowNames.Deleted)) > MaxDeletedNames:
+		return "too many deleted names"
 	}
 	for i, e := range h.Erasures {
 		switch {

@@ -96,6 +96,12 @@ func (h *bookHead) hash(outcomes uint64, outcomesHash statehash.Chain) uint64 {
 	}
 	hashSettings(&d, &h.Settings)
 	d.Words(uint64(h.Now), h.Index, h.Flushed, h.Ledgers, uint64(h.LastNumber)|uint64(h.LastShadow)<<32, outcomes, uint64(outcomesHash))
+	for kind, names := range [...]nameHistory{h.RealNames, h.ShadowNames} {
+		if names.UnknownFrom != 0 || len(names.Deleted) > 0 {
+			d.Words(uint64(kind), uint64(names.UnknownFrom), uint64(len(names.Deleted)))
+			d.Words(names.Deleted...)
+		}
+	}
 	for _, e := range h.Erasures {
 		d.Texts(e.User)
 		d.Words(e.Index)

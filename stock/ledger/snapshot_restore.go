@@ -35,6 +35,8 @@ func ReadSnapshot(r io.Reader) (*Book, error) {
 	b.flushed = head.Flushed
 	b.lastNumber = head.LastNumber
 	b.lastShadow = head.LastShadow
+	b.realNames = head.RealNames
+	b.shadowNames = head.ShadowNames
 	if problem := head.problem(); problem != "" {
 		return nil, malformed(problem)
 	}

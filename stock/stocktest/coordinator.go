@@ -282,7 +282,7 @@ func (s *sku) commit(r *row, at stock.Position) stock.Outcome {
 	t := r.open
 	order := &r.order
 	own := partOf(t.Parts, s.address())
-	link := stock.Link{Cart: order.Link().Cart, Rows: 1 + len(r.participants(t.Parts)), Pool: own.Pool, Revision: order.Link().Revision + 1}
+	link := stock.Link{Cart: order.Link().Cart, Rows: 1 + len(r.participants(t.Parts)), Pool: own.Pool, Revision: max(order.Link().Revision, r.lostRevisions) + 1}
 	if link.Rows > 1 {
 		link.Cart = order.ID
 	}
@@ -394,4 +394,15 @@ func (s *sku) finish(at stock.Position, c *ledger.Done) stock.Outcome {
 		r.former = nil
 	}
 	return stock.Outcome{Code: stock.OK}
+}
+
+func (o *Oracle) skipLostRevisions(c *ledger.RaiseEpoch) {
+	for _, s := range o.skus {
+		for _, r := range s.rows {
+			r.lostRevisions = 0
+			if r.order.ID.Issuer != c.Issuer {
+				r.lostRevisions = 1_000_000 * int64(c.Epoch)
+			}
+		}
+	}
 }

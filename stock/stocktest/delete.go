@@ -3,6 +3,7 @@ package stocktest
 import (
 	"cmp"
 	"math"
+	"reflect"
 	"slices"
 
 	"holdfast/stock"
@@ -52,6 +53,32 @@ func (s *sku) hasKeys(now stock.Time) bool {
 	return len(s.rows) > 0 || len(s.adjusted) > 0 || now < until
 }
 
+func (s *sku) isNotMeant(request ledger.Request, now stock.Time) bool {
+	id := reflect.ValueOf(request).Elem().FieldByName("IfID")
+	return id.IsValid() && !id.IsZero() && id.Interface() != s.row.ID() && !s.hasKeyOf(request, now)
+}
+
+func (o *Oracle) isNewName(name string) bool {
+	ofKind := map[string]bool{}
+	for _, deleted := range o.deletedNames {
+		if isShadow(deleted) == isShadow(name) {
+			ofKind[deleted] = true
+		}
+	}
+	return !o.namesUnknown && len(ofKind) <= 1024 && !ofKind[name]
+}
+
+func (o *Oracle) deleteByName(s *sku, at stock.Position, c *ledger.Delete) stock.Outcome {
+	if c.IfFirst && !s.first && !s.hasKeyOf(c, at.Now) {
+		return refuse(stock.SKUIDRequired)
+	}
+	out := o.delete(s, at, c)
+	if s.deleted() {
+		o.deletedNames = append(o.deletedNames, c.SKU)
+	}
+	return out
+}
+
 func (o *Oracle) delete(s *sku, at stock.Position, c *ledger.Delete) stock.Outcome {
 	withKeys := 0
 	for _, old := range o.skus {
@@ -59,7 +86,7 @@ func (o *Oracle) delete(s *sku, at stock.Position, c *ledger.Delete) stock.Outco
 			withKeys++
 		}
 	}
-	if !s.deleted() && withKeys == 16 {
+	if !s.hasKeyOf(c, at.Now) && withKeys == 16 {
 		return refuseWith(stock.Overloaded, stock.Detail{Bound: "max_deleted_per_name"})
 	}
 	return once(s.done, at, &c.Meta, func() stock.Outcome {
@@ -148,9 +175,22 @@ func (g *generator) deletionCommand() ledger.Command {
 	case s.earliest() != nil && k < 8:
 		return &ledger.Cancel{Meta: g.nodeMeta(), Order: s.earliest().order.ID}
 	case s.hadOrders && k < 8:
-		g.emit(&ledger.Freeze{Meta: g.nodeMeta(), SKU: name, Frozen: true})
+		g.emit(&ledger.Freeze{Meta: g.nodeMeta(), SKU: name, Frozen: true, IfID: s.row.ID()})
 	case !s.hadOrders && k < 8:
 		return g.place()
 	}
-	return &ledger.Delete{Meta: g.nodeMeta(), SKU: name, Purge: g.roll(3) == 2}
+	return g.withCondition(s, &ledger.Delete{Meta: g.nodeMeta(), SKU: name, Purge: g.roll(3) == 2})
+}
+
+// withCondition gives most deletions one of the API's conditions.
+func (g *generator) withCondition(s *sku, c *ledger.Delete) *ledger.Delete {
+	switch len(g.steps) % 8 {
+	case 0, 1:
+		c.IfFirst = true
+	case 2, 3, 4:
+		c.IfID = s.row.ID()
+	case 5:
+		c.IfID = g.oracle.skus[0].row.ID()
+	}
+	return c
 }

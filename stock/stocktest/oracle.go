@@ -32,6 +32,9 @@ type Oracle struct {
 	// erasures are pending; erased counts all erasures.
 	erasures []stock.Erasure
 	erased   int
+	// deletedNames never forgets a name. namesUnknown is set by a restore.
+	deletedNames []string
+	namesUnknown bool
 }
 
 type scope struct{ caller, key string }
@@ -118,6 +121,8 @@ func (o *Oracle) apply(at stock.Position, c ledger.Command) (stock.Outcome, bool
 	case *ledger.RaiseEpoch:
 		if c.Epoch > o.epoch {
 			o.issuer = c.Issuer
+			o.namesUnknown = true
+			o.skipLostRevisions(c)
 			o.forgetSales()
 			o.dropShadows(at)
 		}
@@ -159,6 +164,9 @@ func (o *Oracle) handle(at stock.Position, request ledger.Request) stock.Outcome
 	if _, changes := request.(ledger.Command); changes && r != nil && r.participant {
 		return cartLine()
 	}
+	if s.isNotMeant(request, o.now) {
+		return refuse(stock.SKUReplaced)
+	}
 	switch c := request.(type) {
 	case *ledger.BeginPlace:
 		return o.beginPlace(s, at, c)
@@ -193,7 +201,7 @@ func (o *Oracle) handle(at stock.Position, request ledger.Request) stock.Outcome
 	case *ledger.Freeze:
 		return o.freeze(s, at, c)
 	case *ledger.Delete:
-		return o.delete(s, at, c)
+		return o.deleteByName(s, at, c)
 	case *ledger.SubmitDraw:
 		return o.unlessRefused(s, at, c, func() stock.Outcome { return s.submitDraw(at, c) })
 	case *ledger.GetDraw:

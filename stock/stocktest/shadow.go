@@ -32,6 +32,7 @@ func onlyForShadows() stock.Outcome {
 
 // add numbers a new SKU. A shadow SKU takes over the keys of its predecessors.
 func (o *Oracle) add(s *sku) {
+	s.first = o.isNewName(s.row.SKU)
 	if s.shadow() {
 		o.lastShadow++
 		s.row.Number = 1<<31 + o.lastShadow
@@ -115,7 +116,7 @@ func (g *generator) shadowCommand() ledger.Command {
 	c := &ledger.Delete{Meta: g.nodeMeta(), SKU: name}
 	switch g.roll(6) {
 	case 0:
-		return c
+		return g.withCondition(s, c)
 	case 1:
 		c.Number = s.row.Number - uint32(g.roll(2))
 		return c

@@ -10,6 +10,9 @@ import (
 )
 
 type sku struct {
+	// first is set if the name has certainly had no earlier SKU.
+	first bool
+
 	row      stock.SKU
 	creation stock.Spec
 	// last is the last assigned counter.
@@ -51,6 +54,8 @@ type row struct {
 	buyer   string
 	keyless bool
 	cartState
+	// lostRevisions is the highest revision that a restore may have lost.
+	lostRevisions int64
 }
 
 func (r *row) isOrder() bool { return !r.fence && !r.placing }

@@ -197,7 +197,7 @@ const inUse = {
   selling: 'The SKU has had orders and is still on sale. Freeze it or end its sale in the Sale view first.',
 };
 
-function remove(state, { sku, available }) {
+function remove(state, { sku, id, available }) {
   let inDoubt = false;
   return {
     title: `Delete ${sku}?`,
@@ -207,13 +207,13 @@ function remove(state, { sku, available }) {
     button: 'Delete SKU',
     danger: true,
     irreversible: true,
-    errors: { sku_in_use: (body) => inUse[body.reason] },
+    errors: { sku_in_use: (body) => inUse[body.reason], sku_replaced: () => 'The SKU was deleted and created again in the meantime. Reload the list.' },
     async run({ purge, reason }) {
       try {
-        await call('DELETE', `${skuPath(sku)}${purge ? '?purge=true' : ''}`, { body: { reason } });
+        await call('DELETE', `${skuPath(sku)}?if_id=${id}${purge ? '&purge=true' : ''}`, { body: { reason } });
       } catch (error) {
         inDoubt ||= error.unknown;
-        if (!inDoubt || error.code !== 'sku_not_found') throw error;
+        if (!inDoubt || !['sku_not_found', 'sku_replaced'].includes(error.code)) throw error;
       }
       show(state);
       return `${sku} is deleted.`;

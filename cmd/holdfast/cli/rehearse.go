@@ -162,8 +162,12 @@ func (o *rehearseOptions) withDeleteCommands(err error) error {
 	}
 	var commands strings.Builder
 	for _, sku := range clones.SKUs {
+		condition := ""
+		if id := clones.IDs[sku]; id != "" {
+			condition = " --if-id " + shellWord(id)
+		}
 		// The name is last, so that a partly copied command cannot delete the real SKU.
-		fmt.Fprintf(&commands, "\n  holdfast sku delete %s -- %s", flags, shellWord(sku))
+		fmt.Fprintf(&commands, "\n  holdfast sku delete %s%s -- %s", flags, condition, shellWord(sku))
 	}
 	return fmt.Errorf("%w\nIt expires at %s (in %v). If no rehearsal is running, delete it now; this key cannot touch real SKUs:%s",
 		err, clones.Expires.UTC().Format(time.RFC3339), max(0, time.Until(clones.Expires)).Round(time.Second), &commands)

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -147,20 +148,38 @@ func (a *app) skuDeleteCommand(r *remote) *cobra.Command {
 		Use: "delete SKU", Short: "Delete a SKU and free its name", Args: exactly("SKU"),
 		Example: `  holdfast sku delete sneaker
   holdfast sku delete load-test --purge`,
-		Long: "Delete a SKU and free its name. If the SKU has had orders, it must be frozen or ended, and no order may be unpaid.",
+		Long: `Delete a SKU and free its name. If the SKU has had orders, it must be frozen or ended, and no order may be unpaid.
+The command needs --if-id if the name may have belonged to an earlier SKU, so it is safe to repeat.`,
 	}
+	id := cmd.Flags().String("if-id", "", "delete the SKU only if it has this id, which 'sku get -o json' shows")
 	purge := cmd.Flags().Bool("purge", false, "forget the SKU's orders without waiting for retries and payments")
 	reason := cmd.Flags().String("reason", "", "reason, recorded in the audit log")
 	cmd.RunE = r.run(func(ctx context.Context, c *client.Client, args []string) error {
+		if cmd.Flags().Changed("if-id") {
+			c = c.IfID(*id)
+		}
 		deleted, err := c.WithReason(*reason).DeleteSKU(ctx, args[0], *purge)
 		if err != nil {
-			return err
+			return withCurrentID(ctx, c, args[0], err)
 		}
 		t := newTable("SKU", "DELETED")
 		t.add(deleted.SKU, &deleted.DeletedAt)
 		return a.print(deletedSKUJSON{deleted, (*apiTime)(&deleted.DeletedAt)}, t)
 	})
 	return cmd
+}
+
+// withCurrentID adds the flag that a refused deletion lacks. The command does not use that ID
+// itself, because a script that repeats the command would then delete the successor.
+func withCurrentID(ctx context.Context, c *client.Client, sku string, refusal error) error {
+	if client.CodeOf(refusal) != "sku_id_required" {
+		return refusal
+	}
+	s, err := c.SKU(ctx, sku)
+	if err != nil {
+		return refusal
+	}
+	return fmt.Errorf("%w\nThe current SKU has a stock of %d, and has sold %d. To delete it, add --if-id %s", refusal, s.Stock, s.Sold, s.ID)
 }
 
 type deletedSKUJSON struct {

@@ -355,7 +355,10 @@ func TestRehearseSparesTheRealSKUIfItsKeyLosesTheMark(t *testing.T) {
 	keys := string(readFiles(t, filepath.Join(s.dir, "keys.yaml")))
 	s.write("keys.yaml", strings.ReplaceAll(keys, "shadow: true", "shadow: false"))
 	s.must(syscall.Kill(s.node.PID(), syscall.SIGHUP))
-	waittest.Until(t, "the key sees the real SKU", func() bool { return s.clones()[0].Stock == 10 })
+	waittest.Until(t, "the key is rejected", func() bool {
+		_, err := s.shadow.SKU(t.Context(), "sneaker")
+		return client.CodeOf(err) == "unauthenticated"
+	})
 	s.must(run.Process.Signal(os.Interrupt))
 	run.exits(1, "no longer a shadow key")
 	s.start("sku get sneaker").exits(0)

@@ -46,7 +46,7 @@ func TestScripts(t *testing.T) {
 		Dir: "testdata/script",
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
 			"exits": exits, "makelog": makeLog, "goldenlog": goldenLog, "flip": flip, "tear": tear,
-			"deafserver": deafServer, "shutport": shutPort, "node": runNode, "orderid": orderID, "isjson": isJSON,
+			"skuid": skuID, "deafserver": deafServer, "shutport": shutPort, "node": runNode, "orderid": orderID, "isjson": isJSON,
 			"fakecluster": fakeCluster, "wasasked": wasAsked, "nothingin": nothingIn, "ticket": awaitTicket, "standbydir": standbyDir,
 		},
 		Setup: func(e *testscript.Env) error {
@@ -288,4 +288,11 @@ func TestEveryCommandPrintsJSON(t *testing.T) {
 	if held < 15 {
 		t.Errorf("only %d commands were looked at", held)
 	}
+}
+
+// skuID sets $SKU to the id in the JSON that the last command has printed.
+func skuID(ts *testscript.TestScript, _ bool, _ []string) {
+	var sku struct{ ID string }
+	ts.Check(json.Unmarshal([]byte(ts.ReadFile("stdout")), &sku))
+	ts.Setenv("SKU", sku.ID)
 }

@@ -270,6 +270,7 @@ var differs = []struct {
 	{regexp.MustCompile(`\b[0-9a-f]{32,64}\b`), "HEX"},
 	{regexp.MustCompile(`\bh[0-9a-z]{7}1[0-9a-z]{2}\b`), "ORDER"},
 	{regexp.MustCompile(`\b[0-9a-z]{5}((-\d+){4})`), "ISSUER$1"},
+	{regexp.MustCompile(`\bs[0-9a-f]{16}\b`), "SKU"},
 	{regexp.MustCompile(`hf_[0-9A-Za-z_-]{43}`), "KEY"},
 	{regexp.MustCompile(`\bgo1\.\d+(\.\d+)?\b`), "GO"},
 	{regexp.MustCompile(`@\[[\d.]+\]`), "@[AT]"},

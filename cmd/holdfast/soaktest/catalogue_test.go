@@ -132,12 +132,13 @@ func (s *soak) deleteSKUs(c *catalogue) error {
 	for i, sku := range slices.Backward(c.skus) {
 		s.sleep(roundTime / time.Duration(2*len(c.skus)))
 		_, err := call(s, func(ctx context.Context, via *client.Client) (client.DeletedSKU, error) {
-			if _, err := via.Freeze(ctx, sku); err != nil {
+			frozen, err := via.Freeze(ctx, sku)
+			if err != nil {
 				return client.DeletedSKU{}, err
 			}
 			ctx, cancel := context.WithTimeout(ctx, client.DefaultTimeout)
 			defer cancel()
-			return via.DeleteSKU(ctx, sku, i%2 == 0)
+			return via.IfID(frozen.ID).DeleteSKU(ctx, sku, i%2 == 0)
 		})
 		if err != nil && client.CodeOf(err) != "sku_not_found" {
 			return fmt.Errorf("delete %s: %w", sku, err)

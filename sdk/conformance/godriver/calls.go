@@ -127,6 +127,9 @@ func (k *call) runAdmin(ctx context.Context, c *client.Client) (any, error) {
 	case "get_sku":
 		return c.SKU(ctx, k.SKU)
 	case "delete_sku":
+		if k.ID != "" {
+			c = c.IfID(k.ID)
+		}
 		return c.DeleteSKU(ctx, k.SKU, false)
 	case "list_skus":
 		page, err := c.SKUsWithPrefix(ctx, k.Prefix, "", 0)

@@ -20,7 +20,7 @@ steps:
     want: {value: [{result: unchanged}, {problem: {code: sku_not_found}}]}
     sent: [{marked: false}, {marked: true}]
   - {call: get_sku, client: ops, with: {sku: "${prefix}vase"}, want: {value: {stock: 7}}}
-  # A repeated deletion could delete a new SKU with the same name.
+  # The refusal of a repeated deletion would not show whether the first attempt succeeded.
   - call: delete_sku
     client: ops
     with: {sku: "${prefix}vase"}
@@ -28,6 +28,9 @@ steps:
     want: {outcome: unknown}
     requests: 1
   - {call: delete_sku, client: ops, with: {sku: "${prefix}mug"}, want: {value: {deleted_at: "*"}}}
+  - {call: create_sku, client: ops, with: {sku: "${prefix}mug", body: {stock: 1}}, as: mug}
+  - {call: delete_sku, client: ops, with: {sku: "${prefix}mug"}, want: {outcome: refused, code: sku_id_required}}
+  - {call: delete_sku, client: ops, with: {sku: "${prefix}mug", id: $mug.value.id}, want: {value: {id: $mug.value.id}}}
   - {call: list_skus, client: ops, with: {prefix: $prefix}, repeat: true, want: {value: [{sku: $lamp}]}}
 
   - {call: place, with: {body: {sku: $lamp, user: ada}}, as: ada}

@@ -4,7 +4,7 @@ import { createHash } from 'node:crypto';
 import { DrawVerificationError, invalidArgument, NotExecutedError } from './errors.js';
 import { checkOptions, isText, query, skuPath, VISIBLE_ASCII } from './input.js';
 import type { Call, Retrier } from './retry.js';
-import type { CallOptions, Draw, DrawEntry, SubmitDraw, WriteOptions } from './types.js';
+import type { CallOptions, Draw, DrawEntry, IfId, SubmitDraw, WriteOptions } from './types.js';
 
 const MAX_PAGE = 10_000;
 const RESULTS = ['entered', 'won', 'lost', 'cancelled'];
@@ -24,8 +24,9 @@ export class Draws {
   }
 
   /** Gives a draw the value of its `public_source`. It is safe to repeat. */
-  async submit(sku: string, params: SubmitDraw, options: WriteOptions = {}): Promise<Draw> {
-    return this.#retrier.write(drawCall('POST', sku), params, options);
+  async submit(sku: string, params: SubmitDraw & IfId, options: WriteOptions = {}): Promise<Draw> {
+    const { if_id, ...body } = params;
+    return this.#retrier.write(drawCall('POST', sku, query({ if_id })), body, options);
   }
 
   /**

@@ -484,7 +484,7 @@ export interface paths {
         post?: never;
         /**
          * Delete a SKU that is not in use, and free its name
-         * @description The reason of sku_in_use is unpaid_orders, selling or pool. The call needs a leader for every shard, because any of them may have a SKU that draws from this one.
+         * @description The call needs if_id if the name may have belonged to an earlier SKU, so it is safe to repeat. The reason of sku_in_use is unpaid_orders, selling or pool. The call needs a leader for every shard, because any of them may have a SKU that draws from this one.
          */
         delete: operations["deleteSku"];
         options?: never;
@@ -1791,8 +1791,11 @@ export interface components {
              */
             shadow_ttl_ms?: number | null;
         };
+        /** @description Distinguishes a SKU from earlier and later SKUs with its name. It never changes. */
+        SkuId: string;
         DeletedSku: {
             sku: components["schemas"]["SkuName"];
+            id: components["schemas"]["SkuId"];
             deleted_at: components["schemas"]["Time"];
         };
         AdjustSku: {
@@ -2024,6 +2027,7 @@ export interface components {
         /** @description stock = available + held + sold. */
         Sku: components["schemas"]["SkuSettings"] & {
             sku: components["schemas"]["SkuName"];
+            id: components["schemas"]["SkuId"];
             stock: components["schemas"]["Count"];
             available: components["schemas"]["Count"];
             held: components["schemas"]["Count"];
@@ -2220,7 +2224,7 @@ export interface components {
          * @description The cause of a problem. docs/reference/api.md has the next step for each code.
          * @enum {string}
          */
-        ProblemCode: "malformed_json" | "duplicate_field" | "unknown_field" | "missing_field" | "invalid_value" | "bad_path" | "idempotency_key_missing" | "idempotency_key_invalid" | "unauthenticated" | "forbidden" | "not_started" | "ended" | "route_not_found" | "sku_not_found" | "order_not_found" | "node_not_found" | "shard_not_found" | "change_not_found" | "outcome_not_seen" | "method_not_allowed" | "body_timeout" | "body_too_large" | "batch_too_large" | "unsupported_media_type" | "sold_out" | "sold_out_pending" | "insufficient_stock" | "limit_exceeded" | "fenced" | "order_expired" | "invalid_state" | "duplicate_payment" | "sku_exists" | "idempotency_key_reused" | "qty_above_max" | "frozen" | "internal" | "cursor_expired" | "cluster_restored" | "stale_count" | "sku_in_use" | "revision_mismatch" | "overloaded" | "no_leader" | "draining" | "deadline_exceeded" | "outcome_unknown" | "hold_above_max" | "identity_invalid" | "challenge_required" | "ticket_required" | "ticket_not_active" | "ticket_used" | "too_many_unpaid" | "rate_limited" | "payment_refused" | "payment_bought_order" | "too_many_refunds" | "diverted" | "degraded" | "entries_waiting" | "wave_sold_out" | "draw_expired" | "precondition_failed";
+        ProblemCode: "malformed_json" | "duplicate_field" | "unknown_field" | "missing_field" | "invalid_value" | "bad_path" | "idempotency_key_missing" | "idempotency_key_invalid" | "unauthenticated" | "forbidden" | "not_started" | "ended" | "route_not_found" | "sku_not_found" | "order_not_found" | "node_not_found" | "shard_not_found" | "change_not_found" | "outcome_not_seen" | "method_not_allowed" | "body_timeout" | "body_too_large" | "batch_too_large" | "unsupported_media_type" | "sold_out" | "sold_out_pending" | "insufficient_stock" | "limit_exceeded" | "fenced" | "order_expired" | "invalid_state" | "duplicate_payment" | "sku_exists" | "idempotency_key_reused" | "qty_above_max" | "frozen" | "internal" | "cursor_expired" | "cluster_restored" | "stale_count" | "sku_in_use" | "revision_mismatch" | "overloaded" | "no_leader" | "draining" | "deadline_exceeded" | "outcome_unknown" | "hold_above_max" | "identity_invalid" | "challenge_required" | "ticket_required" | "ticket_not_active" | "ticket_used" | "too_many_unpaid" | "rate_limited" | "payment_refused" | "payment_bought_order" | "too_many_refunds" | "diverted" | "degraded" | "entries_waiting" | "wave_sold_out" | "draw_expired" | "precondition_failed" | "sku_replaced" | "sku_id_required";
         /** @enum {integer} */
         ProblemStatus: 307 | 400 | 401 | 403 | 404 | 405 | 408 | 409 | 410 | 412 | 413 | 415 | 422 | 423 | 429 | 500 | 503 | 504;
         /**
@@ -3442,6 +3446,8 @@ export interface components {
         "X-Request-Id": string;
         /** @description W3C Trace Context. */
         traceparent: string;
+        /** @description The id of the SKU that the call is meant for. Another SKU with the name gets sku_replaced. */
+        if_id: components["schemas"]["SkuId"];
         /** @description The ETag of the set that the call may replace, or * for any. */
         "If-Match": string;
         /** @description ETags of cached responses. */
@@ -3503,7 +3509,7 @@ export interface components {
         "Server-Timing": string;
         /** @description Validator for If-None-Match. */
         ETag: string;
-        /** @description The version in double quotes. Validator for If-Match and If-None-Match. */
+        /** @description Identifies the set, also across restores. Validator for If-Match and If-None-Match. */
         PromotionsETag: string;
         /** @description Shard of the order's SKU. For a batch, the shard of its first order. */
         "Holdfast-Shard": number;
@@ -4618,6 +4624,7 @@ export interface operations {
                      *       "skus": [
                      *         {
                      *           "sku": "sneaker",
+                     *           "id": "s3e0babb1934968de",
                      *           "stock": 3,
                      *           "available": 3,
                      *           "held": 0,
@@ -4782,6 +4789,7 @@ export interface operations {
                     /**
                      * @example {
                      *       "sku": "sneaker",
+                     *       "id": "s3e0babb1934968de",
                      *       "stock": 3,
                      *       "available": 3,
                      *       "held": 0,
@@ -4826,6 +4834,8 @@ export interface operations {
     deleteSku: {
         parameters: {
             query?: {
+                /** @description The id of the SKU that the call is meant for. Another SKU with the name gets sku_replaced. */
+                if_id?: components["parameters"]["if_id"];
                 /** @description Forget the SKU's orders without waiting for retries and payments. */
                 purge?: boolean;
             };
@@ -4856,6 +4866,7 @@ export interface operations {
                     /**
                      * @example {
                      *       "sku": "mistake",
+                     *       "id": "sf835b7da1e9559d5",
                      *       "deleted_at": "2026-11-11T12:02:00.000Z"
                      *     }
                      */
@@ -4867,7 +4878,10 @@ export interface operations {
     };
     updateSku: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description The id of the SKU that the call is meant for. Another SKU with the name gets sku_replaced. */
+                if_id?: components["parameters"]["if_id"];
+            };
             header?: {
                 /** @description Time to wait for the outcome. */
                 "Request-Timeout-Ms"?: components["parameters"]["Request-Timeout-Ms"];
@@ -4899,7 +4913,10 @@ export interface operations {
     };
     adjustSku: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description The id of the SKU that the call is meant for. Another SKU with the name gets sku_replaced. */
+                if_id?: components["parameters"]["if_id"];
+            };
             header: {
                 /** @description Time to wait for the outcome. */
                 "Request-Timeout-Ms"?: components["parameters"]["Request-Timeout-Ms"];
@@ -4942,6 +4959,7 @@ export interface operations {
                     /**
                      * @example {
                      *       "sku": "sneaker",
+                     *       "id": "s3e0babb1934968de",
                      *       "stock": 8,
                      *       "available": 7,
                      *       "held": 0,
@@ -5058,7 +5076,10 @@ export interface operations {
     };
     freezeSku: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description The id of the SKU that the call is meant for. Another SKU with the name gets sku_replaced. */
+                if_id?: components["parameters"]["if_id"];
+            };
             header?: {
                 /** @description Time to wait for the outcome. */
                 "Request-Timeout-Ms"?: components["parameters"]["Request-Timeout-Ms"];
@@ -5083,7 +5104,10 @@ export interface operations {
     };
     unfreezeSku: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description The id of the SKU that the call is meant for. Another SKU with the name gets sku_replaced. */
+                if_id?: components["parameters"]["if_id"];
+            };
             header?: {
                 /** @description Time to wait for the outcome. */
                 "Request-Timeout-Ms"?: components["parameters"]["Request-Timeout-Ms"];
@@ -5136,7 +5160,10 @@ export interface operations {
     };
     submitDraw: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description The id of the SKU that the call is meant for. Another SKU with the name gets sku_replaced. */
+                if_id?: components["parameters"]["if_id"];
+            };
             header?: {
                 /** @description Time to wait for the outcome. */
                 "Request-Timeout-Ms"?: components["parameters"]["Request-Timeout-Ms"];

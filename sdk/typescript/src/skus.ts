@@ -10,6 +10,7 @@ import type {
   CountSku,
   CreateSku,
   DeletedSku,
+  IfId,
   KeyOptions,
   Problem,
   Shortfall,
@@ -61,13 +62,16 @@ export class Skus {
   }
 
   /** Changes the settings for future orders. To change the stock, use `adjust` or `count`. */
-  async update(sku: string, params: UpdateSku, options: WriteOptions = {}): Promise<Sku> {
-    return this.#retrier.write(skuCall('PATCH', sku), params, options);
+  async update(sku: string, params: UpdateSku & IfId, options: WriteOptions = {}): Promise<Sku> {
+    const { if_id, ...body } = params;
+    return this.#retrier.write(skuCall('PATCH', sku, query({ if_id })), body, options);
   }
 
   /** Adds `delta` units, or removes available units. Each adjustment needs a separate key. */
-  async adjust(sku: string, params: AdjustSku, options: KeyOptions = {}): Promise<Sku> {
-    return this.#retrier.write({ ...skuCall('POST', sku, '/adjustments'), key: keyOf(options) }, params, options);
+  async adjust(sku: string, params: AdjustSku & IfId, options: KeyOptions = {}): Promise<Sku> {
+    const { if_id, ...body } = params;
+    const call = skuCall('POST', sku, `/adjustments${query({ if_id })}`);
+    return this.#retrier.write({ ...call, key: keyOf(options) }, body, options);
   }
 
   /** Sets the stock from an absolute count. A count that is not the latest gets `stale_count`. */
@@ -84,29 +88,32 @@ export class Skus {
   }
 
   /** Pauses the sale. */
-  async freeze(sku: string, params: WithReason = {}, options: WriteOptions = {}): Promise<Sku> {
-    return this.#retrier.write(skuCall('POST', sku, '/freeze'), params, options);
+  async freeze(sku: string, params: WithReason & IfId = {}, options: WriteOptions = {}): Promise<Sku> {
+    const { if_id, ...body } = params;
+    return this.#retrier.write(skuCall('POST', sku, `/freeze${query({ if_id })}`), body, options);
   }
 
   /** Resumes the sale. */
-  async unfreeze(sku: string, params: WithReason = {}, options: WriteOptions = {}): Promise<Sku> {
-    return this.#retrier.write(skuCall('POST', sku, '/unfreeze'), params, options);
+  async unfreeze(sku: string, params: WithReason & IfId = {}, options: WriteOptions = {}): Promise<Sku> {
+    const { if_id, ...body } = params;
+    return this.#retrier.write(skuCall('POST', sku, `/unfreeze${query({ if_id })}`), body, options);
   }
 
   /**
-   * Deletes a SKU that is not in use. It does not retry after an attempt that may have been
-   * executed, because a repetition could delete a new SKU with the same name.
+   * Deletes a SKU that is not in use. It needs `if_id` if the name may have belonged to an earlier
+   * SKU, so it is safe to repeat. It does not retry after an attempt that may have been executed,
+   * because the refusal of a repetition does not show whether that attempt succeeded.
    */
   async delete(
     sku: string,
-    params: WithReason & { purge?: boolean } = {},
+    params: WithReason & IfId & { purge?: boolean } = {},
     options: CallOptions = {},
   ): Promise<DeletedSku> {
-    const { purge, ...body } = params;
+    const { purge, if_id, ...body } = params;
     const call: Call = {
-      ...skuCall('DELETE', sku, query({ purge })),
+      ...skuCall('DELETE', sku, query({ purge, if_id })),
       mayRetry: (failure) => !failure.maybeExecuted,
-      nextStep: 'Read the SKU before you repeat the call.',
+      nextStep: 'Repeat the call, or read the SKU.',
     };
     return this.#retrier.write(call, body, options);
   }

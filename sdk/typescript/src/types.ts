@@ -114,3 +114,9 @@ export interface KeyOptions extends WriteOptions {
   /** 1 to 255 visible ASCII characters. The default is a random UUID. */
   key?: string | undefined;
 }
+
+/** The condition of a call that changes a SKU. */
+export interface IfId {
+  /** The SKU's `id`. If the name belongs to another SKU by now, the call gets `sku_replaced`. */
+  if_id?: string;
+}

@@ -63,6 +63,11 @@ func (s *scenario) create(sku, settings string) {
 	s.keep(asOperator("GET", "skus/"+sku, ""))
 }
 
+func (s *scenario) skuID(sku string) string {
+	s.t.Helper()
+	return s.do(s.expand(asOperator("GET", "skus/"+sku, "")))["id"].(string)
+}
+
 func (s *scenario) place(members string) string {
 	s.t.Helper()
 	id := s.keyed(asShop("POST", "orders", "{"+members+"}"))["id"].(string)
@@ -171,10 +176,10 @@ func (s *scenario) catalogue() {
 	s.place(`"sku":"@book","user":"@erased"`)
 	s.operator("POST", "users:erase", `{"user":"@erased"}`)
 	s.operator("POST", "skus/@deleted/freeze", "")
-	s.operator("DELETE", "skus/@deleted", "")
+	s.operator("DELETE", "skus/@deleted?if_id="+s.skuID("@deleted"), "")
 	s.create("@purged", `"stock":5`)
 	s.operator("POST", "skus/@purged/freeze", "")
-	s.operator("DELETE", "skus/@purged?purge=true", "")
+	s.operator("DELETE", "skus/@purged?purge=true&if_id="+s.skuID("@purged"), "")
 }
 
 func (s *scenario) queue() {

@@ -36,10 +36,17 @@ class AsyncDraws:
         return cast(Draw, await self._retrier.read(request, timeout))
 
     async def submit(
-        self, sku: str, params: SubmitDraw, *, retry: bool = False, timeout: float | None = None
+        self,
+        sku: str,
+        params: SubmitDraw,
+        *,
+        if_id: str | None = None,
+        retry: bool = False,
+        timeout: float | None = None,
     ) -> Draw:
         """Gives a draw the value of its `public_source`. It is safe to repeat."""
-        request = Request("POST", sku_path(sku) + "/draw", _FIELDS, encode(params), admin=True)
+        path = sku_path(sku) + "/draw" + query({"if_id": if_id})
+        request = Request("POST", path, _FIELDS, encode(params), admin=True)
         return cast(Draw, await self._retrier.write(request, retry, timeout))
 
     async def export(self, sku: str, *, timeout: float | None = None) -> Draw:

@@ -73,22 +73,31 @@ class AsyncSkus:
         )
 
     async def update(
-        self, sku: str, params: UpdateSku, *, retry: bool = False, timeout: float | None = None
+        self,
+        sku: str,
+        params: UpdateSku,
+        *,
+        if_id: str | None = None,
+        retry: bool = False,
+        timeout: float | None = None,
     ) -> Sku:
         """Changes the settings for future orders. To change the stock, use `adjust` or `count`."""
-        return await self._write(_request("PATCH", sku, "", params), retry, timeout)
+        request = _request("PATCH", sku, query({"if_id": if_id}), params)
+        return await self._write(request, retry, timeout)
 
     async def adjust(
         self,
         sku: str,
         params: AdjustSku,
         *,
+        if_id: str | None = None,
         key: str | None = None,
         retry: bool = False,
         timeout: float | None = None,
     ) -> Sku:
         """Adds `delta` units, or removes available units. Each adjustment needs another key."""
-        request = _request("POST", sku, "/adjustments", params, key_of(key, retry))
+        suffix = "/adjustments" + query({"if_id": if_id})
+        request = _request("POST", sku, suffix, params, key_of(key, retry))
         return await self._write(request, retry, timeout)
 
     async def count(
@@ -111,40 +120,46 @@ class AsyncSkus:
         sku: str,
         params: WithReason | None = None,
         *,
+        if_id: str | None = None,
         retry: bool = False,
         timeout: float | None = None,
     ) -> Sku:
         """Pauses the sale."""
-        return await self._write(_request("POST", sku, "/freeze", params or {}), retry, timeout)
+        request = _request("POST", sku, "/freeze" + query({"if_id": if_id}), params or {})
+        return await self._write(request, retry, timeout)
 
     async def unfreeze(
         self,
         sku: str,
         params: WithReason | None = None,
         *,
+        if_id: str | None = None,
         retry: bool = False,
         timeout: float | None = None,
     ) -> Sku:
         """Resumes the sale."""
-        return await self._write(_request("POST", sku, "/unfreeze", params or {}), retry, timeout)
+        request = _request("POST", sku, "/unfreeze" + query({"if_id": if_id}), params or {})
+        return await self._write(request, retry, timeout)
 
     async def delete(
         self,
         sku: str,
         params: WithReason | None = None,
         *,
+        if_id: str | None = None,
         purge: bool | None = None,
         timeout: float | None = None,
     ) -> DeletedSku:
         """Deletes a SKU that is not in use.
 
-        It does not retry after an attempt that may have been executed, because a repetition could
-        delete a new SKU with the same name.
+        It needs the SKU's `id` as `if_id` if the name may have belonged to an earlier SKU, so it is
+        safe to repeat. It does not retry after an attempt that may have been executed, because the
+        refusal of a repetition does not show whether that attempt succeeded.
         """
         call = Call(
-            _request("DELETE", sku, query({"purge": purge}), params or {}),
+            _request("DELETE", sku, query({"purge": purge, "if_id": if_id}), params or {}),
             may_retry=lambda failure: not failure.maybe_executed,
-            next_step="Read the SKU before you repeat the call.",
+            next_step="Repeat the call, or read the SKU.",
         )
         return cast(DeletedSku, (await self._retrier.succeed(call, timeout)).body)
 
