@@ -19,6 +19,7 @@ func (req *request) appendSKU(b []byte, k *stock.SKU) []byte {
 	b = intField(b, "held", k.Held)
 	b = intField(b, "sold", k.Sold)
 	b = intField(b, "sold_total", k.SoldTotal)
+	b = intField(b, "returned_total", k.ReturnedTotal)
 	b = intField(b, "shortfall", k.Shortfall)
 	b = timeField(b, "counted_at", k.CountedAt)
 	effective := k.Effective()

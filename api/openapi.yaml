@@ -690,7 +690,7 @@ paths:
               schema: {$ref: '#/components/schemas/SkuPage'}
               example:
                 {skus: [{sku: sneaker, id: s3e0babb1934968de, stock: 3, available: 3, held: 0, sold: 0, mode: hold,
-                 sold_total: 0, shortfall: 0, counted_at: '2026-11-11T12:00:00.000Z',
+                 sold_total: 0, returned_total: 0, shortfall: 0, counted_at: '2026-11-11T12:00:00.000Z',
                  max_hold_ms: 120000, late_payment_ms: 0,
                  hold_ttl_ms: 120000, limit_per_user: 2, max_qty: 2, opens_at: null,
                  closes_at: null, frozen: false, hot: false, queue: false, think_ms: 0,
@@ -761,7 +761,7 @@ paths:
               schema: {$ref: '#/components/schemas/Sku'}
               example:
                 {sku: sneaker, id: s3e0babb1934968de, stock: 3, available: 3, held: 0, sold: 0, mode: hold,
-                 sold_total: 0, shortfall: 0, counted_at: '2026-11-11T12:00:00.000Z',
+                 sold_total: 0, returned_total: 0, shortfall: 0, counted_at: '2026-11-11T12:00:00.000Z',
                  max_hold_ms: 120000, late_payment_ms: 0,
                  hold_ttl_ms: 120000, limit_per_user: 2, max_qty: 2, opens_at: null,
                  closes_at: null, frozen: false, hot: false, queue: false, think_ms: 0,
@@ -860,7 +860,7 @@ paths:
               schema: {$ref: '#/components/schemas/Sku'}
               example:
                 {sku: sneaker, id: s3e0babb1934968de, stock: 8, available: 7, held: 0, sold: 1, mode: hold,
-                 sold_total: 2, shortfall: 0, counted_at: '2026-11-11T12:00:00.000Z',
+                 sold_total: 2, returned_total: 1, shortfall: 0, counted_at: '2026-11-11T12:00:00.000Z',
                  max_hold_ms: 120000, late_payment_ms: 0,
                  hold_ttl_ms: 120000, limit_per_user: 2, max_qty: 1, opens_at: null,
                  closes_at: null, frozen: false, hot: false, queue: false, think_ms: 0,
@@ -878,8 +878,9 @@ paths:
       operationId: countSku
       summary: Set the stock from an absolute count
       description: >
-        available becomes on_hand - (sold_total - sold_seen) - held. A negative result becomes the
-        shortfall. The later count wins, and a repetition of the last count changes nothing.
+        available becomes on_hand - (sold_total - sold_seen) + (returned_total - returned_seen) - held.
+        A negative result becomes the shortfall. The later count wins, and a repetition of
+        the last count changes nothing.
       tags: [skus]
       parameters:
         - $ref: '#/components/parameters/sku'
@@ -2599,6 +2600,14 @@ components:
           minimum: 0
           maximum: 9007199254740991
           description: The part of sold_total that the sender had booked when it counted.
+        returned_seen:
+          type: integer
+          format: int64
+          minimum: 0
+          maximum: 9007199254740991
+          description: >
+            The part of returned_total that on_hand includes. Without it, the count includes all
+            returns until counted_at, and gets stale_count if there was a later one.
         counted_at:
           type: string
           format: date-time
@@ -2985,7 +2994,8 @@ components:
         - $ref: '#/components/schemas/SkuSettings'
         - type: object
           required:
-            [sku, stock, available, held, sold, sold_total, shortfall, counted_at, entries, frozen,
+            [sku, stock, available, held, sold, sold_total, returned_total,
+             shortfall, counted_at, entries, frozen,
              id, shard, leader, as_of_index]
           properties:
             sku: {$ref: '#/components/schemas/SkuName'}
@@ -2997,6 +3007,9 @@ components:
             sold_total:
               $ref: '#/components/schemas/Count'
               description: Units ever sold. Returns do not lower it.
+            returned_total:
+              $ref: '#/components/schemas/Count'
+              description: Units ever returned to the stock. A return without restock does not count.
             shortfall:
               $ref: '#/components/schemas/Count'
               description: Units that the last count did not cover.

@@ -186,7 +186,7 @@ var problemTypes = [numCodes]problemType{
 			"and its stock with POST /v1/skus/{sku}/counts or POST /v1/skus/{sku}/adjustments.",
 		"Use another name, or update the SKU; `differs` lists the settings."},
 	stock.StaleCount: {409, "stale_count", "Stale count",
-		"The SKU was created, adjusted or counted at counted_at, and this count is not later. Count again.",
+		"The SKU was created, adjusted, counted or restocked by a return at counted_at, and this count is not later. Count again.",
 		"Drop this count, or count again with a time after `counted_at`."},
 	stock.SKUReplaced: {409, "sku_replaced", "SKU replaced",
 		"The name belongs to another SKU than if_id names. Nothing was changed. Read the SKU, and decide again.",

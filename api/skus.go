@@ -238,12 +238,13 @@ func pageSize(params url.Values, defaultLimit int, maxLimit uint64) (int, *probl
 	return intParam("limit", params["limit"], maxLimit)
 }
 
-// countFields binds the members of a count. All are required: a default for sold_seen or counted_at
-// would claim that the sender has booked sales that it has not seen.
+// countFields binds the members of a count. A default for sold_seen or counted_at would claim
+// that the sender has booked sales that it has not seen.
 func countFields(c *balance.Count) []field {
 	return []field{
 		{name: "on_hand", dst: &c.OnHand, max: stock.MaxStock, required: true},
 		{name: "sold_seen", dst: &c.SoldSeen, max: stock.MaxStock, required: true},
+		{name: "returned_seen", dst: &c.ReturnedSeen, max: stock.MaxStock},
 		{name: "counted_at", dst: &c.At, nonzero: true, required: true},
 	}
 }

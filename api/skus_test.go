@@ -38,7 +38,7 @@ func recordMeta(metas *[]*ledger.Meta) func(context.Context, ledger.Request) sto
 func TestSKUAdministration(t *testing.T) {
 	s := newFixture(t)
 	a := s.admin("PUT /v1/skus/shoe", `{"stock":10,"opens_at":null,"closes_at":"2026-11-12T00:00:00+01:00"}`)
-	want := `{"sku":"shoe","id":"` + s.skuID("shoe") + `","stock":10,"available":10,"held":0,"sold":0,"sold_total":0,"shortfall":0,` +
+	want := `{"sku":"shoe","id":"` + s.skuID("shoe") + `","stock":10,"available":10,"held":0,"sold":0,"sold_total":0,"returned_total":0,"shortfall":0,` +
 		`"counted_at":"2026-11-11T12:00:00.000Z","mode":"hold","hold_ttl_ms":600000,"limit_per_user":0,"max_qty":1,` +
 		`"opens_at":null,"closes_at":"2026-11-11T23:00:00.000Z","hot":false,"max_hold_ms":600000,"late_payment_ms":0,` +
 		`"queue":false,"think_ms":0,"max_unpaid":0,"public":false,"pools":[],` +

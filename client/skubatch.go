@@ -40,8 +40,11 @@ type Count struct {
 	// OnHand is the units that belong to no sale known to the counter, held units included.
 	OnHand int64 `json:"on_hand"`
 	// SoldSeen is the part of the SKU's sold_total that the counter had booked by then.
-	SoldSeen  int64     `json:"sold_seen"`
-	CountedAt time.Time `json:"counted_at"`
+	SoldSeen int64 `json:"sold_seen"`
+	// ReturnedSeen is the same for returned_total. Nil means all returns until CountedAt, and a
+	// later return then makes the count stale.
+	ReturnedSeen *int64    `json:"returned_seen,omitempty"`
+	CountedAt    time.Time `json:"counted_at"`
 }
 
 // rounded cuts the time to milliseconds, because the API rejects more decimals.

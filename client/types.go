@@ -232,6 +232,8 @@ type SKU struct {
 	Sold      int64  `json:"sold"`
 	// SoldTotal is the units ever sold. Returns do not lower it.
 	SoldTotal int64 `json:"sold_total"`
+	// ReturnedTotal is the sold units that were ever returned to the stock.
+	ReturnedTotal int64 `json:"returned_total"`
 	// Shortfall is the held and sold units that the last count did not cover.
 	Shortfall int64 `json:"shortfall"`
 	// Entries counts the orders in the state entered.

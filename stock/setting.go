@@ -333,13 +333,14 @@ func (c *Codec) Patch(p *Patch) {
 }
 
 func (c *Codec) sku(s *SKU) {
-	c.Array(17)
+	c.Array(18)
 	c.Spec(&s.Spec)
 	Uint(c, &s.Number, math.MaxUint32)
 	c.Int(&s.Available)
 	c.Int(&s.Held)
 	c.Int(&s.Sold)
 	c.Int(&s.SoldTotal)
+	c.Int(&s.ReturnedTotal)
 	c.Int(&s.Shortfall)
 	c.Time(&s.CountedAt)
 	c.Bool(&s.Frozen)

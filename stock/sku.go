@@ -40,6 +40,8 @@ type SKU struct {
 	Sold      int64
 	// SoldTotal is the units ever sold. Returns do not lower it.
 	SoldTotal int64
+	// ReturnedTotal is the sold units that were ever returned to the stock.
+	ReturnedTotal int64
 	// Shortfall is the held and sold units that the last count did not cover. While it is positive,
 	// Available is 0.
 	Shortfall int64

@@ -170,7 +170,7 @@ func TestSchema(t *testing.T) {
 	for table, want := range map[string]string{
 		"orders": "id sku user_id qty returned_qty state mode idempotency_key client_ref payment_id created_at confirmed_at cancelled_at expired_at " +
 			"returned_at expires_at owner cart_id cart_rows pool revision score wave incentive won_at lost_at amount version",
-		"skus":   "sku stock available held sold sold_total shortfall mode hold_ttl_ms limit_per_user max_qty opens_at closes_at hot allocation draw_at frozen created_at deleted_at version",
+		"skus":   "sku stock available held sold sold_total returned_total shortfall mode hold_ttl_ms limit_per_user max_qty opens_at closes_at hot allocation draw_at frozen created_at deleted_at version",
 		"cursor": "shard log_index term cluster_id",
 		"seed":   "shard missing_from missing_to next_page erased_to",
 	} {

@@ -329,7 +329,7 @@ func rows(models ...*model) []string {
 				score, str(entry.Wave), incentive, null(entry.WonAt), null(entry.LostAt), amount, int64(m.epoch)<<48 + int64(o.Version)}))
 		}
 		for _, s := range m.skus {
-			all = append(all, fmt.Sprint("sku ", []any{s.SKU, s.Stock, s.Available, s.Held, s.Sold, s.SoldTotal, s.Shortfall,
+			all = append(all, fmt.Sprint("sku ", []any{s.SKU, s.Stock, s.Available, s.Held, s.Sold, s.SoldTotal, s.ReturnedTotal, s.Shortfall,
 				s.Mode.String(), s.HoldTTLMS, s.LimitPerUser, s.MaxQty, null(s.OpensAt), null(s.ClosesAt), 0, 0,
 				s.Allocation.String(), null(s.DrawsAt), int64(m.epoch)<<48 + int64(s.Version)}))
 		}
@@ -343,7 +343,7 @@ const (
 	selectOrders = `select id, sku, user_id, qty, returned_qty, state, mode, idempotency_key, client_ref, payment_id,
 		created_at, confirmed_at, cancelled_at, expired_at, returned_at, expires_at, owner,
 		cart_id, cart_rows, pool, revision, score, wave, incentive, won_at, lost_at, amount, version from orders`
-	selectSKUs = `select sku, stock, available, held, sold, sold_total, shortfall, mode, hold_ttl_ms, limit_per_user, max_qty,
+	selectSKUs = `select sku, stock, available, held, sold, sold_total, returned_total, shortfall, mode, hold_ttl_ms, limit_per_user, max_qty,
 		opens_at, closes_at, frozen, hot, allocation, draw_at, version from skus`
 )
 

@@ -29,7 +29,7 @@ func TestPostgresSchema(t *testing.T) {
 		"orders": "id:text! sku:text! user_id:text! qty:bigint! returned_qty:bigint! state:text! mode:text! idempotency_key:text! client_ref:text " +
 			"payment_id:text created_at:bigint confirmed_at:bigint cancelled_at:bigint expired_at:bigint returned_at:bigint expires_at:bigint owner:text " +
 			"cart_id:text cart_rows:bigint! pool:bigint! revision:bigint! score:bigint wave:text incentive:bigint won_at:bigint lost_at:bigint amount:bigint version:bigint!",
-		"skus": "sku:text! stock:bigint! available:bigint! held:bigint! sold:bigint! sold_total:bigint! shortfall:bigint! " +
+		"skus": "sku:text! stock:bigint! available:bigint! held:bigint! sold:bigint! sold_total:bigint! returned_total:bigint! shortfall:bigint! " +
 			"mode:text! hold_ttl_ms:bigint! limit_per_user:bigint! " +
 			"max_qty:bigint! opens_at:bigint closes_at:bigint hot:bigint! allocation:text! draw_at:bigint frozen:bigint! created_at:bigint deleted_at:bigint version:bigint!",
 		"cursor":          "shard:bigint! log_index:bigint! term:bigint! cluster_id:text!",

@@ -11,7 +11,7 @@ func skuColumns() []column {
 	// SKU.CountedAt has no column, because it can change without a new version.
 	columns := []column{
 		{"sku", text}, {"stock", integer}, {"available", integer}, {"held", integer}, {"sold", integer},
-		{"sold_total", integer}, {"shortfall", integer},
+		{"sold_total", integer}, {"returned_total", integer}, {"shortfall", integer},
 	}
 	var zero stock.Spec
 	for _, s := range stock.SKUSettings() {
@@ -27,7 +27,7 @@ func skuColumns() []column {
 // skuRow returns a SKU's values. It overwrites r, like orderRow.
 func skuRow(r row, epoch uint16, sku *stock.SKU) row {
 	r = r[:0].text(sku.SKU).integer(sku.Stock).integer(sku.Available).integer(sku.Held).integer(sku.Sold).
-		integer(sku.SoldTotal).integer(sku.Shortfall)
+		integer(sku.SoldTotal).integer(sku.ReturnedTotal).integer(sku.Shortfall)
 	spec := &sku.Spec
 	if sku.DrawsAt != 0 { // Other SKUs need no copy, which would allocate.
 		spec = new(sku.Effective())

@@ -39,12 +39,16 @@ type Counts struct {
 	// SoldTotal is the units ever sold. Returns do not lower it, and it stops at stock.MaxStock.
 	// Invariant: Sold <= SoldTotal.
 	SoldTotal int64
+	// ReturnedTotal is the sold units that were ever returned to the stock, and ReturnedAt is the
+	// time of the last such return. Discarded units do not count. It stops like SoldTotal.
+	ReturnedTotal int64
+	ReturnedAt    stock.Time
 	// Shortfall is the held and sold units that the last count did not cover.
 	// Invariant: Shortfall > 0 implies Available == 0.
 	Shortfall int64
 	// CountedAt is the latest time of the creation, an adjustment or a count.
 	CountedAt stock.Time
-	// LastAt and LastUnits, which is OnHand + SoldSeen, identify the last count. Both are zero
+	// LastAt and LastUnits, which is Count.units, identify the last count. Both are zero
 	// before the first count.
 	LastAt    stock.Time
 	LastUnits int64
@@ -139,11 +143,20 @@ func (b *Balance) restock(units int64) {
 	b.c.Available += units - missing
 }
 
-// VoidSale removes an undone sale from SoldTotal, or paying again would count it twice. The caller
-// moves the units out of Sold.
-func (b *Balance) VoidSale(units int64) {
+// AddReturn records that sold units were returned to the stock. The caller moves them.
+func (b *Balance) AddReturn(units int64, now stock.Time) {
+	if units > 0 {
+		b.c.ReturnedTotal = min(b.c.ReturnedTotal+units, stock.MaxStock)
+		b.c.ReturnedAt = now
+	}
+}
+
+// VoidSale removes an undone sale and its returns from the totals, or paying again would count it
+// twice. The caller moves the units out of Sold.
+func (b *Balance) VoidSale(units, returned int64) {
 	if b.c.SoldTotal < stock.MaxStock {
 		b.c.SoldTotal -= units
+		b.c.ReturnedTotal -= returned
 	}
 }
 
@@ -160,20 +173,38 @@ func (b *Balance) Adjust(delta int64, now stock.Time) {
 }
 
 // Count is an absolute number of units from a system that books the sales too, such as an ERP.
-// Sales go on while it counts, so the count names the sales that it has booked.
+// Sales go on while it counts, so the count names the sales and returns that it has booked.
 type Count struct {
 	// OnHand is the units that belong to no sale known to the sender. It includes held units.
 	OnHand int64
 	// SoldSeen is the part of SoldTotal that the sender had booked when it counted.
 	SoldSeen int64
+	// ReturnedSeen is the same for ReturnedTotal. Nil means all returns until At.
+	ReturnedSeen *int64
 	// At is when the sender counted. The later count wins.
 	At stock.Time
+}
+
+// units returns what OnHand would be if the sender had booked no sale and no return.
+func (n *Count) units() int64 {
+	if n.ReturnedSeen == nil {
+		return n.OnHand + n.SoldSeen
+	}
+	return n.OnHand + n.SoldSeen - *n.ReturnedSeen
+}
+
+// UnseenReturns returns the units that were returned to the stock, but are not in the count.
+func (b *Balance) UnseenReturns(n *Count) int64 {
+	if n.ReturnedSeen == nil {
+		return 0
+	}
+	return b.c.ReturnedTotal - *n.ReturnedSeen
 }
 
 // NetAfter returns what Net would be after a count. If no term exceeds stock.MaxStock, the sum
 // cannot overflow.
 func (b *Balance) NetAfter(n *Count) int64 {
-	return n.OnHand - (b.c.SoldTotal - n.SoldSeen) - b.c.Held
+	return n.OnHand - (b.c.SoldTotal - n.SoldSeen) - b.c.Held + b.UnseenReturns(n)
 }
 
 // Count replaces the available units and the shortfall, and returns the change of the stock.
@@ -191,13 +222,13 @@ func (b *Balance) Count(n *Count) (delta int64) {
 func (b *Balance) SetLastCount(n *Count) {
 	b.c.CountedAt = max(b.c.CountedAt, n.At)
 	b.c.LastAt = n.At
-	b.c.LastUnits = n.OnHand + n.SoldSeen
+	b.c.LastUnits = n.units()
 }
 
 // IsLastCount reports whether n repeats the last count. It compares the sum, because booking a sale
 // moves units from OnHand to SoldSeen.
 func (b *Balance) IsLastCount(n *Count) bool {
-	return n.At > 0 && n.At == b.c.LastAt && n.OnHand+n.SoldSeen == b.c.LastUnits
+	return n.At > 0 && n.At == b.c.LastAt && n.units() == b.c.LastUnits
 }
 
 var (

@@ -117,7 +117,11 @@ func (l *Ledger) undoSale(counter uint64, r *row, to stock.State) {
 	l.edit(counter, r)
 	// The user has given nothing back, and so keeps the place in the queue.
 	l.move(holder{user: r.user, wave: r.entry.wave}, units, stageSold, stageOf(to))
-	l.balance.VoidSale(r.qty)
+	discarded := k.discarded
+	if r.coordinator() {
+		discarded = k.PartOf(l.address()).Discarded
+	}
+	l.balance.VoidSale(r.qty, r.returned-discarded)
 	k.discarded = 0
 	for i := range k.Parts {
 		k.Parts[i].Returned = 0

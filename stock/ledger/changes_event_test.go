@@ -150,6 +150,8 @@ func (c *consumer) applyToOrder(s *stock.SKU, e *stock.Event) error {
 	take(1)
 	if e.Type == stock.EventReturned && e.Restocked == 0 && e.Shortfall == s.Shortfall {
 		s.Stock, s.Available = s.Stock-e.Qty, s.Available-e.Qty
+	} else if e.Type == stock.EventReturned {
+		s.ReturnedTotal = min(s.ReturnedTotal+e.Qty, stock.MaxStock)
 	}
 	if e.Type == stock.EventConfirmed {
 		s.SoldTotal = min(s.SoldTotal+e.Qty, stock.MaxStock)

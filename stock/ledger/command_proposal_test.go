@@ -314,7 +314,7 @@ func everyCommand() Proposal {
 			}},
 			&Update{Meta: meta("k-empty"), SKU: "sneaker-42"},
 			&Adjust{Meta: meta("k-adjust"), SKU: "sneaker-42", Delta: -1000, Reason: "miscounted"},
-			&Upsert{Meta: meta("k-count"), SKU: "sneaker-42", Count: &balance.Count{OnHand: 80, SoldSeen: 10, At: opens}},
+			&Upsert{Meta: meta("k-count"), SKU: "sneaker-42", Count: &balance.Count{OnHand: 80, SoldSeen: 10, ReturnedSeen: new(int64(3)), At: opens}},
 			&Upsert{Meta: meta("k-item"), SKU: "sneaker-42", Stock: new(int64(30)), Patch: stock.Patch{Mode: new(stock.ModeOnOrder), Hot: &hot}},
 			&Upsert{Meta: meta("k-raffle"), SKU: "job", Stock: new(int64(1)), Seed: stock.Hash{1, 31: 2}, Patch: stock.Patch{
 				Allocation: new(stock.AllocationScore), WindowMS: new(int32(3000)), PublicSource: new("dice"),

@@ -210,7 +210,7 @@ func (l *Ledger) View() *stock.SKU {
 	c := l.balance.Counters()
 	s := &stock.SKU{
 		Spec: l.currentSpec(), Number: l.number, Available: c.Available, Held: c.Held, Sold: c.Sold,
-		SoldTotal: c.SoldTotal, Shortfall: c.Shortfall, CountedAt: c.CountedAt,
+		SoldTotal: c.SoldTotal, ReturnedTotal: c.ReturnedTotal, Shortfall: c.Shortfall, CountedAt: c.CountedAt,
 		Frozen: l.frozen || l.broken, Recovering: l.recovering(), Broken: l.broken, Version: l.version,
 		CreatedAt: l.createdAt, DeletedAt: l.deletedAt(),
 	}

@@ -481,7 +481,7 @@ func TestIdleSKUsNeverWriteSharedTables(t *testing.T) {
 		}
 		before, hash = snapshot(t, b), b.Hash()
 	}
-	if n := unsafe.Sizeof(Ledger{}); n > 416 {
+	if n := unsafe.Sizeof(Ledger{}); n > 448 {
 		t.Errorf("a ledger takes %d bytes", n)
 	}
 }

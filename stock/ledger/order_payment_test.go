@@ -238,7 +238,7 @@ func TestGoldenPayments(t *testing.T) {
 	if err != nil || !reflect.DeepEqual(rs, paymentRequests()) || !reflect.DeepEqual(outs, paymentOutcomes()) {
 		t.Errorf("read %+v, %+v, %v", rs, outs, err)
 	}
-	if got := b.Hash(); got != 0x3d30389be42ee635 {
+	if got := b.Hash(); got != 0x2417cadba7f63ba2 {
 		t.Errorf("state hash changed to %#x", got)
 	}
 }

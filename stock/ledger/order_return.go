@@ -122,6 +122,7 @@ func (c *Return) addTo(parts []stock.Part) (refund stock.Amount) {
 func (l *Ledger) takeBack(counter uint64, r *row, units, discarded int64, whole bool) {
 	l.move(r.holder(), units-discarded, stageSold, stageFree)
 	l.move(r.holder(), discarded, stageSold, stageDiscarded)
+	l.balance.AddReturn(units-discarded, l.now)
 	r.returned += units
 	if whole {
 		r.state = stock.StateReturned

@@ -429,7 +429,7 @@ func TestQueueGoldenFiles(t *testing.T) {
 	if err != nil || !reflect.DeepEqual(rs, queueRequests()) || !reflect.DeepEqual(outs, queueOutcomes()) {
 		t.Errorf("read %+v, %+v, %v", rs, outs, err)
 	}
-	if hash := queueBook(t).Hash(); hash != 0x3c88c8fd625315dc {
+	if hash := queueBook(t).Hash(); hash != 0xcc9459d0a7de9ff4 {
 		t.Errorf("the state hash changed to %#x", hash)
 	}
 }

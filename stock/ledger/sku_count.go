@@ -13,9 +13,12 @@ import (
 const MaxCountAheadMS = 60_000
 
 func codeCount(c *stock.Codec, n *balance.Count) {
-	c.Array(3)
+	c.Array(4)
 	c.Int(&n.OnHand)
 	c.Int(&n.SoldSeen)
+	if stock.Present(c, &n.ReturnedSeen) {
+		c.Int(n.ReturnedSeen)
+	}
 	c.Time(&n.At)
 }
 
@@ -26,6 +29,8 @@ func checkCountAlone(c *balance.Count, now stock.Time) stock.Outcome {
 		return invalid("on_hand", "must be 0 to 9007199254740991")
 	case c.SoldSeen < 0 || c.SoldSeen > stock.MaxStock:
 		return invalid("sold_seen", "must be 0 to 9007199254740991")
+	case c.ReturnedSeen != nil && (*c.ReturnedSeen < 0 || *c.ReturnedSeen > stock.MaxStock):
+		return invalid("returned_seen", "must be 0 to 9007199254740991")
 	case c.At <= 0:
 		return invalid("counted_at", "must be after 1970")
 	case c.At > now.Add(MaxCountAheadMS):
@@ -43,8 +48,12 @@ func (l *Ledger) checkCount(c *balance.Count, now stock.Time) stock.Outcome {
 	switch net := l.balance.NetAfter(c); {
 	case c.SoldSeen > have.SoldTotal:
 		return invalid("sold_seen", "is above the SKU's sold_total; read sold_total again before you count")
+	case l.balance.UnseenReturns(c) < 0:
+		return invalid("returned_seen", "is above the SKU's returned_total; read returned_total again")
 	case c.At <= have.CountedAt:
 		return refuseWith(stock.StaleCount, stock.Detail{CountedAt: have.CountedAt})
+	case c.ReturnedSeen == nil && c.At < have.ReturnedAt: // The count would undo that return.
+		return refuseWith(stock.StaleCount, stock.Detail{CountedAt: have.ReturnedAt})
 	case have.SoldTotal == stock.MaxStock:
 		return invalid("sku", "has sold more units than sold_total can count")
 	case net < -stock.MaxStock || net > stock.MaxStock-have.Held-have.Sold:

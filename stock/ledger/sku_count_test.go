@@ -86,6 +86,33 @@ func TestCountSubtractsUnseenSalesAndHolds(t *testing.T) {
 	w.has(71, 6, 14, 0)
 }
 
+func TestCountAddsUnseenReturns(t *testing.T) {
+	w := newWarehouse(t, 30)
+	order := w.sell(10)
+	w.do(&Return{Order: order, Qty: 1, Restock: true})
+	count := w.count(50, 10)
+	w.do(&Return{Order: order, Qty: 4, Restock: true})
+	returnedAt := w.now
+	w.do(&Return{Order: order, Qty: 2})
+	if out := w.try(&Upsert{SKU: "tea", Count: count.Count}); out.Code != stock.StaleCount || out.Detail.CountedAt != returnedAt {
+		t.Errorf("a count without returned_seen from before a return: %+v", out)
+	}
+	count.Count.ReturnedSeen = new(int64(6))
+	if out := w.try(&Upsert{SKU: "tea", Count: count.Count}); out.Code != stock.InvalidValue {
+		t.Errorf("a count that has seen 6 of 5 returns: %+v", out)
+	}
+	count.Count.ReturnedSeen = new(int64(1))
+	w.do(count)
+	w.has(54, 0, 3, 0)
+
+	booked := &balance.Count{OnHand: 54, SoldSeen: 10, ReturnedSeen: new(int64(5)), At: count.Count.At}
+	if out := w.do(&Upsert{SKU: "tea", Count: booked}); out.Result != stock.Unchanged {
+		t.Errorf("the last count again: %v", out.Result)
+	}
+	w.do(w.count(60, 10))
+	w.has(60, 0, 3, 0)
+}
+
 func TestReturnedUnitsLowerTheShortfallFirst(t *testing.T) {
 	w := newWarehouse(t, 30)
 	paid := w.hold(2)

@@ -64,6 +64,7 @@ func (h *ledgerHead) hash(specs statehash.Digest, callers []string, of listHashe
 	d.Words(bit(h.Frozen), bit(h.Broken), uint64(of.level))
 	d.Ints(h.Available, h.Held, h.Sold, int64(h.Now), h.Waiting)
 	d.Ints(h.Counts.SoldTotal, h.Counts.Shortfall, int64(h.Counts.CountedAt), int64(h.Counts.LastAt), h.Counts.LastUnits)
+	d.Ints(h.Counts.ReturnedTotal, int64(h.Counts.ReturnedAt))
 	d.Words(h.Index, h.Version, h.Rows, h.Users, h.Returns, h.Tables)
 	d.Words(uint64(of.adjusts), uint64(of.adjustsHash), uint64(of.memory), uint64(of.memoryHash), of.recordsHash)
 	d.Words(uint64(len(callers)))
@@ -155,7 +156,7 @@ func hashSettings(d *statehash.Digest, s *stock.Settings) {
 
 func hashSKU(d *statehash.Digest, s *stock.SKU) {
 	s.Spec.AddToHash(d)
-	d.Ints(s.Available, s.Held, s.Sold, s.SoldTotal, s.Shortfall, int64(s.CountedAt))
+	d.Ints(s.Available, s.Held, s.Sold, s.SoldTotal, s.ReturnedTotal, s.Shortfall, int64(s.CountedAt))
 	d.Words(uint64(s.Number), bit(s.Frozen)|bit(s.Recovering)<<1, bit(s.Broken), s.Version)
 	d.Ints(int64(s.CreatedAt), int64(s.DeletedAt))
 	if s.Entries != 0 || s.Ranked() {

@@ -299,7 +299,7 @@ func TestLevel(t *testing.T) {
 
 // Replicas of different versions compare this hash, so it may change only with a new level.
 func TestGoldenStateHash(t *testing.T) {
-	if got := everyState(t, 300).Hash(); got != 0xf66849039c8596fe {
+	if got := everyState(t, 300).Hash(); got != 0x7677ee51df4cb1fd {
 		t.Errorf("state hash changed to %#x", got)
 	}
 }

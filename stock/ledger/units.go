@@ -5,6 +5,7 @@
 //
 //   - Rules call checkStock or Balance.Takeable before they take units.
 //   - Adjust and Upsert change the stock itself, and a Repair voids a sale.
+//   - takeBack records a return for later counts.
 //   - The queue paces its users by it, and admission sizes its limits by it.
 //   - View, Availability and the events report it.
 //   - checkInvariants checks it, and ledgerHead stores it for snapshots and the state hash.

@@ -16,6 +16,8 @@ type cartState struct {
 	placing, participant bool
 	seq                  uint64
 	until                stock.Time
+	// restocked counts the row's units in the SKU's ReturnedTotal.
+	restocked int64
 	// discarded counts a participant's units that were returned without restocking.
 	discarded int64
 

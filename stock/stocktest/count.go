@@ -86,16 +86,24 @@ func (o *Oracle) upsertExisting(s *sku, at stock.Position, c *ledger.Upsert) sto
 // count applies a count, or returns its refusal.
 func (s *sku) count(at stock.Position, c balance.Count) stock.Outcome {
 	unseen := s.row.SoldTotal - c.SoldSeen
-	left := c.OnHand - unseen - s.row.Held
+	back := int64(0)
+	if c.ReturnedSeen != nil {
+		back = s.row.ReturnedTotal - *c.ReturnedSeen
+	}
+	left := c.OnHand - unseen + back - s.row.Held
 	switch last := s.lastCount; {
-	case c.At == last.At && c.OnHand+c.SoldSeen == last.OnHand+last.SoldSeen:
+	case c.At == last.At && delivered(c) == delivered(last):
 		return stock.Outcome{}
 	case c.At > at.Now+60_000:
 		return countAhead()
 	case unseen < 0:
 		return invalidValue("sold_seen", "is above the SKU's sold_total; read sold_total again before you count")
+	case back < 0:
+		return invalidValue("returned_seen", "is above the SKU's returned_total; read returned_total again")
 	case c.At <= s.row.CountedAt:
 		return refuseWith(stock.StaleCount, stock.Detail{CountedAt: s.row.CountedAt})
+	case c.ReturnedSeen == nil && s.lastReturn > c.At:
+		return refuseWith(stock.StaleCount, stock.Detail{CountedAt: s.lastReturn})
 	case s.row.SoldTotal == stock.MaxStock:
 		return invalidValue("sku", "has sold more units than sold_total can count")
 	case -left > stock.MaxStock, left+s.row.Held+s.row.Sold > stock.MaxStock:
@@ -111,6 +119,15 @@ func (s *sku) count(at stock.Position, c balance.Count) stock.Outcome {
 	}
 	s.row.Stock = s.row.Available + s.row.Held + s.row.Sold
 	return stock.Outcome{}
+}
+
+// delivered returns the units that the sender of a count has received from its suppliers.
+func delivered(c balance.Count) int64 {
+	kept := c.SoldSeen
+	if c.ReturnedSeen != nil {
+		kept -= *c.ReturnedSeen
+	}
+	return c.OnHand + kept
 }
 
 // coverShortfall runs after units were added to Available, and takes the missing units out again.
@@ -169,13 +186,19 @@ func (g *generator) count(name string) *balance.Count {
 	row := g.oracle.Counters(name)
 	if s, _ := g.oracle.find(name); s != nil && s.lastCount.At != 0 && g.roll(8) == 7 {
 		booked := min(s.lastCount.OnHand, stock.MaxStock-s.lastCount.SoldSeen, int64(g.roll(2)))
-		return &balance.Count{OnHand: s.lastCount.OnHand - booked, SoldSeen: s.lastCount.SoldSeen + booked, At: s.lastCount.At}
+		again := s.lastCount
+		again.OnHand -= booked
+		again.SoldSeen += booked
+		return &again
 	}
 	inRange := func(n int64) int64 { return min(max(n, 0), stock.MaxStock) }
 	c := &balance.Count{
 		OnHand:   inRange(oneOf(g, 0, 0, row.Held-1, row.Held, row.Held+row.Available-row.Shortfall, 3, 6, 9, stock.MaxStock)),
 		SoldSeen: inRange(row.SoldTotal - oneOf(g, 0, 0, 0, 0, 1, 2, row.SoldTotal, -1)),
 		At:       max(g.at.Now, row.CountedAt+1),
+	}
+	if g.at.Index%2 == 0 { // The sender is as far behind with the returns as with the sales.
+		c.ReturnedSeen = new(inRange(row.ReturnedTotal - (row.SoldTotal - c.SoldSeen)))
 	}
 	if g.roll(5) == 4 {
 		c.At = oneOf(g, g.at.Now, g.at.Now-5, max(1, row.CountedAt), g.at.Now+60_000, g.at.Now+60_001)

@@ -393,6 +393,11 @@ func (s *sku) takeBack(r *row, at stock.Position, units, discarded int64, whole 
 	s.row.Sold -= units
 	s.row.Stock -= discarded
 	s.row.Available += units - discarded
+	if units > discarded {
+		s.row.ReturnedTotal = min(s.row.ReturnedTotal+units-discarded, stock.MaxStock)
+		s.lastReturn = at.Now
+		r.restocked += units - discarded
+	}
 	s.coverShortfall()
 	s.touch(at)
 	s.giveBack(r, units)

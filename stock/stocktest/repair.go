@@ -75,6 +75,7 @@ func (s *sku) undoSale(r *row, at stock.Position, to stock.State) {
 	s.row.Held += units
 	if s.row.SoldTotal < stock.MaxStock {
 		s.row.SoldTotal -= order.Qty
+		s.row.ReturnedTotal -= r.restocked
 	}
 	cart.Parts = slices.Clone(cart.Parts)
 	for i := range cart.Parts {
@@ -89,6 +90,7 @@ func (s *sku) undoSale(r *row, at stock.Position, to stock.State) {
 	order.Cart = &cart
 	r.returns = nil
 	r.discarded = 0
+	r.restocked = 0
 	if to == stock.StateCancelled {
 		order.CancelledAt = at.Now
 		s.unhold(at, units)

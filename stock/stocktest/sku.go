@@ -33,7 +33,9 @@ type sku struct {
 	// unpaidAfter is the last counter before MaxUnpaid was turned on.
 	unpaidAfter uint64
 	lastCount   balance.Count
-	hadOrders   bool
+	// lastReturn is the time of the last return to the stock.
+	lastReturn stock.Time
+	hadOrders  bool
 	// deletion is the command that deleted the SKU, or zero.
 	deletion ledger.Delete
 	draw     draw

@@ -177,13 +177,13 @@ async function count(state, sku) {
   return {
     title: `Count ${sku}`,
     effect: `Enter the units that were unsold at ${clock(at)}. Include held units (${number(seen.held)}), but not sold units that `
-      + 'wait for shipping. The sale continues, and Holdfast subtracts what it sells from now on.',
+      + 'wait for shipping or are returned later. The sale continues: Holdfast subtracts the sales and adds the returns from now on.',
     fields: (values) => [numberField('on_hand', 'Units on hand', 'replaces the current number'), h('output.note', preview(values.on_hand))],
     noReason: true,
     button: 'Save count',
     errors: { stale_count: () => 'The stock was counted or adjusted after this dialog opened, so nothing was saved. Close the dialog and count again.' },
     async run({ on_hand: onHand }) {
-      const body = { on_hand: Number(onHand), sold_seen: seen.sold_total, counted_at: new Date(at).toISOString() };
+      const body = { on_hand: Number(onHand), sold_seen: seen.sold_total, returned_seen: seen.returned_total, counted_at: new Date(at).toISOString() };
       const counted = await call('POST', `${skuPath(sku)}/counts`, { body });
       show(state);
       return `${sku} has ${balance(counted.available, counted.shortfall)}.`;

@@ -16,11 +16,12 @@ func (a *app) countCommand(r *remote) *cobra.Command {
 		Example: `  holdfast sku count sneaker --on-hand 80
   holdfast sku count sneaker --on-hand 80 --sold-seen 10 --counted-at 2030-01-31T10:00:00Z`,
 		Long: `Set the stock from an absolute count. Sales that the count has not seen and held units are
-subtracted, so it is safe during a sale. The later count wins.`,
+subtracted, and such returns are added, so it is safe during a sale. The later count wins.`,
 	}
 	f := cmd.Flags()
 	onHand := f.Int64("on-hand", 0, "units that belong to no known sale, held units included (required)")
 	soldSeen := f.Int64("sold-seen", 0, "the SKU's sold_total that was booked before the count (default: the current one)")
+	returnedSeen := f.Int64("returned-seen", 0, "the SKU's returned_total that the count includes (default: all returns until the count)")
 	countedAt := f.String("counted-at", "", "time of the count, RFC 3339 (default: now)")
 	cmd.RunE = r.run(func(ctx context.Context, c *client.Client, args []string) error {
 		at, err := optionalTime("counted-at", *countedAt)
@@ -29,8 +30,8 @@ subtracted, so it is safe during a sale. The later count wins.`,
 			return err
 		case !f.Changed("on-hand") || *onHand < 0:
 			return usagef("--on-hand is missing or negative")
-		case *soldSeen < 0:
-			return usagef("--sold-seen must not be negative")
+		case *soldSeen < 0, *returnedSeen < 0:
+			return usagef("--sold-seen and --returned-seen must not be negative")
 		}
 		current, err := c.SKU(ctx, args[0])
 		if err != nil {
@@ -43,7 +44,12 @@ subtracted, so it is safe during a sale. The later count wins.`,
 		if f.Changed("sold-seen") {
 			count.SoldSeen = *soldSeen
 		} else if at != nil && current.SoldTotal > 0 {
-			a.note("Without --sold-seen, the count is taken to include all %d units sold until now.", current.SoldTotal)
+			return usagef("--counted-at needs --sold-seen, the SKU's sold_total at that time; it is %d now", current.SoldTotal)
+		}
+		if f.Changed("returned-seen") {
+			count.ReturnedSeen = returnedSeen
+		} else if at == nil {
+			count.ReturnedSeen = &current.ReturnedTotal
 		}
 		return a.printCountedSKU(c.CountSKU(ctx, args[0], count))
 	})
@@ -61,8 +67,8 @@ func timeAfter(last time.Time) time.Time {
 
 // printCountedSKU is like printSKU, but adds what the next count needs.
 func (a *app) printCountedSKU(s client.SKU, err error) error {
-	counts := newTable("SOLD TOTAL", "SHORTFALL", "COUNTED AT")
-	counts.add(s.SoldTotal, s.Shortfall, &s.CountedAt)
+	counts := newTable("SOLD TOTAL", "RETURNED TOTAL", "SHORTFALL", "COUNTED AT")
+	counts.add(s.SoldTotal, s.ReturnedTotal, s.Shortfall, &s.CountedAt)
 	return a.printSKUWith(s, err, counts)
 }
 

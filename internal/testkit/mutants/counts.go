@@ -4,6 +4,12 @@ package mutants
 var counts = []mutant{
 	{"count-ignores-unseen-sales", "a count puts units on sale again that were sold since",
 		"stock/balance", "n.OnHand - (b.c.SoldTotal - n.SoldSeen) -", "n.OnHand -", "stock/ledger", "TestCountSubtracts"},
+	{"count-ignores-unseen-returns", "a count removes units that were returned since",
+		"stock/balance", "b.c.Held + b.UnseenReturns(n)", "b.c.Held", "stock/ledger", "TestCountAdds"},
+	{"count-undoes-return", "a count without returned_seen undoes a later return",
+		"stock/ledger", "c.At < have.ReturnedAt", "false", "stock/ledger", "TestCountAdds"},
+	{"count-adds-discarded-units", "a count puts damaged returns on sale",
+		"stock/ledger", "AddReturn(units-discarded,", "AddReturn(units,", "stock/ledger", "TestCountAdds"},
 	{"stale-count-wins", "a delayed count undoes a later one",
 		"stock/ledger", "case c.At <= have.CountedAt:", "case false:", "stock/ledger", "TestCountSubtracts"},
 	{"count-undoes-adjustment", "a count from before an adjustment undoes it",

@@ -51,7 +51,7 @@ var restore = []mutant{
 	{"repair-uses-up-ticket", "a buyer whose order a restore cancels must queue again",
 		"stock/ledger", "holder{user: r.user, wave: r.entry.wave},", "r.holder(),", "stock/ledger", "TestOnlyTheUserCanUseUp"},
 	{"repair-keeps-sold-total", "a sale that is paid again counts twice in sold_total",
-		"stock/ledger", "l.balance.VoidSale(r.qty)", "", "cluster/backup", "TestRestoreCarts"},
+		"stock/ledger", "l.balance.VoidSale(r.qty, r.returned-discarded)", "", "cluster/backup", "TestRestoreCarts"},
 	{"restore-writes-no-repairs", "the lines of a restored order disagree",
 		"cluster/backup", "s.hasCarts || l.HasCarts()", "false", "cmd/holdfast/node", "TestCartsAreRestored"},
 	{"restore-changes-ranking", "a restored cluster ranks the entries by its new issuer",

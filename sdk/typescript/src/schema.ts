@@ -535,7 +535,7 @@ export interface paths {
         put?: never;
         /**
          * Set the stock from an absolute count
-         * @description available becomes on_hand - (sold_total - sold_seen) - held. A negative result becomes the shortfall. The later count wins, and a repetition of the last count changes nothing.
+         * @description available becomes on_hand - (sold_total - sold_seen) + (returned_total - returned_seen) - held. A negative result becomes the shortfall. The later count wins, and a repetition of the last count changes nothing.
          */
         post: operations["countSku"];
         delete?: never;
@@ -1729,6 +1729,11 @@ export interface components {
              */
             sold_seen: number;
             /**
+             * Format: int64
+             * @description The part of returned_total that on_hand includes. Without it, the count includes all returns until counted_at, and gets stale_count if there was a later one.
+             */
+            returned_seen?: number;
+            /**
              * Format: date-time
              * @description When the sender counted. At most 60 s in the future.
              */
@@ -2034,6 +2039,8 @@ export interface components {
             sold: components["schemas"]["Count"];
             /** @description Units ever sold. Returns do not lower it. */
             sold_total: components["schemas"]["Count"];
+            /** @description Units ever returned to the stock. A return without restock does not count. */
+            returned_total: components["schemas"]["Count"];
             /** @description Units that the last count did not cover. */
             shortfall: components["schemas"]["Count"];
             /** @description A new count must be later. */
@@ -4631,6 +4638,7 @@ export interface operations {
                      *           "sold": 0,
                      *           "mode": "hold",
                      *           "sold_total": 0,
+                     *           "returned_total": 0,
                      *           "shortfall": 0,
                      *           "counted_at": "2026-11-11T12:00:00.000Z",
                      *           "max_hold_ms": 120000,
@@ -4796,6 +4804,7 @@ export interface operations {
                      *       "sold": 0,
                      *       "mode": "hold",
                      *       "sold_total": 0,
+                     *       "returned_total": 0,
                      *       "shortfall": 0,
                      *       "counted_at": "2026-11-11T12:00:00.000Z",
                      *       "max_hold_ms": 120000,
@@ -4966,6 +4975,7 @@ export interface operations {
                      *       "sold": 1,
                      *       "mode": "hold",
                      *       "sold_total": 2,
+                     *       "returned_total": 1,
                      *       "shortfall": 0,
                      *       "counted_at": "2026-11-11T12:00:00.000Z",
                      *       "max_hold_ms": 120000,

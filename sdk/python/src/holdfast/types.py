@@ -655,6 +655,8 @@ class Sku(SkuSettings):
     sold: int
     sold_total: int
     """Units ever sold. Returns do not lower it."""
+    returned_total: int
+    """Units ever returned to the stock. A return without restock does not count."""
     shortfall: int
     """Units that the last count did not cover."""
     counted_at: str
@@ -683,6 +685,9 @@ class CountSku(TypedDict):
     """The units that belong to no sale known to the sender, held units included."""
     sold_seen: int
     """The part of sold_total that the sender had booked when it counted."""
+    returned_seen: NotRequired[int]
+    """The part of returned_total that on_hand includes. Without it, the count includes all returns
+    until counted_at, and gets stale_count if there was a later one."""
     counted_at: datetime | str
     """When the sender counted. At most 60 s in the future."""
 
