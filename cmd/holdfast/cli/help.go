@@ -136,6 +136,8 @@ var flagChoices = map[string][]string{
 	"scenario":     {"hot", "soldout", "zipf", "lifecycle", "flash", "failover"},
 	"mode":         {"hold", "on_order", "on_payment"},
 	"allocation":   {"first_come", "raffle", "score"},
+	"decimal":      {"comma", "point"},
+	"duplicates":   {"sum", "min", "rename"},
 	"role":         {"order", "admin"},
 }
 
@@ -154,7 +156,7 @@ var flagFiles = map[string][]string{
 	"tls-cert": {"pem", "crt", "cert"}, "tls-key": {"pem", "key"}, "ca": {"pem", "crt", "cert"},
 	"peer-cert": {"pem", "crt", "cert"}, "peer-key": {"pem", "key"}, "peer-ca": {"pem", "crt", "cert"},
 	"api-key-file": nil, "key-file": nil, "join-token-file": nil, "audit-log": nil, "storage": nil,
-	"secret-file": nil, "state-file": nil, "sold-seen": nil, "receiver-ca": {"pem", "crt", "cert"},
+	"secret-file": nil, "state-file": nil, "sold-seen": nil, "returned-seen": nil, "receiver-ca": {"pem", "crt", "cert"},
 }
 
 // registerCompletions runs only for a completion request, because cobra keeps the functions in a

@@ -1,5 +1,5 @@
 // This file has the commands sku import and sku export. Package skucsv has the formats, and
-// Package skuupload sends the rows.
+// package skuupload plans and sends the rows.
 
 package cli
 
@@ -11,6 +11,7 @@ import (
 	"io"
 	"net/url"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -19,38 +20,57 @@ import (
 	"holdfast/client"
 	"holdfast/cmd/holdfast/skucsv"
 	"holdfast/cmd/holdfast/skuupload"
+	"holdfast/stock"
 )
 
-const importHelp = `Create and update SKUs from a CSV file, or from standard input if FILE is -. The file is a product
-export of Shopify or WooCommerce, or has the columns sku and on_hand, and optionally sold_seen and
-settings by their API names.
+const importHelp = `Create and update SKUs from a CSV file, or from standard input if FILE is -. The file is an export
+of Shopify or WooCommerce, or has the columns sku and on_hand, and optionally settings by their API
+names. For any other file, choose the columns with --column.
 
-The quantity is the stock of a new SKU. An existing SKU keeps its stock unless you pass --counted-at,
-so repeating the command is safe. The flags of settings fill empty cells, also for existing SKUs.
+The command checks the whole file against the catalogue, prints the plan, and then applies it. The
+quantity is the stock of a new SKU. An existing SKU keeps its stock, so repeating the command is safe.
+The flags of settings fill empty cells, also for existing SKUs.
+
+With --counted-at, the file is a count: it sets the stock of existing SKUs, and creates none. If any
+row is unmatched, conflicting or invalid, a count changes nothing, unless --skip names that reason.
 
 Exit code 1 means that rows were skipped, and the report names them. Exit code 2 means that the file
-is unusable and nothing was sent.`
+is unusable and nothing has changed.`
 
 // importOptions holds the flags of sku import.
 type importOptions struct {
-	countedAt, soldSeen string
-	dryRun              bool
-	flags               *pflag.FlagSet
-	settings            []settingFlag
+	parse                             skucsv.Options
+	plan                              skuupload.Options
+	countedAt, soldSeen, returnedSeen string
+	columns                           []string
+	untrackedStock                    int64
+	dryRun                            bool
+	flags                             *pflag.FlagSet
+	settings                          []settingFlag
 }
 
 func (a *app) importCommand(r *remote) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "import FILE", Short: "Create and update SKUs from a CSV file", Long: importHelp, Args: exactly("FILE"),
-		Example: `  holdfast sku import products_export.csv --limit-per-user 2 --dry-run
+		Example: `  holdfast sku import products_export.csv --max-qty 10 --dry-run
+  holdfast sku import erp.csv --column sku=Artikel --column on_hand=Bestand --encoding windows-1252
   holdfast sku import counts.csv --counted-at 2030-01-31T10:00:00Z --sold-seen before.csv`,
 	}
 	f := cmd.Flags()
 	o := &importOptions{flags: f, settings: createFlags(f)}
 	cmd.SetUsageFunc(skuUsage)
-	f.StringVar(&o.countedAt, "counted-at", "", "time of the stock count, RFC 3339; applies the quantities to existing SKUs too")
+	f.StringVar(&o.countedAt, "counted-at", "", "time of the stock count, RFC 3339; applies the quantities to existing SKUs, and creates none")
 	f.StringVar(&o.soldSeen, "sold-seen", "", "output of 'sku export' from before the count, if FILE has no column sold_seen")
-	f.BoolVar(&o.dryRun, "dry-run", false, "print the report, but change nothing")
+	f.StringVar(&o.returnedSeen, "returned-seen", "", "output of 'sku export' from right after the count; later returns are added to the count")
+	f.StringArrayVar(&o.columns, "column", nil, "FIELD=HEADER reads a field, such as sku or on_hand, from that column; repeatable")
+	f.StringVar(&o.parse.Encoding, "encoding", "utf-8", "encoding of FILE, such as windows-1252, shift_jis or utf-16le")
+	f.StringVar(&o.parse.Decimal, "decimal", "", "decimal separator, comma or point; needed for quantities such as 1.000")
+	f.StringArrayVar(&o.parse.Locations, "location", nil, "location whose quantities are added to the stock, or all; repeatable")
+	f.StringVar(&o.parse.Duplicates, "duplicates", "", "rule for rows with the same name: sum, min or rename (default: import none of them)")
+	f.Int64Var(&o.untrackedStock, "untracked-stock", 0, "create the SKUs that the shop does not count with this stock (default: skip them)")
+	f.StringSliceVar(&o.plan.Skip, "skip", nil, "reasons of the report, such as sku_not_found, whose rows are left out without an error")
+	f.BoolVar(&o.plan.ExactNames, "exact-names", false, "accept names that look as if a spreadsheet had changed them, such as 417 beside 00417")
+	f.BoolVar(&o.dryRun, "dry-run", false, "print the plan and the report, but change nothing")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		file, err := a.readImport(args[0], o)
 		if err != nil {
@@ -61,44 +81,94 @@ func (a *app) importCommand(r *remote) *cobra.Command {
 	return cmd
 }
 
-// readImport parses the flags and files of an import. All its errors are usage errors.
-func (a *app) readImport(path string, o *importOptions) (*skucsv.File, error) {
-	settings, err := givenSettings(o.flags, o.settings)
-	if err != nil {
-		return nil, err
-	}
-	for _, flag := range []string{"mode", "allocation"} {
-		if err := checkChoice(flag, o.flags.Lookup(flag).Value.String()); err != nil {
-			return nil, err
+// parseFlags completes o.parse, except for the values of a count.
+func (o *importOptions) parseFlags() (err error) {
+	for _, flag := range []string{"mode", "allocation", "decimal", "duplicates"} {
+		if err := checkChoice(flag, o.flags.Lookup(flag).Value.String()); err != nil && o.flags.Changed(flag) {
+			return err
 		}
 	}
-	opts := skucsv.Options{Settings: settings}
+	for _, reason := range o.plan.Skip {
+		if !slices.Contains(skuupload.Skippable, reason) {
+			return usagef("--skip must have some of %s, not %q", strings.Join(skuupload.Skippable, ", "), reason)
+		}
+	}
+	o.parse.Columns = make(map[string]string)
+	for _, column := range o.columns {
+		field, header, ok := strings.Cut(column, "=")
+		if _, repeated := o.parse.Columns[field]; repeated || !ok {
+			return usagef("--column must be FIELD=HEADER, once for each field, not %q", column)
+		}
+		o.parse.Columns[field] = header
+	}
+	switch {
+	case !o.flags.Changed("untracked-stock"):
+	case o.untrackedStock < 0, o.untrackedStock > stock.MaxStock:
+		return usagef("--untracked-stock must be 0 to %d", int64(stock.MaxStock))
+	case o.countedAt != "":
+		return usagef("--untracked-stock is only for new SKUs, because a count would refill them; omit it")
+	default:
+		o.parse.UntrackedStock = &o.untrackedStock
+	}
+	o.parse.Settings, err = givenSettings(o.flags, o.settings)
+	return err
+}
+
+// parseCount adds the time of a count and the exports around it to o.parse.
+func (o *importOptions) parseCount(stdin io.Reader, path string) error {
 	countedAt, err := optionalTime("counted-at", o.countedAt)
 	switch {
 	case err != nil:
-		return nil, err
+		return err
 	case countedAt != nil && countedAt.UnixMilli() > 0:
-		opts.CountedAt = *countedAt
+		o.parse.CountedAt = *countedAt
 	case o.flags.Changed("counted-at"): // for example, an unset variable in a script
-		return nil, usagef("--counted-at must be the time of the count, not %q", o.countedAt)
-	case o.soldSeen != "":
-		return nil, usagef("--sold-seen needs --counted-at, the time of the count")
+		return usagef("--counted-at must be the time of the count, not %q", o.countedAt)
 	}
-	if o.soldSeen == "-" && path == "-" {
-		return nil, usagef("FILE and --sold-seen cannot both be standard input")
-	}
-	if o.soldSeen != "" {
-		opts.SoldSeen, err = parseInput(a.In, o.soldSeen, skucsv.ParseSoldSeen)
+	read := func(flag, export string) (map[string]skucsv.Totals, error) {
+		switch {
+		case export == "":
+			return nil, nil
+		case countedAt == nil:
+			return nil, usagef("%s needs --counted-at, the time of the count", flag)
+		case export == "-" && (path == "-" || o.soldSeen == o.returnedSeen):
+			return nil, usagef("%s and another file cannot both be standard input", flag)
+		}
+		totals, err := parseInput(stdin, export, skucsv.ParseTotals)
 		if err != nil {
-			return nil, usagef("--sold-seen: %w", err)
+			return nil, usagef("%s: %w", flag, err)
+		}
+		return totals, nil
+	}
+	o.parse.Before, err = read("--sold-seen", o.soldSeen)
+	if err != nil {
+		return err
+	}
+	o.parse.After, err = read("--returned-seen", o.returnedSeen)
+	for name, after := range o.parse.After {
+		if before := o.parse.Before[name]; before.Sold > after.Sold || before.Returned > after.Returned {
+			return usagef("--sold-seen must be the older export, but has higher totals of %q than --returned-seen", name)
 		}
 	}
-	file, err := parseInput(a.In, path, func(in io.Reader) (*skucsv.File, error) { return skucsv.Parse(in, opts) })
-	if errors.Is(err, skucsv.ErrNoSoldSeen) {
-		return nil, usagef("%w; run 'holdfast sku export' before the count, and pass its output with --sold-seen FILE", err)
+	return err
+}
+
+// readImport parses the flags and files of an import. All its errors are usage errors.
+func (a *app) readImport(path string, o *importOptions) (*skucsv.File, error) {
+	if err := o.parseFlags(); err != nil {
+		return nil, err
 	}
-	if err != nil {
+	if err := o.parseCount(a.In, path); err != nil {
+		return nil, err
+	}
+	file, err := parseInput(a.In, path, func(in io.Reader) (*skucsv.File, error) { return skucsv.Parse(in, o.parse) })
+	switch {
+	case errors.Is(err, skucsv.ErrNoSoldSeen):
+		return nil, usagef("%w; run 'holdfast sku export' before the count, and pass its output with --sold-seen FILE", err)
+	case err != nil:
 		return nil, exitWith(ExitUsage, err)
+	case file.IsCount() && len(file.Items)+len(file.Remarks) == 0:
+		return nil, exitWith(ExitUsage, errors.New("the count has no rows; check the program that wrote it"))
 	}
 	return file, nil
 }
@@ -127,103 +197,50 @@ func (a *app) runImport(ctx context.Context, r *remote, file *skucsv.File, o *im
 	ctx, release := a.stopOnSignal(ctx, false)
 	defer release()
 	bar := progressBar{out: a.Err, columns: columns(a.Err)}
-	u := skuupload.New(file, bar.show)
-	stopped := r.stream(ctx, func(ctx context.Context, c *client.Client) error {
-		return u.Run(ctx, c, o.dryRun)
+	o.plan.Progress = bar.show
+	var plan *skuupload.Plan
+	var report skuupload.Report
+	stopped := r.stream(ctx, func(ctx context.Context, c *client.Client) (err error) {
+		defer bar.erase()
+		plan, err = skuupload.NewPlan(ctx, c, file, o.plan)
+		if err != nil {
+			return err
+		}
+		bar.erase()
+		a.notePlan(file, plan, o.dryRun)
+		report = plan.Report
+		if !o.dryRun {
+			report, err = plan.Apply(ctx, c)
+		}
+		return err
 	})
-	bar.erase()
-	if stopped != nil && !u.Started() {
-		return stopped
+	if plan == nil {
+		return fmt.Errorf("%w\nNothing has changed", stopped)
 	}
-	report := u.Report()
 	if err := a.printImport(report); err != nil {
 		return err
 	}
-	if padded := file.Padded(); len(padded) > 0 {
-		a.note("Spaces around a name are part of it. Names with such spaces: %d, first %q in row %d.",
-			len(padded), padded[0].SKU, padded[0].Row)
-	}
-	if o.countedAt == "" && report.Updated+report.Unchanged > 0 {
-		a.note("Existing SKUs keep their stock. To apply the quantities as a count, pass --counted-at.")
-	}
-	if o.dryRun {
-		a.note("This was a dry run. Nothing has changed.")
-	}
+	a.adviseImport(file, plan, o)
+	rows := report.Skipped + report.Created + report.Updated + report.Unchanged
 	switch {
+	case len(plan.Obstacles) > 0:
+		return exitWith(ExitUsage, fmt.Errorf("the count has faulty rows, so nothing has changed; correct them, or leave them out with --skip %s",
+			strings.Join(plan.Obstacles, ",")))
 	case stopped != nil: // ExitUnreachable would promise that nothing was sent
 		return exitWith(ExitFailed, fmt.Errorf("%w\nThe import is incomplete. Running the same command again is safe", stopped))
-	case report.Skipped > 0:
-		return fmt.Errorf("skipped %d of %d rows", report.Skipped, report.Skipped+report.Created+report.Updated+report.Unchanged)
+	case report.Faults(o.plan.Skip) > 0:
+		return fmt.Errorf("skipped %d of %d rows", report.Skipped, rows)
 	}
 	return nil
-}
-
-// printImport prints the totals last, because a long report scrolls out of a terminal.
-func (a *app) printImport(r skuupload.Report) error {
-	rows := newTable("ROW", "SKU", "REASON", "DETAIL")
-	unsent := 0
-	for _, remark := range r.Report {
-		if remark.Reason == skuupload.NotSent {
-			unsent++
-			continue
-		}
-		rows.add(remark.Row, showName(remark.SKU), remark.Reason, remark.Detail)
-		if a.output == "json" { // which has no details
-			a.note("row %d: %s", remark.Row, remark.Detail)
-		}
-	}
-	if unsent > 0 {
-		rows.add("", "", skuupload.NotSent, fmt.Sprintf("%d more rows, which -o json lists", unsent))
-	}
-	totals := newTable("FORMAT", "CREATED", "UPDATED", "UNCHANGED", "SKIPPED")
-	totals.add(r.Format, r.Created, r.Updated, r.Unchanged, r.Skipped)
-	if len(rows.rows) == 0 {
-		return a.print(r, totals)
-	}
-	return a.print(r, rows, totals)
-}
-
-// showName quotes a name if a terminal would hide or execute a part of it, and cuts a long name.
-func showName(name string) string {
-	quoted := fmt.Sprintf("%.60q", name)
-	if quoted == `"`+strings.TrimSpace(name)+`"` {
-		return name
-	}
-	return quoted
-}
-
-// progressBar draws on one line of a terminal. With 0 columns, it writes nothing.
-type progressBar struct {
-	out     io.Writer
-	columns int
-}
-
-func (b progressBar) show(done, total int, retrying bool) {
-	if b.columns == 0 {
-		return
-	}
-	const width = 20
-	filled := width * done / total
-	line := fmt.Sprintf("[%s%s] %d of %d SKUs", strings.Repeat("#", filled), strings.Repeat(".", width-filled), done, total)
-	if retrying {
-		line += ", retrying"
-	}
-	b.erase()
-	fmt.Fprint(b.out, line[:min(len(line), b.columns-1)]) // a wrapped line could not be erased
-}
-
-func (b progressBar) erase() {
-	if b.columns > 0 {
-		fmt.Fprint(b.out, "\r\x1b[K")
-	}
 }
 
 func (a *app) exportCommand(r *remote) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "export", Short: "Print SKUs as CSV, sorted by name", Args: exactly(),
 		Example: "  holdfast sku export --prefix shoe- > shoes.csv",
-		Long: `Print SKUs in the format that 'sku import' reads. on_hand is the units that are not sold, and
-sold_seen is the units ever sold. After an error, nothing is printed.`,
+		Long: `Print SKUs in the format that 'sku import' reads. on_hand is the units that are not sold,
+sold_seen is the units ever sold, and returned_total is the units ever returned to the stock.
+After an error, nothing is printed.`,
 	}
 	prefix := cmd.Flags().String("prefix", "", "export only the names that start with this text")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
@@ -241,8 +258,8 @@ sold_seen is the units ever sold. After an error, nothing is printed.`,
 	return cmd
 }
 
-// fetchExport reads all pages before anything is printed. A partial export would look complete, and
-// as --sold-seen it would subtract all past sales of the missing SKUs.
+// fetchExport reads all pages before anything is printed, because a partial export would look
+// complete.
 func fetchExport(ctx context.Context, c *client.Client, prefix string) (*skucsv.Export, error) {
 	query := url.Values{"limit": {"1000"}}
 	if prefix != "" {

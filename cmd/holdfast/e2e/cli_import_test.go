@@ -55,6 +55,15 @@ func (addr importer) export(t *testing.T, prefix string) string {
 	return out
 }
 
+func (addr importer) exportFile(t *testing.T, prefix string) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "export.csv")
+	if err := os.WriteFile(path, []byte(addr.export(t, prefix)), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
 func reportOf(format string, created, updated, unchanged, skipped int, remarks ...string) string {
 	return fmt.Sprintf(`{"format":%q,"created":%d,"updated":%d,"unchanged":%d,"skipped":%d,"report":[%s]}`,
 		format, created, updated, unchanged, skipped, strings.Join(remarks, ","))
@@ -72,6 +81,7 @@ func TestImport(t *testing.T) {
 		"headers and reasons": importHeadersAndReasons,
 		"unusable input":      importUnusableInput,
 		"during a sale":       importDuringSale,
+		"count with faults":   importCountWithFaults,
 		"every setting":       importEverySetting,
 		"pools":               importPools,
 		"draws and waves":     importDrawsAndWaves,
@@ -86,21 +96,23 @@ func TestImport(t *testing.T) {
 
 func importHeadersAndReasons(t *testing.T, node importer, _ *client.Client) {
 	const shopify = "\ufeffBody (HTML),Variant SKU,Variant Inventory Tracker,Variant Inventory Qty\r\n" +
-		"\"<p>Two,\r\nlines</p>\",'h-a,shopify,5\r\n,,,\r\n,,shopify,1\r\n,h-a,shopify,6\r\n,h-gift,,0\r\n,h-b,shopify,-2\r\n"
-	want := reportOf("shopify", 2, 0, 0, 3,
-		remark(4, "", "no_sku"), remark(5, "h-a", "duplicate"), remark(6, "h-gift", "untracked"), remark(7, "h-b", "negative"))
+		"\"<p>Two,\r\nlines</p>\",'h-a,shopify,5\r\n,,,\r\n,,shopify,1\r\n,h-x,shopify,6\r\n,h-gift,,0\r\n,h-b,shopify,-2\r\n,h-x,shopify,1\r\n"
+	want := reportOf("shopify", 2, 0, 0, 4,
+		remark(4, "", "no_sku"), remark(5, "h-x", "duplicate"), remark(6, "h-gift", "untracked"), remark(7, "h-b", "negative"),
+		remark(8, "h-x", "duplicate"))
 	node.imports(t, shopify, cli.ExitFailed, want, "--dry-run")
 	node.imports(t, shopify, cli.ExitFailed, want)
 	node.imports(t, "SKU,Inventory tracker,Inventory quantity\nh-c,shopify,-1\n", cli.ExitOK,
 		reportOf("shopify", 1, 0, 0, 0, remark(2, "h-c", "negative")))
 	node.imports(t, "SKU,Stock\nh-d,4\nh-e,parent\nh-f,\n", cli.ExitFailed,
-		reportOf("woocommerce", 1, 0, 0, 2, remark(3, "h-e", "untracked"), remark(4, "h-f", "untracked")))
+		reportOf("woocommerce", 1, 0, 0, 2, remark(3, "h-e", "parent_stock"), remark(4, "h-f", "untracked")))
 	const ours = "sku,on_hand,mode,max_qty\nh-a,9,,2\nh-b,9,,\nh-c,9,on_order,\nh-new,,,\nh-zero,1,,0\nh-\x1b,1,,\nh-g ,1,,\n"
 	out, errs := node.run(t, cli.ExitFailed, ours, "import", "-")
 	for _, want := range []string{
 		"4 h-c sku_exists the SKU exists and differs in mode", "5 h-new sku_not_found the SKU does not exist",
 		"6 h-zero invalid_value max_qty must be", `7 "h-\x1b" invalid_value the name contains a control character`,
 		"FORMAT CREATED UPDATED UNCHANGED SKIPPED holdfast 1 1 1 4", `first "h-g " in row 8`, "pass --counted-at", "skipped 4 of 7 rows",
+		"Plan: 1 to create, 1 to update, 1 unchanged, 4 to skip.", "new SKUs with max_qty 1",
 	} {
 		if !strings.Contains(strings.Join(strings.Fields(out+errs), " "), want) || strings.Contains(out+errs, "\x1b") {
 			t.Errorf("want %q and no escape sequence in\n%s%s", want, out, errs)
@@ -127,6 +139,11 @@ func importUnusableInput(t *testing.T, node importer, _ *client.Client) {
 		{good, "--sold-seen before.csv", "--sold-seen needs --counted-at"},
 		{good, "--sold-seen absent.csv --counted-at " + at, "--sold-seen: open absent.csv"},
 		{good, "--sold-seen - --counted-at " + at, "cannot both be standard input"},
+		{good, "--duplicates first", "--duplicates must be sum, min or rename"},
+		{good, "--skip not_sent", "--skip must have some of"},
+		{good, "--column sku", "--column must be FIELD=HEADER"},
+		{good, "--untracked-stock 5 --counted-at " + at, "only for new SKUs"},
+		{"sku,on_hand,sold_seen\n", "--counted-at " + at, "the count has no rows"},
 		{good, "--mode fast", "--mode must be"},
 		{good, "--allocation lottery", "--allocation must be"},
 		{good, "--wave name=far", "exactly one of after and opens-at"},
@@ -164,10 +181,7 @@ func importDuringSale(t *testing.T, node importer, c *client.Client) {
 	const first, count = "sku,on_hand\ns-a,30\n", "sku,on_hand\ns-a,80\n"
 	node.imports(t, first, cli.ExitOK, reportOf("holdfast", 1, 0, 0, 0), "--max-qty", "10")
 	order("ada", 10, true)
-	before := filepath.Join(t.TempDir(), "before.csv")
-	if err := os.WriteFile(before, []byte(node.export(t, "s-")), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	before := node.exportFile(t, "s-")
 	order("bob", 4, true)
 	order("eve", 6, false)
 	node.imports(t, first, cli.ExitOK, reportOf("holdfast", 0, 0, 1, 0), "--max-qty", "10")
@@ -187,6 +201,44 @@ func importDuringSale(t *testing.T, node importer, c *client.Client) {
 	at := created.Add(3 * time.Millisecond).Format(time.RFC3339Nano)
 	node.imports(t, node.export(t, "s-"), cli.ExitOK, reportOf("holdfast", 0, 0, 1, 0), "--counted-at", at)
 	wantAvailable(69)
+}
+
+func importCountWithFaults(t *testing.T, node importer, c *client.Client) {
+	ctx := waittest.Context(t)
+	node.run(t, cli.ExitOK, "", "create", "r-a", "--stock=10", "--max-qty=9", "--mode=on_order")
+	sold, err := c.PlaceOrderUntilKnown(ctx, "returned", client.NewOrder{SKU: "r-a", User: "ada", Qty: 5})
+	if err != nil {
+		t.Fatal(err)
+	}
+	giveBack := func(qty int64) {
+		if _, err := c.Return(ctx, fmt.Sprint("return-", qty), sold.ID, client.ReturnUnits{Qty: qty}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	before := node.exportFile(t, "r-")
+	giveBack(1) // which the count includes
+	after := node.exportFile(t, "r-")
+	giveBack(2)
+	const count = "sku,on_hand\nr-a,0\nr-b,1\nr-a,20\n"
+	at := time.Now().Add(time.Second).Format(time.RFC3339Nano)
+	for _, step := range []struct {
+		flags       []string
+		code        int
+		output, row string
+	}{
+		{nil, cli.ExitUsage, "--skip duplicate,sku_not_found", "r-a,8,5,3,"},
+		{[]string{"--duplicates=sum"}, cli.ExitUsage, "nothing has changed", "r-a,8,5,3,"},
+		{[]string{"--sold-seen", after, "--returned-seen", before}, cli.ExitUsage, "must be the older export", "r-a,8,5,3,"},
+		{[]string{"--duplicates=sum", "--skip=sku_not_found"}, cli.ExitOK, "r-a: from 8 to 22 available", "r-a,22,5,3,"},
+		{[]string{"--duplicates=sum", "--skip=sku_not_found"}, cli.ExitOK, "0 to update, 1 unchanged", "r-a,22,5,3,"},
+	} {
+		args := []string{"import", "-", "--counted-at", at, "--sold-seen", before, "--returned-seen", after}
+		_, errs := node.run(t, step.code, count, append(args, step.flags...)...)
+		export := node.export(t, "r-")
+		if !strings.Contains(errs, step.output) || !strings.Contains(export, step.row) || strings.Contains(export, "r-b") {
+			t.Fatalf("%+v:\n%s%s", step, errs, export)
+		}
+	}
 }
 
 // Each setting goes from its flag into a SKU, into an export, and from there into a second SKU.
@@ -309,9 +361,26 @@ func numberedSKUs(prefix string) string {
 	return file.String()
 }
 
+// afterPlan responds to the requests of a plan like an empty cluster, and passes the others to apply.
+func afterPlan(apply http.HandlerFunc) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case r.Method == http.MethodGet:
+			fmt.Fprint(w, `{"skus":[]}`)
+		case r.URL.Query().Has("dry_run"):
+			var batch struct{ SKUs []struct{} }
+			_ = json.NewDecoder(r.Body).Decode(&batch) // the command rejects too few results
+			results := strings.Repeat(`,{"status":201,"result":"created"}`, len(batch.SKUs))
+			fmt.Fprintf(w, `{"results":[%s]}`, strings.TrimPrefix(results, ","))
+		default:
+			apply(w, r)
+		}
+	}
+}
+
 func importWithLostResponses(t *testing.T, node importer, c *client.Client) {
 	var requests atomic.Int32
-	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	proxy := httptest.NewServer(afterPlan(func(w http.ResponseWriter, r *http.Request) {
 		var body, response json.RawMessage
 		err := json.NewDecoder(r.Body).Decode(&body)
 		if err == nil {
@@ -343,7 +412,7 @@ func TestImportReportsAfterCtrlC(t *testing.T) {
 	t.Parallel()
 	ctx := waittest.Context(t)
 	arrived := make(chan struct{}, 1)
-	server := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+	server := httptest.NewServer(afterPlan(func(_ http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body) // the server notices a disconnect only after the body
 		arrived <- struct{}{}
 		<-r.Context().Done()

@@ -20,7 +20,7 @@ type Export struct {
 // exportColumns omits hot, because leaders set it themselves and an import would undo that. It
 // omits the settings of shadow SKUs, so that either kind of key can import any export.
 func exportColumns() []string {
-	columns := []string{skuColumn, onHandColumn, soldSeenColumn}
+	columns := []string{skuColumn, onHandColumn, soldSeenColumn, returnedTotalColumn}
 	for _, s := range stock.SKUSettings() {
 		if s.Name != "hot" && !s.ShadowOnly {
 			columns = append(columns, s.Name)
@@ -43,6 +43,7 @@ func (e *Export) Add(sku json.RawMessage) error {
 	}
 	members[onHandColumn] = max(0, s.Available+s.Held-s.Shortfall)
 	members[soldSeenColumn] = s.SoldTotal
+	members[returnedTotalColumn] = s.ReturnedTotal
 	// The API reports the default as the hold TTL. Importing that number would forbid a longer TTL.
 	if members["max_hold_ms"] == members["hold_ttl_ms"] {
 		delete(members, "max_hold_ms")

@@ -3,82 +3,121 @@
 //
 // Parse distinguishes two kinds of mistakes. If the structure of the file is in doubt, as after a
 // missing quote, any cell may be in the wrong column, so Parse returns an error and no items. A bad
-// value affects only its row, which gets a Remark instead of an Item.
+// value affects only the rows with that name, which get a Remark instead of an Item.
+//
+// A file passes through table.go (bytes to cells), format.go (the meaning of the columns), row.go
+// (one row) and merge.go (the rows of one name).
 //
 // The settings' columns come from the table stock.SKUSettings, so this package names only the
 // settings that an export treats specially.
 package skucsv
 
 import (
-	"encoding/csv"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"maps"
-	"regexp"
-	"strconv"
+	"slices"
 	"strings"
 	"time"
-	"unicode/utf8"
 
-	"holdfast/stock"
+	"holdfast/client"
 )
 
 // The reasons of a Remark, besides the API's error codes.
 const (
-	NoSKU     = "no_sku"
-	Duplicate = "duplicate"
-	Untracked = "untracked"
-	// Negative is the only reason whose row is still imported, with a quantity of 0. Skipping the
-	// row would leave the old stock on sale.
+	NoSKU       = "no_sku"
+	NoQuantity  = "no_quantity"
+	Duplicate   = "duplicate"
+	Untracked   = "untracked"
+	ParentStock = "parent_stock"
+	// A Negative row is imported with a quantity of 0. Skipping the row would leave the old stock
+	// on sale.
 	Negative = "negative"
+	// A Named row is imported under a name that is derived from its other cells.
+	Named = "named"
 )
 
 // Options are the values of an import that do not come from its file.
 type Options struct {
+	// Encoding is a label of the WHATWG Encoding Standard. The default is UTF-8.
+	Encoding string
+	// Decimal is "comma" or "point". Without it, quantities such as 1.000 are invalid.
+	Decimal string
+	// Columns maps columns of our format to headers of the file. An empty header ignores the field.
+	Columns map[string]string
+	// Locations are those whose quantities are added up.
+	Locations []string
+	// Duplicates is "sum", "min" or "rename". Without it, rows that share a name are skipped.
+	Duplicates string
+	// UntrackedStock, unless it is nil, is the quantity of the rows that the shop does not count.
+	UntrackedStock *int64
 	// Settings fill empty cells. They are JSON values by API name.
 	Settings map[string]any
 	// CountedAt, unless it is zero, makes each quantity a count.
 	CountedAt time.Time
-	// SoldSeen, unless it is nil, fills empty cells of sold_seen. An absent SKU has 0.
-	SoldSeen map[string]int64
+	// Before and After are optional exports around the count. Before fills the empty cells of
+	// sold_seen, and After those of returned_seen.
+	Before, After map[string]Totals
 }
 
-// File is a parsed file. Both lists are sorted by row.
+// File is a parsed file. Items and Remarks are sorted by row.
 type File struct {
-	// Format is holdfast, shopify or woocommerce.
+	// Format is holdfast, shopify, shopify-inventory, woocommerce or custom.
 	Format string
+	// Columns describes the used columns that have other headers than in our format.
+	Columns []string
+	// CountedAt is zero unless the file is a count.
+	CountedAt time.Time
 	// Items have valid and distinct names.
 	Items   []Item
 	Remarks []Remark
+	// Merged is the number of rows that are part of an earlier row's item.
+	Merged int
 }
+
+// IsCount reports whether the quantities are for existing SKUs instead of new ones.
+func (f *File) IsCount() bool { return !f.CountedAt.IsZero() }
 
 // Item is a row that can be sent.
 type Item struct {
 	// Row counts records, not lines. The header is 1.
 	Row int
 	SKU string
-	// JSON is an item of POST /v1/skus:batch.
-	JSON json.RawMessage
+	// Units is nil if the row has only settings, which it never does in a count.
+	Units        *int64
+	SoldSeen     int64
+	ReturnedSeen *int64
+	// NotExported means that SoldSeen is unknown, so the item may only be sent in a dry run.
+	NotExported bool
+	HasMaxQty   bool
 	// Pools must exist before the item is sent.
 	Pools []string
+	// settings is a JSON object, which takes far less memory than a map.
+	settings string
 }
 
-// WithPools returns a copy of the item that has other pools.
-func (item Item) WithPools(pools []string) (Item, error) {
-	var members map[string]json.RawMessage
-	err := json.Unmarshal(item.JSON, &members)
-	if err != nil {
-		return item, err
+// JSON returns an item of POST /v1/skus:batch. A count has no stock, so it cannot create a SKU.
+func (f *File) JSON(item Item) (json.RawMessage, error) {
+	var settings map[string]json.RawMessage
+	if err := json.Unmarshal([]byte(item.settings), &settings); err != nil {
+		return nil, err
 	}
-	item.Pools = append([]string{}, pools...) // not null in JSON
-	members["pools"], err = json.Marshal(item.Pools)
-	if err != nil {
-		return item, err
+	members := map[string]any{"sku": item.SKU}
+	for name, value := range settings {
+		members[name] = value
 	}
-	item.JSON, err = json.Marshal(members)
-	return item, err
+	if item.Pools != nil {
+		members["pools"] = item.Pools
+	}
+	switch {
+	case f.IsCount():
+		members["count"] = client.Count{OnHand: *item.Units, SoldSeen: item.SoldSeen, ReturnedSeen: item.ReturnedSeen, CountedAt: f.CountedAt}
+	case item.Units != nil:
+		members["stock"] = item.Units
+	}
+	return json.Marshal(members)
 }
 
 // Remark explains why a row was not imported as it was written.
@@ -90,234 +129,84 @@ type Remark struct {
 	Detail string `json:"-"`
 }
 
+// Skipped reports whether the row is left out.
+func (r Remark) Skipped() bool { return r.Reason != Negative && r.Reason != Named }
+
 // ErrNoSoldSeen reports a count that lacks sold_seen. No default is right: sold_total could put
 // sold units on sale again, and 0 would subtract every past sale.
 var ErrNoSoldSeen = errors.New("a count needs sold_seen")
-
-// Parse reads a whole file in one of the formats.
-func Parse(in io.Reader, opts Options) (*File, error) {
-	t, err := openTable(in, defaultLimits, formats)
-	if err != nil {
-		return nil, err
-	}
-	p := parser{Options: opts, table: t, file: File{Format: t.format.name}, firstRow: make(map[string]int)}
-	if p.lacksSoldSeen() && !t.has(soldSeenColumn) {
-		return nil, fmt.Errorf("%w, and the file has no such column", ErrNoSoldSeen)
-	}
-	if err := t.eachRow(p.addRow); err != nil {
-		return nil, err
-	}
-	return &p.file, nil
-}
-
-// ParseSoldSeen returns the column sold_seen of an export, by SKU.
-func ParseSoldSeen(in io.Reader) (map[string]int64, error) {
-	t, err := openTable(in, defaultLimits, formats)
-	if err != nil {
-		return nil, err
-	}
-	if !t.has(soldSeenColumn) {
-		return nil, errors.New("the file has no column sold_seen; use the output of 'holdfast sku export'")
-	}
-	seen := make(map[string]int64)
-	err = t.eachRow(func() error {
-		name := t.name()
-		if _, repeated := seen[name]; repeated {
-			return fmt.Errorf("the SKU %.60q is repeated; use the output of 'holdfast sku export'", name)
-		}
-		n, err := parseUnits(soldSeenColumn, t.cell(soldSeenColumn))
-		seen[name] = n
-		return err
-	})
-	if err != nil {
-		return nil, err
-	}
-	return seen, nil
-}
 
 // parser collects the rows of a table.
 type parser struct {
 	Options
 	*table
-	file     File
-	firstRow map[string]int // by name
+	file    *File
+	entries []entry
+	stocked map[string]bool // by location: whether it carries any variant
 }
 
-// lacksSoldSeen reports whether each quantity needs a cell in the column sold_seen.
-func (p *parser) lacksSoldSeen() bool { return !p.CountedAt.IsZero() && p.SoldSeen == nil }
-
-// addRow adds the current row to the file. An error rejects the whole file.
-func (p *parser) addRow() error {
-	name := p.name()
-	quantity := p.quantity()
-	first, repeated := p.firstRow[name]
-	switch {
-	case name == "" && quantity == "": // for example, a further image of a Shopify product
-		return nil
-	case name == "":
-		p.remark(name, NoSKU, "the row has a quantity but no name")
-		return nil
-	case repeated:
-		p.remark(name, Duplicate, fmt.Sprintf("row %d has the same name", first))
-		return nil
-	}
-	p.firstRow[name] = p.row
-	if p.untracked() {
-		p.remark(name, Untracked, "the shop does not track this SKU's stock")
-		return nil
-	}
-	if quantity != "" && p.lacksSoldSeen() && p.cell(soldSeenColumn) == "" {
-		return fmt.Errorf("%w, and the cell is empty", ErrNoSoldSeen)
-	}
-	members, negative, err := p.members(name, quantity)
+// Parse reads a whole file in one of the formats.
+func Parse(in io.Reader, opts Options) (*File, error) {
+	t, err := openTable(in, defaultLimits, opts)
 	if err != nil {
-		p.remark(name, stock.InvalidValue.String(), err.Error())
-		return nil
+		return nil, err
 	}
-	if negative {
-		p.remark(name, Negative, "the quantity "+quantity+" is taken as 0")
+	file := &File{Format: t.format, Columns: t.renamedColumns()}
+	file.CountedAt = opts.CountedAt.UTC().Truncate(time.Millisecond) // the API rejects more decimals
+	if file.IsCount() && opts.Before == nil && !t.has(soldSeenColumn) {
+		return nil, fmt.Errorf("%w, and the file has no such column", ErrNoSoldSeen)
 	}
-	text, err := json.Marshal(members)
-	pools, _ := members["pools"].([]string)
-	p.file.Items = append(p.file.Items, Item{Row: p.row, SKU: name, JSON: text, Pools: pools})
-	return err
+	p := parser{Options: opts, table: t, file: file, stocked: make(map[string]bool)}
+	if err := t.eachRow(p.addRow); err != nil {
+		return nil, err
+	}
+	if err := p.checkLocations(); err != nil {
+		return nil, err
+	}
+	if opts.Duplicates == "rename" {
+		p.eachName(renameVariants)
+	}
+	file.Items = make([]Item, 0, len(p.entries))
+	p.eachName(p.merge)
+	slices.SortFunc(file.Items, func(a, b Item) int { return cmp.Compare(a.Row, b.Row) })
+	slices.SortFunc(file.Remarks, func(a, b Remark) int { return cmp.Compare(a.Row, b.Row) })
+	return file, nil
 }
 
-func (p *parser) remark(name, reason, detail string) {
-	p.file.Remarks = append(p.file.Remarks, Remark{p.row, name, reason, detail})
+func (p *parser) remark(e *entry, reason, detail string) {
+	p.file.Remarks = append(p.file.Remarks, Remark{e.Row, e.SKU, reason, detail})
 }
 
-// members returns the current row as a batch item. It checks what JSON could not carry, and leaves
-// the settings' ranges to the server.
-func (p *parser) members(name, quantity string) (item map[string]any, negative bool, err error) {
-	if reason := stock.CheckSKU(name); reason != "" {
-		return nil, false, errors.New("the name " + reason)
-	}
-	item = map[string]any{"sku": name}
-	maps.Copy(item, p.Settings)
-	for _, setting := range p.settings {
-		if cell := p.cells[p.columns[setting.Name]]; hasText(cell) {
-			item[setting.Name], err = parseSetting(setting, cell)
-		}
-		if err != nil {
-			return nil, false, err
-		}
-	}
-	if quantity == "" {
-		return item, false, nil
-	}
-	units, err := parseInteger(p.format.quantity, quantity)
+// Totals are the sold_total and returned_total of a SKU.
+type Totals struct{ Sold, Returned int64 }
+
+// ParseTotals reads the totals in an export, by SKU.
+func ParseTotals(in io.Reader) (map[string]Totals, error) {
+	const advice = "use the output of 'holdfast sku export'"
+	t, err := openTable(in, defaultLimits, Options{})
 	if err != nil {
-		return nil, false, err
+		return nil, err
 	}
-	item["stock"] = max(0, units)
-	if !p.CountedAt.IsZero() {
-		item["count"], err = p.count(name, max(0, units))
+	for _, column := range []string{soldSeenColumn, returnedTotalColumn} {
+		if !t.has(column) {
+			return nil, fmt.Errorf("the file has no column %s; %s", column, advice)
+		}
 	}
-	return item, units < 0, err
-}
-
-func (p *parser) count(name string, onHand int64) (count map[string]any, err error) {
-	soldSeen := p.SoldSeen[name]
-	if text := p.cell(soldSeenColumn); text != "" {
-		soldSeen, err = parseUnits(soldSeenColumn, text)
+	totals := make(map[string]Totals)
+	err = t.eachRow(func() error {
+		name := t.name()
+		if _, repeated := totals[name]; repeated {
+			return fmt.Errorf("the SKU %.60q is repeated; %s", name, advice)
+		}
+		sold, soldErr := parseUnits(soldSeenColumn, t.cell(soldSeenColumn))
+		returned, returnedErr := parseUnits(returnedTotalColumn, t.cell(returnedTotalColumn))
+		totals[name] = Totals{sold, returned}
+		return cmp.Or(soldErr, returnedErr)
+	})
+	if err != nil {
+		return nil, err
 	}
-	countedAt := p.CountedAt.UTC().Truncate(time.Millisecond) // the API rejects more decimals
-	return map[string]any{"on_hand": onHand, "sold_seen": soldSeen, "counted_at": countedAt}, err
-}
-
-// wholeNumber allows a fraction of zeros, because spreadsheets and ERPs write 5 as 5.0 or 5.0000.
-// It excludes three zeros, because 1.000 is a thousand in many countries.
-var wholeNumber = regexp.MustCompile(`^([+-]?\d+)(?:\.(?:0{1,2}|0{4,}))?$`)
-
-func parseInteger(column, text string) (int64, error) {
-	match := wholeNumber.FindStringSubmatch(text)
-	if match == nil {
-		return 0, fmt.Errorf("%s must be a whole number without separators, not %.40q", column, text)
-	}
-	n, err := strconv.ParseInt(match[1], 10, 64)
-	if err != nil || n > stock.MaxStock {
-		return 0, fmt.Errorf("%s is out of range: %.40q", column, text)
-	}
-	return n, nil
-}
-
-func parseUnits(column, text string) (int64, error) {
-	n, err := parseInteger(column, text)
-	if n < 0 {
-		return 0, fmt.Errorf("%s must not be negative", column)
-	}
-	return n, err
-}
-
-// parseSetting converts a cell to the setting's value in JSON.
-func parseSetting(s *stock.SKUSetting, cell string) (any, error) {
-	text := strings.TrimSpace(cell)
-	invalid := func(want string) error { return fmt.Errorf("%s must be %s, not %.40q", s.Name, want, text) }
-	switch s.In(new(stock.Spec)).(type) {
-	case *int64, *int32:
-		return parseInteger(s.Name, text)
-	case *bool:
-		on, err := strconv.ParseBool(text) // also accepts a spreadsheet's TRUE
-		if err != nil {
-			return nil, invalid("true or false")
-		}
-		return on, nil
-	case *stock.Time:
-		if text == "null" {
-			return nil, nil
-		}
-		t, err := time.Parse(time.RFC3339, text)
-		if err != nil {
-			return nil, invalid("a time such as 2030-01-31T10:00:00Z, or null")
-		}
-		return t.UTC().Format(time.RFC3339Nano), nil
-	case *stock.Mode:
-		if _, ok := stock.ParseMode(text); !ok {
-			return nil, invalid("hold, on_order or on_payment")
-		}
-		return text, nil
-	case *stock.Allocation:
-		if _, ok := stock.ParseAllocation(text); !ok {
-			return nil, invalid("first_come, raffle or score")
-		}
-		return text, nil
-	case *string:
-		if !utf8.ValidString(cell) { // encoding/json would replace the invalid bytes
-			return nil, invalid("valid UTF-8")
-		}
-		return cell, nil // Spaces around a text are part of it.
-	case *stock.Waves:
-		waves, err := ParseWaves(text)
-		if err != nil {
-			return nil, fmt.Errorf("%s: %w", s.Name, err)
-		}
-		return waves, nil
-	case *stock.AutoFreeze:
-		limits, err := ParseAutoFreeze(text)
-		if err != nil {
-			return nil, fmt.Errorf("%s: %w", s.Name, err)
-		}
-		return limits, nil
-	case *stock.Pools:
-		names, ok := splitNames(text)
-		if !ok {
-			return nil, invalid("names that are separated by commas")
-		}
-		return names, nil
-	}
-	panic("skucsv: unsupported type of setting " + s.Name)
-}
-
-// splitNames is the inverse of JoinNames.
-func splitNames(cell string) (names []string, ok bool) {
-	reader := csv.NewReader(strings.NewReader(cell))
-	reader.TrimLeadingSpace = true
-	records, err := reader.ReadAll()
-	if err != nil || len(records) != 1 {
-		return nil, false
-	}
-	return records[0], true
+	return totals, nil
 }
 
 // Padded returns the items whose names begin or end with a space. The API accepts such names, so

@@ -26,12 +26,21 @@ func parse(t *testing.T, text string, opts Options) []string {
 	}
 	lines := []string{f.Format}
 	for _, item := range f.Items {
-		lines = append(lines, fmt.Sprintf("%d %s", item.Row, item.JSON))
+		lines = append(lines, fmt.Sprintf("%d %s", item.Row, jsonOf(t, f, item)))
 	}
 	for _, r := range f.Remarks {
 		lines = append(lines, fmt.Sprintf("%d %q %s", r.Row, r.SKU, r.Reason))
 	}
 	return lines
+}
+
+func jsonOf(t *testing.T, f *File, item Item) []byte {
+	t.Helper()
+	text, err := f.JSON(item)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return text
 }
 
 func wantLines(t *testing.T, got []string, want ...string) {
@@ -61,8 +70,8 @@ var formatCases = map[string]struct {
 	"shopify": {
 		"Body (HTML),Variant SKU,Variant Inventory Tracker,Variant Inventory Qty\n" +
 			"\"<p class=\"\"x\"\">one,\r\ntwo</p>\",'007,shopify,5\nimage,,,\n,,shopify,2\n,007,shopify,6\n,gift,,0\n,owed,shopify,-3\n",
-		[]string{"shopify", `2 {"sku":"007","stock":5}`, `7 {"sku":"owed","stock":0}`,
-			`4 "" no_sku`, `5 "007" duplicate`, `6 "gift" untracked`, `7 "owed" negative`},
+		[]string{"shopify", `7 {"sku":"owed","stock":0}`,
+			`2 "007" duplicate`, `4 "" no_sku`, `5 "007" duplicate`, `6 "gift" untracked`, `7 "owed" negative`},
 	},
 	"newer shopify": {
 		"Title,SKU,Inventory tracker,Inventory quantity\nA,'a,shopify,1\nB,b,,1\n",
@@ -71,11 +80,11 @@ var formatCases = map[string]struct {
 	"shopify without a tracker column": {"SKU,Inventory quantity\na,1\n", []string{"shopify", `2 {"sku":"a","stock":1}`}},
 	"woocommerce": {
 		"ID,SKU,\"In stock?\",Stock,mode\n1,a,1,4,x\n2,b,1,,\n3,c,1,parent,\n4,d,0,'-2,\n5,,1,,\n",
-		[]string{"woocommerce", `2 {"sku":"a","stock":4}`, `5 {"sku":"d","stock":0}`, `3 "b" untracked`, `4 "c" untracked`, `5 "d" negative`},
+		[]string{"woocommerce", `2 {"sku":"a","stock":4}`, `5 {"sku":"d","stock":0}`, `3 "b" untracked`, `4 "c" parent_stock`, `5 "d" negative`, `6 "id:5" untracked`},
 	},
-	"a skipped first row wins too": {"sku,on_hand\na,x\na,1\n", []string{"holdfast", `2 "a" invalid_value`, `3 "a" duplicate`}},
-	"blank rows":                   {"sku,on_hand\n,\n \n\n ,1\n", []string{"holdfast", `4 "" no_sku`}},
-	"only a header":                {"sku,on_hand", []string{"holdfast"}},
+	"an invalid row is still a duplicate": {"sku,on_hand\na,x\na,1\n", []string{"holdfast", `2 "a" invalid_value`, `3 "a" duplicate`}},
+	"blank rows":                          {"sku,on_hand\n,\n \n\n ,1\n", []string{"holdfast", `4 "" no_sku`}},
+	"only a header":                       {"sku,on_hand", []string{"holdfast"}},
 }
 
 func TestFormats(t *testing.T) {
@@ -89,6 +98,10 @@ func TestEncodingsAndSeparators(t *testing.T) {
 	t.Parallel()
 	for name, text := range map[string]string{
 		"byte order mark before a quote": "\ufeff\"sku\",on_hand\nmüsli,5\n",
+		"a line for Excel":               "sep=;\r\nsku;on_hand\r\nmüsli;5\r\n",
+		"capitals and bars":              "SKU|On_Hand\nmüsli|5\n",
+		"empty columns":                  "sku;on_hand;;\nmüsli;5;;\n",
+		"a mark after a blank line":      "\n \ufeffsku,on_hand\nmüsli,5\n",
 		"CRLF":                           "sku,on_hand\r\nmüsli,5\r\n",
 		"semicolons":                     "\"sku\";\"on_hand\"\nmüsli;5",
 		"spaces":                         "sku, on_hand\nmüsli, 5 \n",
@@ -103,7 +116,7 @@ func TestEncodingsAndSeparators(t *testing.T) {
 
 func TestQuantities(t *testing.T) {
 	t.Parallel()
-	for _, five := range []string{"5", "+5", "005", "5.0", "5.00", "5.0000"} {
+	for _, five := range []string{"5", "+5", "005", "5.0", "5,00", "5.0000"} {
 		wantLines(t, parse(t, "sku;on_hand\na;"+five, Options{}), "holdfast", `2 {"sku":"a","stock":5}`)
 	}
 	for _, bad := range []string{"1,000", "1.000", "1 000", "5.5", "5.", "1e3", "0x10", "many", "9007199254740992", "99999999999999999999"} {
@@ -114,7 +127,6 @@ func TestQuantities(t *testing.T) {
 func TestBadCellSkipsOnlyItsRow(t *testing.T) {
 	t.Parallel()
 	for row, want := range map[string]string{
-		"m\xfcsli,1,,,,":                     "the name is not valid UTF-8",
 		"\"a\nb\",1,,,,":                     "the name contains a control character",
 		"..,1,,,,":                           "the name must not be . or ..",
 		strings.Repeat("a", 129) + ",-1,,,,": "the name is longer than 128 bytes",
@@ -141,48 +153,50 @@ var countedAt = time.Date(2030, 1, 31, 10, 0, 0, 1_999_999, time.UTC)
 
 func TestCounts(t *testing.T) {
 	t.Parallel()
-	seen, err := ParseSoldSeen(strings.NewReader("sku,on_hand,sold_seen\na,0,1\nb,0,2\n"))
+	before, err := ParseTotals(strings.NewReader("sku,on_hand,sold_seen,returned_total\na,0,1,0\nb,0,2,1\nc,0,3,1\n"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	item := func(row int, sku string, onHand, soldSeen int) string {
-		return fmt.Sprintf(`%d {"count":{"counted_at":"2030-01-31T10:00:00.001Z","on_hand":%d,"sold_seen":%d},"sku":%q,"stock":%[2]d}`,
-			row, onHand, soldSeen, sku)
+	item := func(row int, sku, numbers string) string {
+		return fmt.Sprintf(`%d {"count":{%s,"counted_at":"2030-01-31T10:00:00.001Z"},"sku":%q}`, row, numbers, sku)
 	}
-	wantLines(t, parse(t, "sku,on_hand,sold_seen\na,5,7\nb,6,\nc,-1,\nd,,\ne,1,-1\n", Options{CountedAt: countedAt, SoldSeen: seen}),
-		"holdfast", item(2, "a", 5, 7), item(3, "b", 6, 2), item(4, "c", 0, 0), `5 {"sku":"d"}`, `4 "c" negative`, `6 "e" invalid_value`)
+	opts := Options{CountedAt: countedAt, Before: before, After: map[string]Totals{"a": {9, 9}, "b": {9, 2}}}
+	wantLines(t, parse(t, "sku,on_hand,sold_seen,returned_seen,returned_total\na,5,7,4\nb,6\nc,-1,,,1\nd,\ne,1,-1\n", opts), "holdfast",
+		item(2, "a", `"on_hand":5,"sold_seen":7,"returned_seen":4`), item(3, "b", `"on_hand":6,"sold_seen":2,"returned_seen":2`),
+		item(4, "c", `"on_hand":0,"sold_seen":3`), `4 "c" negative`, `5 "d" no_quantity`, `6 "e" invalid_value`)
 }
 
 func TestUnusableFiles(t *testing.T) {
 	t.Parallel()
+	const export = "sku,on_hand,sold_seen,returned_total\n\"two\nlines\",1,0,0\n"
 	const good = "sku,on_hand,sold_seen\n\"two\nlines\",1,0\n"
 	for text, want := range map[string]string{
-		"":                        "the file is empty",
-		"\ufeff\r\n":              "the file is empty",
-		"PK\x03\x04\x14\x00":      "spreadsheet or a ZIP archive",
-		"s\x00k\x00u\x00":         "UTF-16 without a byte order mark",
-		"SKU,Stock,Name\ra,1,A\r": "carriage return",
-		"sku,stock\na,1\n":        `unknown header "sku,stock"`,
-		"sku,on_hand,maxqty\n":    `unknown column "maxqty" at position 3; did you mean max_qty?`,
-		"sku,on_hand,\n":          `unknown column "" at position 3`,
-		"SKU,Stock,Stock\n":       `the column "Stock" twice`,
-		"SKU,Stock\n":             "a count needs sold_seen, and the file has no such column",
-		good + "a,1,\n":           "row 3 (line 4): a count needs sold_seen, and the cell is empty",
-		good + "a,1":              "row 3 (line 4): the header has 3 cells, but the row has 2",
-		good + "a,1,000,0\n":      "row 3 (line 4): the header has 3 cells, but the row has 4",
-		good + "\"a,1,0\nb,1,0\n": `row 3 (line 4): extraneous or missing "`,
-		good + "26\" wheel,1,0\n": `row 3 (line 4): bare "`,
+		"":                                  "the file is empty",
+		"\ufeff\r\n":                        "the file is empty",
+		"PK\x03\x04\x14\x00":                "spreadsheet or a ZIP archive",
+		"s\x00k\x00u\x00":                   "UTF-16 without a byte order mark",
+		"SKU,Stock,Name\ra,1,A\r":           "carriage return",
+		"sku,stock\na,1\n":                  `unknown header "sku", "stock"`,
+		"sku,on_hand,maxqty\n":              `unknown column "maxqty" at position 3; did you mean max_qty?`,
+		"sku,on_hand,sold_seen,\na,1,0,5\n": "cell 4 has a value, but its column has no header",
+		"SKU,Stock,Stock\n":                 `the column "Stock" twice`,
+		"SKU,Stock\n":                       "a count needs sold_seen, and the file has no such column",
+		good + "a,1,\n":                     "row 3 (line 4): a count needs sold_seen, and the cell is empty",
+		good + "a\n":                        "row 3 (line 4): the header has 3 cells, but the row has 1",
+		good + "a,1,000,0\n":                "row 3 (line 4): the header has 3 cells, but the row has 4",
+		good + "\"a,1,0\nb,1,0\n":           `row 3 (line 4): extraneous or missing "`,
+		good + "26\" wheel,1,0\n":           `row 3 (line 4): bare "`,
 	} {
 		if f, err := Parse(strings.NewReader(text), Options{CountedAt: countedAt}); f != nil || !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%q: got %v, want %s", text, err, want)
 		}
 	}
 	for text, want := range map[string]string{
-		"sku,on_hand\n":         "no column sold_seen",
-		good + "a,1,\n":         "row 3 (line 4): sold_seen must be a whole number",
-		good + "a,1,1\na,1,2\n": `row 4 (line 5): the SKU "a" is repeated`,
+		"sku,on_hand\n":               "no column sold_seen",
+		export + "a,1,,0\n":           "row 3 (line 4): sold_seen must be a whole number",
+		export + "a,1,1,0\na,1,2,0\n": `row 4 (line 5): the SKU "a" is repeated`,
 	} {
-		if _, err := ParseSoldSeen(strings.NewReader(text)); !strings.Contains(fmt.Sprint(err), want) {
+		if _, err := ParseTotals(strings.NewReader(text)); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("as sold_seen, %q: got %v, want %s", text, err, want)
 		}
 	}
@@ -203,11 +217,12 @@ func TestLimits(t *testing.T) {
 	t.Parallel()
 	const text = "sku,on_hand\na,1\nb,1\n"
 	for l, want := range map[limits]string{
-		{20, 3}: "<nil>",
-		{19, 3}: "the file has more than 19 bytes; split it",
-		{20, 2}: "the file has more than 2 rows; split it",
+		{20, 20, 3}: "<nil>",
+		{20, 5, 3}:  "row 1 has more than 5 bytes; is a closing quote missing?",
+		{19, 20, 3}: "the file has more than 19 bytes; split it",
+		{20, 20, 2}: "the file has more than 2 rows; split it",
 	} {
-		table, err := openTable(strings.NewReader(text), l, formats)
+		table, err := openTable(strings.NewReader(text), l, Options{})
 		if err == nil {
 			err = table.eachRow(func() error { return nil })
 		}
@@ -290,9 +305,12 @@ func FuzzParse(f *testing.F) {
 	for _, c := range formatCases {
 		f.Add(c.text)
 	}
+	for _, c := range shopCases {
+		f.Add(c.text)
+	}
 	f.Add(inUTF16(binary.LittleEndian, "\ufeffsku\ton_hand\r\na\t5.0\r\n"))
 	f.Fuzz(func(t *testing.T, text string) {
-		file, err := Parse(strings.NewReader(text), Options{CountedAt: countedAt, SoldSeen: map[string]int64{}})
+		file, err := Parse(strings.NewReader(text), Options{Duplicates: "sum", Locations: []string{allLocations}})
 		if err != nil {
 			return
 		}
@@ -303,11 +321,11 @@ func FuzzParse(f *testing.F) {
 				SKU   string
 				Stock int64
 			}
-			err := json.Unmarshal(item.JSON, &sent)
+			err := json.Unmarshal(jsonOf(t, file, item), &sent)
 			if err != nil || sent.SKU != item.SKU || stock.CheckSKU(sent.SKU) != "" || sent.Stock < 0 || sent.Stock > stock.MaxStock {
-				t.Fatalf("row %d: %s: %v", item.Row, item.JSON, err)
+				t.Fatalf("row %d: %s: %v", item.Row, jsonOf(t, file, item), err)
 			}
-			if slices.ContainsFunc(file.Remarks, func(r Remark) bool { return r.Row == item.Row && r.Reason != Negative }) {
+			if slices.ContainsFunc(file.Remarks, func(r Remark) bool { return r.Row == item.Row && r.Skipped() }) {
 				t.Fatalf("row %d is both sent and skipped", item.Row)
 			}
 			name, _ := json.Marshal(sent.SKU) // a string always has a JSON form

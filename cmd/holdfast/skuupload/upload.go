@@ -1,6 +1,9 @@
-// Package skuupload sends the rows that package skucsv has parsed, retries them, and keeps the
-// result of each. A row whose outcome is unknown stays so until a later attempt decides it. Start
-// reading at Upload.Run.
+// Package skuupload imports the rows that package skucsv has parsed, in two steps. NewPlan tries all
+// rows in a dry run, and compares their names with the catalogue. Plan.Apply sends the rows that
+// have passed. Start reading at NewPlan.
+//
+// Both steps retry, and keep the result of each row. A row whose outcome is unknown stays so until
+// a later attempt decides it.
 package skuupload
 
 import (
@@ -40,12 +43,22 @@ type Report struct {
 	Report    []skucsv.Remark `json:"report"`
 }
 
+// Faults returns the number of skipped rows whose reason is not among the expected ones.
+func (r Report) Faults(expected []string) (n int) {
+	for _, remark := range r.Report {
+		if remark.Skipped() && !slices.Contains(expected, remark.Reason) {
+			n++
+		}
+	}
+	return n
+}
+
 // sendBatch sends one request and returns one result per item. retry means that an earlier copy of
 // an item may still be executed.
 type sendBatch func(ctx context.Context, items []skucsv.Item, retry bool) ([]client.SKUResult, error)
 
 // batchSender does not use the client's typed method, which would need a line for each setting.
-func batchSender(c *client.Client, dryRun bool) sendBatch {
+func batchSender(c *client.Client, file *skucsv.File, dryRun bool) sendBatch {
 	path := "/v1/skus:batch"
 	if dryRun {
 		path += "?dry_run=true"
@@ -57,7 +70,11 @@ func batchSender(c *client.Client, dryRun bool) sendBatch {
 		}
 		skus := make([]json.RawMessage, len(items))
 		for i, item := range items {
-			skus[i] = item.JSON
+			var err error
+			skus[i], err = file.JSON(item)
+			if err != nil {
+				return nil, err
+			}
 		}
 		var response struct{ Results []client.SKUResult }
 		err := call(ctx, "POST", path, map[string]any{"skus": skus}, &response)
@@ -76,12 +93,7 @@ func assumingPools(send sendBatch) sendBatch {
 	return func(ctx context.Context, items []skucsv.Item, retry bool) (results []client.SKUResult, err error) {
 		sent := slices.Clone(items)
 		for i, item := range items {
-			if slices.ContainsFunc(item.Pools, isNew) {
-				sent[i], err = item.WithPools(slices.DeleteFunc(slices.Clone(item.Pools), isNew))
-			}
-			if err != nil {
-				return nil, err
-			}
+			sent[i].Pools = slices.DeleteFunc(slices.Clone(item.Pools), isNew)
 		}
 		results, err = send(ctx, sent, retry)
 		if err != nil {
@@ -100,48 +112,34 @@ func assumingPools(send sendBatch) sendBatch {
 	}
 }
 
-// Upload sends a file's items in rounds. Each round sends the items that are still undecided, so an
+// upload sends a file's items in rounds. Each round sends the items that are still undecided, so an
 // unavailable shard does not keep the other shards' rows from being imported. Resending is safe,
 // because an existing SKU ignores stock, and a repeated count changes nothing.
-type Upload struct {
+type upload struct {
 	file     *skucsv.File
-	progress func(done, total int, retrying bool)
+	progress Progress
 
 	started bool           // a request may have reached the handler of skus:batch
 	decided int            // items with a final result
-	results map[string]int // the number of imported items by result, such as client.Created
-	// failures has the items that are not known to be imported, by row.
+	results map[int]string // of the imported items by row, such as client.Created
+	// failures has the items that have failed or are in doubt, by row. An item that is in neither
+	// map was not sent.
 	failures map[int]skucsv.Remark
 }
 
-// New returns an upload that has sent nothing. It calls progress before each request and pause.
-func New(file *skucsv.File, progress func(done, total int, retrying bool)) *Upload {
-	u := &Upload{file: file, progress: progress, results: make(map[string]int), failures: make(map[int]skucsv.Remark)}
-	for _, item := range file.Items {
-		u.failures[item.Row] = skucsv.Remark{Row: item.Row, SKU: item.SKU, Reason: NotSent}
-	}
-	return u
-}
+// Progress is called before each request and pause.
+type Progress func(done, total int, retrying bool)
 
-// Run returns nil once every item is imported or refused.
-func (u *Upload) Run(ctx context.Context, c *client.Client, dryRun bool) error {
-	send := batchSender(c, dryRun)
-	if dryRun {
-		send = assumingPools(send)
-	}
-	return u.run(ctx, send)
+func newUpload(file *skucsv.File, progress Progress) *upload {
+	return &upload{file: file, progress: progress, results: make(map[int]string), failures: make(map[int]skucsv.Remark)}
 }
-
-// Started reports whether any request may have been executed.
-func (u *Upload) Started() bool { return u.started }
 
 // run sends the items with pools last, because the file may also have their pools.
-func (u *Upload) run(ctx context.Context, send sendBatch) error {
-	var plain, pooled []skucsv.Item
+func (u *upload) run(ctx context.Context, send sendBatch) error {
+	plain := slices.DeleteFunc(slices.Clone(u.file.Items), func(item skucsv.Item) bool { return len(item.Pools) > 0 })
+	var pooled []skucsv.Item
 	for _, item := range u.file.Items {
-		if len(item.Pools) == 0 {
-			plain = append(plain, item)
-		} else {
+		if len(item.Pools) > 0 {
 			pooled = append(pooled, item)
 		}
 	}
@@ -151,7 +149,7 @@ func (u *Upload) run(ctx context.Context, send sendBatch) error {
 	return u.sendAll(ctx, send, pooled)
 }
 
-func (u *Upload) sendAll(ctx context.Context, send sendBatch, pending []skucsv.Item) error {
+func (u *upload) sendAll(ctx context.Context, send sendBatch, pending []skucsv.Item) error {
 	for idle := 0; len(pending) > 0; {
 		before := u.decided
 		var err error
@@ -183,7 +181,7 @@ func (u *Upload) sendAll(ctx context.Context, send sendBatch, pending []skucsv.I
 var errInterrupted = errors.New("interrupted")
 
 // worthRetrying treats a failed connection as a wrong address, unless the address has worked.
-func (u *Upload) worthRetrying(err error) bool {
+func (u *upload) worthRetrying(err error) bool {
 	if p, answered := errors.AsType[*client.Problem](err); answered {
 		return p.Status >= http.StatusInternalServerError
 	}
@@ -192,7 +190,7 @@ func (u *Upload) worthRetrying(err error) bool {
 
 // round sends each item once. It returns the undecided items, and the last error of one of them.
 // If a whole request fails, the round ends there.
-func (u *Upload) round(ctx context.Context, send sendBatch, items []skucsv.Item) (undecided []skucsv.Item, last error) {
+func (u *upload) round(ctx context.Context, send sendBatch, items []skucsv.Item) (undecided []skucsv.Item, last error) {
 	for len(items) > 0 {
 		u.progress(u.decided, len(u.file.Items), false)
 		batch := items[:min(len(items), client.MaxBatchSKUs)]
@@ -219,48 +217,51 @@ func (u *Upload) round(ctx context.Context, send sendBatch, items []skucsv.Item)
 }
 
 // record stores an item's result, and reports whether it is final.
-func (u *Upload) record(item skucsv.Item, r client.SKUResult) (final bool) {
+func (u *upload) record(item skucsv.Item, r client.SKUResult) (final bool) {
 	p := r.Problem
 	switch {
 	case p == nil:
-		u.results[r.Result]++
+		u.results[item.Row] = r.Result
 		delete(u.failures, item.Row)
 	case client.IsUnknown(p):
 		u.doubt(item)
 		return false
 	case client.IsRefused(p):
-		u.fail(item, p.Code, rowDetail(p))
+		u.fail(item, p.Code, u.rowDetail(p))
 	case u.inDoubt(item):
 		return false // a 503 does not undo an earlier attempt
 	default:
-		u.fail(item, p.Code, rowDetail(p))
+		u.fail(item, p.Code, u.rowDetail(p))
 		return false
 	}
 	u.decided++
 	return true
 }
 
-func (u *Upload) fail(item skucsv.Item, reason, detail string) {
+func (u *upload) fail(item skucsv.Item, reason, detail string) {
+	delete(u.results, item.Row)
 	u.failures[item.Row] = skucsv.Remark{Row: item.Row, SKU: item.SKU, Reason: reason, Detail: detail}
 }
 
-func (u *Upload) doubt(item skucsv.Item) {
+func (u *upload) doubt(item skucsv.Item) {
 	u.fail(item, stock.OutcomeUnknown.String(), "the row may have been imported")
 }
 
-func (u *Upload) inDoubt(item skucsv.Item) bool {
+func (u *upload) inDoubt(item skucsv.Item) bool {
 	return u.failures[item.Row].Reason == stock.OutcomeUnknown.String()
 }
 
 // rowDetail describes a problem without its code, which has a column in the report.
-func rowDetail(p *client.Problem) string {
+func (u *upload) rowDetail(p *client.Problem) string {
 	switch {
+	case p.Code == stock.SKUNotFound.String() && u.file.IsCount():
+		return "no SKU has this name"
 	case p.Code == stock.SKUNotFound.String():
 		return "the SKU does not exist, and the row has no quantity to create it with"
 	case p.Code == stock.SKUExists.String():
 		return "the SKU exists and differs in " + strings.Join(p.Differs, " and ") + ", which cannot be changed"
 	case p.Code == stock.StaleCount.String():
-		return "the SKU was created, counted or adjusted at or after --counted-at"
+		return "the SKU was created, counted or adjusted since --counted-at, or had a return, which needs --returned-seen"
 	case p.Field != "" && p.Reason != "":
 		return p.Field + " " + p.Reason
 	}
@@ -268,21 +269,29 @@ func rowDetail(p *client.Problem) string {
 	return detail
 }
 
-// Report has at most one remark per row. A failure replaces the remark about a negative quantity.
-func (u *Upload) Report() Report {
+// report has at most one remark per row. A failure replaces the parser's remark.
+func (u *upload) report() Report {
 	remarks := make(map[int]skucsv.Remark)
 	for _, remark := range u.file.Remarks {
 		remarks[remark.Row] = remark
 	}
+	totals := make(map[string]int)
+	for _, item := range u.file.Items {
+		result, imported := u.results[item.Row]
+		totals[result]++
+		if !imported {
+			remarks[item.Row] = skucsv.Remark{Row: item.Row, SKU: item.SKU, Reason: NotSent}
+		}
+	}
 	maps.Copy(remarks, u.failures)
 	r := Report{
 		Format:  u.file.Format,
-		Created: u.results[client.Created], Updated: u.results[client.Updated], Unchanged: u.results[client.Unchanged],
+		Created: totals[client.Created], Updated: totals[client.Updated], Unchanged: totals[client.Unchanged],
 		Report: slices.AppendSeq([]skucsv.Remark{}, maps.Values(remarks)),
 	}
 	slices.SortFunc(r.Report, func(a, b skucsv.Remark) int { return cmp.Compare(a.Row, b.Row) })
 	for _, remark := range r.Report {
-		if remark.Reason != skucsv.Negative {
+		if remark.Skipped() {
 			r.Skipped++
 		}
 	}

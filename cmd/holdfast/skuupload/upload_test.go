@@ -47,7 +47,7 @@ func (c uploadCase) run(t *testing.T) string {
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()
 	requests, attempts := 0, 0
-	u := New(file, func(int, int, bool) {})
+	u := newUpload(file, func(int, int, bool) {})
 	err := u.run(ctx, func(_ context.Context, items []skucsv.Item, _ bool) ([]client.SKUResult, error) {
 		requests++
 		if requests == c.interruptAt {
@@ -66,7 +66,7 @@ func (c uploadCase) run(t *testing.T) string {
 		}
 		return results, nil
 	})
-	report := u.Report()
+	report := u.report()
 	reasons := make(map[string]int)
 	for _, remark := range report.Report {
 		reasons[remark.Reason]++

@@ -1,0 +1,276 @@
+// This file interprets one row: its name, its quantity, and whether the shop counts its stock.
+
+package skucsv
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"holdfast/stock"
+)
+
+// entry is a row that has not been compared with the other rows yet.
+type entry struct {
+	Item
+	// variant is the name that the row would have without a SKU.
+	variant, location string
+	// derived is set if variant has become the name.
+	derived bool
+	// invalid is the cause if a cell is invalid. No row with that name is imported then.
+	invalid error
+}
+
+// addRow turns the current row into an entry or a remark. An error rejects the whole file.
+func (p *parser) addRow() error {
+	e := entry{Item: Item{Row: p.row, SKU: p.name()}, variant: p.variantName()}
+	if p.isNoVariant(e.SKU) {
+		return nil
+	}
+	e.derived = e.SKU == ""
+	e.SKU = cmp.Or(e.SKU, e.variant)
+	e.location = strings.Clone(p.cell(locationColumn))
+	if p.has(locationColumn) && !p.visitLocation(e.location, p.cell(onHandColumn)) {
+		return nil
+	}
+	switch {
+	case p.isMisreadUTF8(e.SKU):
+		return fmt.Errorf("the name %.60q is UTF-8 that was read as %s; omit --encoding", e.SKU, p.Encoding)
+	case e.SKU == "":
+		p.remark(&e, NoSKU, "the row has a quantity but no name")
+	case p.format == wooCommerce && p.cell(onHandColumn) == "parent":
+		p.remark(&e, ParentStock, fmt.Sprintf("it shares the stock of its parent %.130q; place its orders for that SKU", p.cell(parentField)))
+	case p.untracked() && p.UntrackedStock == nil:
+		p.remark(&e, Untracked, "the shop does not track this SKU's stock")
+	default:
+		e.invalid = p.readCells(&e.Item)
+		p.entries = append(p.entries, e)
+	}
+	if errors.Is(e.invalid, ErrNoSoldSeen) {
+		return e.invalid
+	}
+	return nil
+}
+
+// isNoVariant reports whether the current row describes nothing that has stock or is sold, such as
+// a further image of a Shopify product, or a WooCommerce product whose variations have the stock.
+func (p *parser) isNoVariant(name string) bool {
+	if p.cell(onHandColumn) != "" || p.firstLocation > 0 {
+		return false
+	}
+	kind, _, _ := strings.Cut(p.cell(typeField), ",")
+	if kind == "variable" || kind == "grouped" || kind == "external" {
+		return true
+	}
+	return name == "" && p.cell(idField) == "" && p.cell(optionFields[0]) == ""
+}
+
+// untracked reports whether the shop sells the current row's SKU without counting it.
+func (t *table) untracked() bool {
+	if t.format == wooCommerce {
+		return t.cell(onHandColumn) == ""
+	}
+	return t.has(trackerField) && t.cell(trackerField) == ""
+}
+
+// name returns the current row's SKU, or "" if it is blank. Spaces around a name are part of it.
+func (t *table) name() string {
+	name := t.rawCell(skuColumn)
+	if t.format != holdfast {
+		name = strings.TrimPrefix(name, "'") // which makes spreadsheets keep leading zeros
+	}
+	if !hasText(name) {
+		return ""
+	}
+	return fmt.Sprintf("%.*s", stock.MaxNameBytes+1, name) // a copy of bounded size
+}
+
+// variantName returns the shop's own identity of the current row, or "" if the format has none. It
+// depends on no other row, so every export of the shop gives a variant the same name.
+func (t *table) variantName() string {
+	name := strings.TrimPrefix(t.cell(handleField), "'")
+	if id := t.cell(idField); id != "" {
+		name = "id:" + id // as in WooCommerce's column Parent
+	}
+	if name == "" {
+		return ""
+	}
+	for _, field := range optionFields {
+		if option := strings.TrimPrefix(t.cell(field), "'"); option != "" && option != "Default Title" {
+			name += ":" + option
+		}
+	}
+	if len(name) <= stock.MaxNameBytes {
+		return strings.Clone(name)
+	}
+	sum := sha256.Sum256([]byte(name))
+	suffix := fmt.Sprintf("~%x", sum[:8])
+	return strings.ToValidUTF8(name[:stock.MaxNameBytes-len(suffix)], "") + suffix
+}
+
+// readCells checks what JSON could not carry, and leaves the settings' ranges to the server.
+func (p *parser) readCells(item *Item) (err error) {
+	if reason := stock.CheckSKU(item.SKU); reason != "" {
+		return errors.New("the name " + reason)
+	}
+	if err := p.readSettings(item); err != nil {
+		return err
+	}
+	item.Units, err = p.quantity()
+	if err != nil || item.Units == nil || p.CountedAt.IsZero() {
+		return err
+	}
+	return p.readSeen(item)
+}
+
+func (p *parser) readSettings(item *Item) (err error) {
+	settings := make(map[string]any)
+	maps.Copy(settings, p.Settings)
+	for _, setting := range stock.SKUSettings() {
+		if cell := p.rawCell(setting.Name); hasText(cell) {
+			settings[setting.Name], err = parseSetting(setting, cell)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	item.Pools, _ = settings["pools"].([]string)
+	item.HasMaxQty = settings["max_qty"] != nil
+	text, err := json.Marshal(settings)
+	item.settings = string(text)
+	return err
+}
+
+// readSeen takes the totals of a count from the row, or else from the exports.
+func (p *parser) readSeen(item *Item) (err error) {
+	before, exported := p.Before[item.SKU]
+	switch text := p.cell(soldSeenColumn); {
+	case text != "":
+		item.SoldSeen, err = parseUnits(soldSeenColumn, p.plainNumber(text))
+	case p.Before == nil:
+		err = fmt.Errorf("%w, and the cell is empty", ErrNoSoldSeen)
+	default:
+		item.SoldSeen = before.Sold
+		item.NotExported = !exported
+	}
+	if after, ok := p.After[item.SKU]; ok {
+		item.ReturnedSeen = &after.Returned
+	}
+	if text := p.cell(returnedSeenColumn); text != "" && err == nil {
+		item.ReturnedSeen = new(int64)
+		*item.ReturnedSeen, err = parseUnits(returnedSeenColumn, p.plainNumber(text))
+	}
+	return err
+}
+
+// quantity returns the units of the current row, which may be negative, or nil for an empty cell.
+func (p *parser) quantity() (*int64, error) {
+	switch {
+	case p.untracked() && p.cell(inStockField) == "0":
+		return new(int64), nil
+	case p.untracked():
+		return p.UntrackedStock, nil
+	case p.firstLocation > 0:
+		return p.sumOfLocations()
+	case p.cell(onHandColumn) == "":
+		return nil, nil
+	case p.has(shelfField):
+		return p.recounted()
+	}
+	units, err := p.number(p.columns[onHandColumn])
+	return &units, err
+}
+
+// recounted returns the available units in Shopify's inventory export. A merchant enters a count
+// there as the units on the shelf, so the difference to the old number applies.
+func (p *parser) recounted() (*int64, error) {
+	n := make(map[string]int64)
+	for _, field := range []string{onHandColumn, shelfField, recountField, committedField, unavailableField} {
+		var err error
+		if p.cell(field) != "" {
+			n[field], err = p.number(p.columns[field])
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	complete := p.has(committedField) && p.has(unavailableField)
+	if complete && n[shelfField] != n[onHandColumn]+n[committedField]+n[unavailableField] {
+		return nil, errors.New("the units on hand are not the available, committed and unavailable ones; " +
+			"name the edited column with --column on_hand=HEADER")
+	}
+	if recount, ok := n[recountField]; ok {
+		return new(n[onHandColumn] + recount - n[shelfField]), nil
+	}
+	return new(n[onHandColumn]), nil
+}
+
+func (p *parser) sumOfLocations() (*int64, error) {
+	var sum *int64
+	for i := p.firstLocation; i < len(p.cells); i++ {
+		if !hasText(p.cells[i]) || !p.visitLocation(p.header[i], p.cells[i]) {
+			continue
+		}
+		units, err := p.number(i)
+		if err != nil {
+			return nil, err
+		}
+		sum = cmp.Or(sum, new(int64))
+		*sum = addUnits(*sum, units)
+	}
+	return sum, nil
+}
+
+// notStocked is Shopify's quantity at a location that does not carry a variant.
+const notStocked = "not stocked"
+
+// visitLocation records a location for checkLocations, and reports whether its quantity counts.
+func (p *parser) visitLocation(name, quantity string) bool {
+	p.stocked[name] = p.stocked[name] || quantity != notStocked
+	return len(p.Locations) == 0 || slices.Contains(p.Locations, allLocations) || slices.Contains(p.Locations, name)
+}
+
+// number parses the quantity at a position of the current row.
+func (p *parser) number(position int) (int64, error) {
+	// WooCommerce writes -3 as '-3, so that spreadsheets do not take it for a formula.
+	text := strings.TrimPrefix(strings.TrimSpace(p.cells[position]), "'")
+	if text == notStocked {
+		return 0, nil
+	}
+	n, err := parseInteger("the quantity", p.plainNumber(text))
+	if err != nil && p.Decimal == "" && needsDecimal(text) {
+		return 0, fmt.Errorf("%w; pass --decimal comma or --decimal point", err)
+	}
+	return n, err
+}
+
+// localNumbers match whole numbers by Options.Decimal. The group is the part before the fraction.
+var localNumbers = map[string]*regexp.Regexp{
+	"comma": regexp.MustCompile(`^(-?\d+|-?[1-9]\d{0,2}(?:[.'’\pZ]\d{3})+)(?:,0+)?$`),
+	"point": regexp.MustCompile(`^(-?\d+|-?[1-9]\d{0,2}(?:[,'’\pZ]\d{3})+)(?:\.0+)?$`),
+}
+
+var nonDigits = regexp.MustCompile(`[^\d-]`)
+
+// plainNumber removes the separators from a whole number in the file's notation.
+func (p *parser) plainNumber(text string) string {
+	if p.Decimal == "" {
+		return text
+	}
+	match := localNumbers[p.Decimal].FindStringSubmatch(text)
+	if match == nil {
+		return text
+	}
+	return nonDigits.ReplaceAllString(match[1], "")
+}
+
+// needsDecimal reports whether text has separators, and is a whole number in some country.
+func needsDecimal(text string) bool {
+	return nonDigits.MatchString(text) && (localNumbers["comma"].MatchString(text) || localNumbers["point"].MatchString(text))
+}

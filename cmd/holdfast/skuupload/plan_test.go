@@ -1,0 +1,110 @@
+package skuupload
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"holdfast/client"
+	"holdfast/cmd/holdfast/skucsv"
+)
+
+var existing = []string{"00417", "07", "7", "lamp", "old", "unexported"}
+
+// planAndApply returns the reasons in the plan, and the names that are then sent.
+func planAndApply(t *testing.T, names string, count bool, opts Options) string {
+	var parse skucsv.Options
+	if count {
+		parse.CountedAt = time.UnixMilli(1)
+		parse.Before = map[string]skucsv.Totals{"07": {}, "7": {}, "lamp": {}, "old": {}}
+	}
+	file, err := skucsv.Parse(strings.NewReader("sku;on_hand\n"+strings.ReplaceAll(names+" ", " ", ";5\n")), parse)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var sent, reasons []string
+	send := func(_ context.Context, items []skucsv.Item, _ bool) ([]client.SKUResult, error) {
+		results := make([]client.SKUResult, len(items))
+		for i, item := range items {
+			sent = append(sent, item.SKU)
+			switch {
+			case item.SKU == "old":
+				results[i].Problem = staleCount
+			case slices.Contains(existing, item.SKU):
+				results[i].Result = client.Updated
+			case count:
+				results[i].Problem = &client.Problem{Status: 404, Code: "sku_not_found"}
+			default:
+				results[i].Result = client.Created
+			}
+		}
+		return results, nil
+	}
+	skus := func(yield func([]client.SKU, error) bool) {
+		for _, name := range existing {
+			yield([]client.SKU{{SKU: name}}, nil)
+		}
+	}
+	opts.Progress = func(int, int, bool) {}
+	plan, err := newPlan(t.Context(), send, skus, file, opts)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, r := range plan.Report.Report {
+		reasons = append(reasons, r.Reason)
+	}
+	sent = nil
+	if r, err := plan.apply(t.Context(), send); err != nil || r.Created+r.Updated != len(sent) {
+		t.Fatal(r, err)
+	}
+	return fmt.Sprint(reasons, sent)
+}
+
+func TestPlanDecidesWhatIsSent(t *testing.T) {
+	t.Parallel()
+	skipUnknown := Options{Skip: []string{"sku_not_found"}}
+	for name, c := range map[string]struct {
+		names string
+		count bool
+		opts  Options
+		want  string
+	}{
+		"an unmatched row stops a count":       {"lamp new", true, Options{}, "[sku_not_found] []"},
+		"unless it is expected":                {"lamp new", true, skipUnknown, "[sku_not_found] [lamp]"},
+		"which excuses no changed name":        {"lamp 417", true, skipUnknown, "[lookalike] []"},
+		"a conflict stops a count":             {"lamp old old", true, Options{}, "[duplicate duplicate] []"},
+		"a partial export stops a count":       {"lamp unexported", true, Options{}, "[not_exported] []"},
+		"a stale row does not":                 {"lamp old", true, Options{}, "[stale_count] [lamp]"},
+		"a name may have become another SKU's": {"7", true, Options{}, "[lookalike] []"},
+		"but not if the file has both":         {"7 07", true, Options{}, "[] [7 07]"},
+		"an import creates no twin":            {"417 LAMP 4,01235E+12 m\ufffdsli new", false, Options{}, "[lookalike lookalike lookalike lookalike] [new]"},
+		"unless the names are exact":           {"417", false, Options{ExactNames: true}, "[] [417]"},
+		"an interrupted import goes on":        {"00417 417", false, Options{}, "[] [00417 417]"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			if got := planAndApply(t, c.names, c.count, c.opts); got != c.want {
+				t.Errorf("got %s, want %s", got, c.want)
+			}
+		})
+	}
+}
+
+func TestSkeleton(t *testing.T) {
+	t.Parallel()
+	seen := make(map[string]bool)
+	for _, alike := range [][]string{
+		{"00410", "410", "410.0", "'00410", `="00410"`, "410\u00a0", "\u200b410"},
+		{"41"}, {"4.10", "4,1"}, {"Müsli", "mu\u0308sli"}, {`pipe-2"`}, {"pipe-2"},
+	} {
+		want := skeleton(alike[0])
+		for _, name := range alike {
+			if got := skeleton(name); got != want || seen[got] {
+				t.Errorf("%q has the skeleton %q", name, got)
+			}
+		}
+		seen[want] = true
+	}
+}
