@@ -168,6 +168,9 @@ func TestEveryDocumentedFieldOccurs(t *testing.T) {
 	pay := order + "/payments"
 	seen.addText(t, "Payment", s.public(pay, `{"payment_id":"in time"}`).body)
 	seen.addText(t, "Order", s.public(order+"/return", `{}`, "Idempotency-Key: r").body)
+	seen.addText(t, "Sku", s.admin("POST /v1/skus/cap/freeze", "", recovering).body)
+	s.admin(postSKUs, skuBatchOf(maxPageSize))
+	seen.addText(t, "Reopened", s.admin("POST /v1/cluster/reopen", "").body)
 	s.core.Before = fixedOutcome(stock.Outcome{Code: stock.OK, Refund: &stock.Refund{Reason: stock.RefundTooLate}})
 	seen.addText(t, "Payment", s.public(pay, `{"payment_id":"after the eviction"}`).body)
 	seen.addText(t, "Sku", newTwins(t).using(shadowKey).admin("PUT /v1/skus/cap", `{"stock":1}`).body)

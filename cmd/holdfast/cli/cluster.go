@@ -49,7 +49,11 @@ func (a *app) clusterStatusCommand(r *remote) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.print(o, statusTable(o))
+			err = a.print(o, statusTable(o))
+			if o.Epoch > 0 {
+				a.noteIfRecovering(ctx, c)
+			}
+			return err
 		}),
 	}
 }

@@ -2,6 +2,8 @@ package cli
 
 import (
 	"context"
+	"slices"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -52,4 +54,15 @@ func (r *remote) withRecoveryFlag(cmd *cobra.Command) *cobra.Command {
 
 func (a *app) noteRecovery() {
 	a.note("Every SKU is frozen, and no hold expires. Repeat the lost refunds, orders and payments, then run: holdfast cluster reopen")
+}
+
+// noteIfRecovering reads only the first SKUs and gives up early, because the status must also work
+// while a shard has no leader. The alert HoldfastSKUsRecovering covers all SKUs.
+func (a *app) noteIfRecovering(ctx context.Context, c *client.Client) {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	page, err := c.SKUs(ctx, "", 0)
+	if err == nil && slices.ContainsFunc(page.SKUs, func(s client.SKU) bool { return s.Recovering }) {
+		a.note("SKUs are recovering from a restore, and refuse orders until you run: holdfast cluster reopen")
+	}
 }
