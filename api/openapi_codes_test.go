@@ -78,6 +78,9 @@ func newAttempt(t *testing.T, op operation) *attempt {
 		a.s.sku("unused", `{"stock":1}`)
 		a.path = "/v1/skus/unused"
 	}
+	if op.OperationID == "reopenCluster" {
+		a.s.want(a.s.admin("POST /v1/skus/shoe/freeze", "", recovering), 200, "")
+	}
 	if op.OperationID == "abortChange" {
 		a.s.want(a.s.admin("POST /v1/cluster/balance", ""), 202, "")
 	}

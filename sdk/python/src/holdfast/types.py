@@ -666,6 +666,8 @@ class Sku(SkuSettings):
     commitment: NotRequired[str]
     """The SHA-256 of the draw's seed. Absent unless the SKU is ranked."""
     frozen: bool
+    recovering: NotRequired[bool]
+    """True from a restore until the SKU is reopened. Otherwise absent."""
     shard: int
     leader: str
     """Node ID. Empty if there is no leader."""
@@ -1183,7 +1185,7 @@ class SkuCountedEvent(EventBase):
 
 
 class SkuFrozenData(TypedDict):
-    reason: NotRequired[Literal["auto_freeze", "broken", "site_promoted"]]
+    reason: NotRequired[Literal["auto_freeze", "broken", "recovery"]]
     """The setting auto_freeze, a violated invariant or the promotion of a standby site paused the
     sale. Absent if an operator did."""
 
