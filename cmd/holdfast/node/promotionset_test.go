@@ -65,6 +65,7 @@ func TestPromotionsSurviveRestartAndRestore(t *testing.T) {
 		t.Fatal(err)
 	}
 	n = open(t, cfg)
+	defer drain(t, n)
 	wantPromotions(t, "after a restart", n.client(t), want)
 	for name, archive := range map[string][]byte{"online backup": backedUp(t, n), "offline backup": offline.Bytes()} {
 		cfg, _ := restored(t, archive)
@@ -72,7 +73,9 @@ func TestPromotionsSurviveRestartAndRestore(t *testing.T) {
 		wantPromotions(t, name, r.client(t), want)
 		changed := storePromotions(t, r.client(t), want.Promotions[:1])
 		drain(t, r)
-		wantPromotions(t, name+", changed and restarted", open(t, cfg).client(t), changed)
+		r = open(t, cfg)
+		wantPromotions(t, name+", changed and restarted", r.client(t), changed)
+		drain(t, r)
 	}
 }
 
