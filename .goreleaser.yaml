@@ -40,7 +40,6 @@ archives:
       - {src: deploy/holdfast.env, info: *info}
       - {src: deploy/relay.env, info: *info}
       - {src: deploy/holdfast.yaml, info: *info}
-      - {src: deploy/credentials.conf, info: *info}
 
 nfpms:
   - formats: [deb]
@@ -80,7 +79,6 @@ nfpms:
       # With a slash at the end of dst, the pages would lose their folders.
       - {src: docs, dst: /usr/share/doc/holdfast}
       - {src: deploy/holdfast.yaml, dst: /usr/share/doc/holdfast/examples/}
-      - {src: deploy/credentials.conf, dst: /usr/share/doc/holdfast/examples/}
 
 sboms:
   - artifacts: binary

@@ -116,11 +116,15 @@ func (req *request) trustConnection() *problem {
 // connection, unless it has a valid key of the connection's party. Otherwise the holder of a leaked
 // key could keep the name's whole share with health probes, and lock out the key that replaces it.
 func (req *request) closeIfKeyIsGone() {
+	keys := req.server.cfg.Keys
+	if keys == nil {
+		return
+	}
 	identify := func() string {
-		caller, _ := req.server.cfg.Keys.Identify(req.r.Header["Authorization"])
+		caller, _ := keys.Identify(req.r.Header["Authorization"])
 		return caller.Party()
 	}
-	if !req.conn.Recheck(req.server.keyReloads.Load(), identify) {
+	if !req.conn.Recheck(keys.Reloads(), identify) {
 		req.w.Header()["Connection"] = valueClose // HTTP/2 sends GOAWAY instead
 	}
 }

@@ -96,7 +96,7 @@ func TestUnauthorizedCallersAreRejected(t *testing.T) {
 	s.key = "revoked"
 	s.want(s.admin("GET /v1/skus", ""), 200, "")
 	writeKeys(t, path, entryOf("shop", "order", "shop-key"), entryOf("ops", "admin", "ops-key"))
-	if err := s.server.Reload(); err != nil {
+	if err := s.server.cfg.Keys.Reload(); err != nil {
 		t.Fatal(err)
 	}
 	calls := []string{"GET /v1/skus", "PUT /v1/skus/shoe", "GET /metrics", "GET /debug/pprof/", "GET /no/such", "GET /v1//x", "DELETE /v1/skus/shoe"}
@@ -241,7 +241,7 @@ func TestFullAuditLog(t *testing.T) {
 	if err := os.Rename(log, log+".full"); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.server.Reload(); err != nil {
+	if err := s.server.cfg.Keys.Reload(); err != nil {
 		t.Fatal(err)
 	}
 	if err := os.Mkdir(log, 0o700); err != nil {

@@ -116,8 +116,8 @@ type Config struct {
 
 	// CheckoutURL receives active tickets from the waiting page; see CheckCheckoutURL.
 	CheckoutURL string
-	// Questions are added to the challenges of SKUs with think_ms.
-	Questions []access.Question
+	// Questions, if set, returns the questions for the challenges of SKUs with think_ms.
+	Questions func() []access.Question
 
 	// Keys enables authentication. If it is nil, all callers are anonymous administrators.
 	Keys *access.Keys

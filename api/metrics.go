@@ -20,13 +20,13 @@ const metricPrefix = "holdfast_api_"
 
 // metrics creates all known label values at startup, so that alerts see the first increment.
 type metrics struct {
-	requests, reloads                              *prometheus.CounterVec
-	seconds                                        *prometheus.HistogramVec
-	received, sent, panics, suppressed             prometheus.Counter
-	failedQuoteLookups                             prometheus.Counter
-	inFlight, waitingBatches, draining, certExpiry prometheus.Gauge
-	problems                                       [numCodes]prometheus.Counter
-	overloaded                                     map[string]prometheus.Counter // by bound
+	requests                           *prometheus.CounterVec
+	seconds                            *prometheus.HistogramVec
+	received, sent, panics, suppressed prometheus.Counter
+	failedQuoteLookups                 prometheus.Counter
+	inFlight, waitingBatches, draining prometheus.Gauge
+	problems                           [numCodes]prometheus.Counter
+	overloaded                         map[string]prometheus.Counter // by bound
 	// allRoutes, if set, replaces the metrics of each route.
 	allRoutes *routeMetrics
 	limitMetrics
@@ -83,7 +83,6 @@ func newMetrics(reg prometheus.Registerer, bodyMemory *share.Pool, queues *waiti
 	m := &metrics{
 		requests: f.counters("requests_total", "Completed requests by route (none if unmatched) and status.",
 			"route", "status"),
-		reloads: f.counters("reloads_total", "Reloads of keys, certificate and audit log, by result.", "target", "result"),
 		seconds: f.NewHistogramVec(prometheus.HistogramOpts{
 			Name: "request_seconds", Help: "Time from request headers to response, by route.", Buckets: latencyBuckets,
 		}, []string{"route"}),
@@ -94,7 +93,6 @@ func newMetrics(reg prometheus.Registerer, bodyMemory *share.Pool, queues *waiti
 		inFlight:       f.gauge("requests_in_flight", "Requests in flight."),
 		waitingBatches: f.gauge("waiting_batches", "Batches that wait because a quarter of max-pending is in use (max-batch-wait)."),
 		draining:       f.gauge("draining", "1 while the node is shutting down and rejects new commands."),
-		certExpiry:     f.gauge("certificate_not_after_timestamp_seconds", "Expiry of the TLS certificate; 0 without TLS."),
 		overloaded:     map[string]prometheus.Counter{},
 		limitMetrics:   limits,
 		queueMetrics:   queue,
@@ -111,10 +109,6 @@ func newMetrics(reg prometheus.Registerer, bodyMemory *share.Pool, queues *waiti
 	overloads := f.counters("overloaded_total", "Requests and batch items rejected as overloaded, by limit.", "bound")
 	for _, bound := range overloadBounds {
 		m.overloaded[bound] = overloads.WithLabelValues(bound)
-	}
-	for _, what := range []string{"keys", "certificate", "audit"} {
-		m.reloads.WithLabelValues(what, "ok")
-		m.reloads.WithLabelValues(what, "failed")
 	}
 	return m
 }

@@ -69,7 +69,7 @@ func noValidKey(authorization []string) *problem {
 		return explained(unauthenticated, "This node does not accept the shadow key. Its --api-keys file needs the key's entry, with shadow: true.")
 	}
 	return explained(unauthenticated, "This node does not accept the API key. Send the secret, not its sha256 or an "+
-		"identity key. After a change of the --api-keys file, each node needs SIGHUP.")
+		"identity key. A new key must be in the --api-keys file of each node.")
 }
 
 func wrongRole(have, need access.Role) *problem {

@@ -95,7 +95,7 @@ func TestUsualMistakesWithKeys(t *testing.T) {
 		"another header":          {"X-Api-Key", "hf_shop", "unauthenticated", "has no API key"},
 		"no scheme":               {"Authorization", "hf_shop", "unauthenticated", "the word Bearer"},
 		"an empty variable":       {"Authorization", "Bearer ", "unauthenticated", "the word Bearer"},
-		"a key that is not known": {"Authorization", "Bearer hf_new", "unauthenticated", "SIGHUP"},
+		"a key that is not known": {"Authorization", "Bearer hf_new", "unauthenticated", "file of each node"},
 		"the other listener":      {"Authorization", "Bearer hf_shop", "forbidden", "only on the public listener"},
 	} {
 		t.Run(name, func(t *testing.T) {

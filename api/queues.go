@@ -157,6 +157,13 @@ func identityKeys(keys *access.Keys) [][]byte {
 	return keys.IdentityKeys()
 }
 
+func (s *Server) questions() []access.Question {
+	if s.cfg.Questions == nil {
+		return nil
+	}
+	return s.cfg.Questions()
+}
+
 // join issues a ticket for the open cohort.
 func (req *request) join(j *waitingroom.Join) *problem {
 	s := req.server
@@ -169,7 +176,7 @@ func (req *request) join(j *waitingroom.Join) *problem {
 		return p
 	}
 	if req.router.waitingRoom {
-		if c := signer.Challenge(j, state, s.cfg.Questions, stock.TimeOf(req.start)); c != nil {
+		if c := signer.Challenge(j, state, s.questions(), stock.TimeOf(req.start)); c != nil {
 			return &problem{code: challengeRequired, challenge: c}
 		}
 	}

@@ -273,7 +273,7 @@ func TestQueueIdentityKeyCanBeReplaced(t *testing.T) {
 		s.want(s.public(postJoin, `{"user":"ann"}`), 401, "unauthenticated")
 
 		writeKeys(t, path, identityEntry(identityKey+"2"), identityEntry(identityKey+"3"))
-		if err := s.server.Reload(); err != nil {
+		if err := s.server.cfg.Keys.Reload(); err != nil {
 			t.Fatal(err)
 		}
 		s.want(s.join(s.identity("bob")), 401, "identity_invalid")
@@ -308,7 +308,9 @@ func TestQueueIssuesNoTicketBeforeThinkTime(t *testing.T) {
 		other.pass(5 * time.Minute)
 		other.want(other.join(token, first["challenge"], "red"), 403, "challenge_required")
 		s.want(s.public(postJoin, `{"user":"eve"}`), 201, "")
-	}, func(c *Config) { c.Questions = []access.Question{{Question: "Colour?", Answer: "Red"}} })
+	}, func(c *Config) {
+		c.Questions = func() []access.Question { return []access.Question{{Question: "Colour?", Answer: "Red"}} }
+	})
 }
 
 func TestQueueWithoutLeaderStopsJoinsBeforePolls(t *testing.T) {

@@ -317,7 +317,7 @@ func TestShadowScopeFollowsReload(t *testing.T) {
 	s.sku("shoe", `{"stock":1}`)
 	for _, role := range []string{"order", "read"} { // The second file is invalid.
 		writeKeys(t, s.server.cfg.Keys.Path(), shadowEntry(role, realKey))
-		if err := s.server.Reload(); (err == nil) != (role == "order") {
+		if err := s.server.cfg.Keys.Reload(); (err == nil) != (role == "order") {
 			t.Fatalf("a shadow key with the role %s: %v", role, err)
 		}
 		s.want(s.public("GET /v1/skus/shoe/availability", ""), 404, "sku_not_found")

@@ -64,8 +64,6 @@ type Server struct {
 	readTurns  readTurns
 	backingUp  atomic.Bool
 	draining   atomic.Bool
-	// keyReloads counts the reloads of the API keys; see request.closeIfKeyIsGone.
-	keyReloads atomic.Int64
 	// feedWaits counts the requests that wait for events.
 	feedWaits   share.Pool
 	feedReaders *feedReaders
@@ -105,7 +103,7 @@ func New(cfg Config) (*Server, error) {
 	s.admin = s.newRouter(adminName, admin, cfg.MaxAdminConns, boundAdminConns)
 	s.waitingRoom = s.newRouter(waitingRoomName, waitingRoomRoutes(cfg.CheckoutURL),
 		cfg.MaxWaitingRoomConns, boundWaitingRoomConns)
-	s.logCredentials()
+	s.reportCredentials()
 	return s, nil
 }
 
@@ -215,49 +213,17 @@ func (s *Server) onAllListeners(op string, f func(*router) error) error {
 	return cmp.Or(errs[:]...)
 }
 
-// Reload rereads the API keys and the certificate and reopens the audit log. If a file is invalid,
-// its previous version stays in use. New keys also apply to open connections.
-func (s *Server) Reload() (errs error) {
-	record := func(what string, err error) {
-		result := "ok"
-		if err != nil {
-			result = "failed"
-			s.cfg.Logger.Error("reload failed; keeping the previous version", "target", what, "error", err)
-			errs = errors.Join(errs, fmt.Errorf("api: reload: %w", err))
-		}
-		s.metrics.reloads.WithLabelValues(what, result).Inc()
-	}
-	if s.cfg.Keys != nil {
-		record("keys", s.cfg.Keys.Reload())
-		s.keyReloads.Add(1)
-	}
-	if s.cfg.Certificate != nil {
-		record("certificate", s.cfg.Certificate.Reload())
-	}
-	if s.cfg.Audit != nil {
-		record("audit", s.cfg.Audit.Reopen())
-	}
-	s.logCredentials()
-	return errs
-}
-
-func (s *Server) logCredentials() {
-	log := s.cfg.Logger
+// reportCredentials logs the keys and the certificate, and exports the certificate's expiry.
+func (s *Server) reportCredentials() {
 	if keys := s.cfg.Keys; keys != nil {
-		log.Info("loaded API keys", "file", keys.Path(), "keys", keys.Len())
-		if keys.Exposed() {
-			log.Warn("API key file is accessible to other users; chmod 0600 it", "file", keys.Path())
-		}
+		keys.Log(s.cfg.Logger)
 	}
+	expiry := func() float64 { return 0 }
 	if cert := s.cfg.Certificate; cert != nil {
-		expiry := cert.NotAfter().UTC()
-		s.metrics.certExpiry.Set(float64(expiry.Unix()))
-		log.Info("loaded TLS certificate", "file", cert.Path(), "not_after", expiry)
-		if cert.Exposed() {
-			log.Warn("TLS private key is accessible to other users; chmod 0600 it", "certificate", cert.Path())
-		}
-		if s.cfg.Now().After(expiry) {
-			log.Warn("TLS certificate has expired; clients will reject it", "file", cert.Path(), "not_after", expiry)
-		}
+		cert.Log(s.cfg.Logger)
+		expiry = func() float64 { return float64(cert.NotAfter().Unix()) }
 	}
+	s.cfg.Registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: metricPrefix + "certificate_not_after_timestamp_seconds", Help: "Expiry of the TLS certificate; 0 without TLS.",
+	}, expiry))
 }

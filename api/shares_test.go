@@ -203,7 +203,7 @@ func TestRevokedKeyLosesItsConnections(t *testing.T) {
 				go keepBusy(partner, signedBy("partner", "GET /v1/orders/"+someID+" HTTP/1.1\r\nHost: h\r\n\r\n"))
 				synctest.Wait()
 				writeKeys(t, path, entryOf("shop", "order", "new"), entryOf("partner", "order", "partner"))
-				if err := w.server.Reload(); err != nil {
+				if err := w.server.cfg.Keys.Reload(); err != nil {
 					t.Fatal(err)
 				}
 				for _, c := range held {

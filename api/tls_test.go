@@ -114,17 +114,14 @@ func TestCertificateRotation(t *testing.T) {
 			t.Errorf("%+v", state)
 		}
 		f.issue(t, 2, noon)
-		if err := w.server.Reload(); err != nil {
+		if err := w.server.cfg.Certificate.Reload(); err != nil {
 			t.Fatal(err)
 		}
 		if err := os.WriteFile(f.cert, []byte("half of a"), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if err := w.server.Reload(); !errors.Is(err, access.ErrCertificate) {
+		if err := w.server.cfg.Certificate.Reload(); !errors.Is(err, access.ErrCertificate) {
 			t.Errorf("%v", err)
-		}
-		if w.counter("reloads_total", "target", "certificate", "result", "ok") != 1 || w.counter("reloads_total", "result", "failed") != 1 {
-			t.Error("wrong metric values")
 		}
 		orderOverTLS(t, old, from, "k2", 201)
 		fresh := w.dialTLS(t)

@@ -78,16 +78,16 @@
 # allow non-loopback listeners without TLS and authentication
 #insecure: false
 
-# YAML file of API key hashes; reloaded on SIGHUP
+# YAML file of API key hashes
 #api-keys: ''
 
-# PEM certificate for the HTTP listeners; reloaded on SIGHUP
+# PEM certificate for the HTTP listeners
 #tls-cert: ''
 
 # PEM private key for --tls-cert
 #tls-key: ''
 
-# PEM certificate for peer connections; reloaded on SIGHUP
+# PEM certificate for peer connections
 #peer-cert: ''
 
 # PEM private key for --peer-cert
@@ -96,7 +96,7 @@
 # PEM CA certificates for verifying peers
 #peer-ca: ''
 
-# shared secret that replaces peer certificates; reloaded on SIGHUP
+# shared secret that replaces peer certificates
 #join-token-file: ''
 
 # comma-separated addresses or networks of proxies whose X-Forwarded-For names the client

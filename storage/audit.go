@@ -49,7 +49,7 @@ type RefundRow struct {
 }
 
 func connectOnce(ctx context.Context, sink, application string) (serverConn, error) {
-	connect, err := parseServer(sink)
+	connect, err := parseServer(sink, nil)
 	if err != nil {
 		return nil, err
 	}

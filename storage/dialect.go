@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"holdfast/internal/secrets"
 )
 
 // dialect is a connection to SQLite (sqliteConn), PostgreSQL (postgresConn) or MySQL (mysqlConn).
@@ -47,21 +49,6 @@ type serverConn interface {
 	dialect
 	// probe fills in the report without writing to the database.
 	probe(ctx context.Context, r *SinkReport, clusterID string) error
-}
-
-// connector opens a connection. application labels it in PostgreSQL's list of sessions.
-type connector func(ctx context.Context, application string) (serverConn, error)
-
-// parseServer parses the URL of a shared sink.
-func parseServer(sink string) (connector, error) {
-	if isMySQL(sink) {
-		server, err := parseMySQL(sink)
-		return func(ctx context.Context, _ string) (serverConn, error) { return server.connect(ctx) }, err
-	}
-	server, err := parsePostgres(sink)
-	return func(ctx context.Context, application string) (serverConn, error) {
-		return connectPostgres(ctx, server, application)
-	}, err
 }
 
 // sqlConn is the common part of all dialects. It replaces {schema} in statements, so that a table
@@ -166,7 +153,7 @@ func (c *sqlConn) wrap(action string, err error) error {
 	case hasSQLState(err, undefinedTable, undefinedColumn) && !errors.Is(err, ErrForeignFile):
 		err = fmt.Errorf("%w: %w", ErrSinkGone, err)
 	}
-	return fmt.Errorf("storage: %s %s: %w", action, c.location, oneLineError{err})
+	return fmt.Errorf("storage: %s %s: %w", action, c.location, secrets.WithClockHint(oneLineError{err}))
 }
 
 // oneLineError joins the distinct lines of an error. pgx reports one line per connection attempt.

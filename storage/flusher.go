@@ -32,6 +32,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"holdfast/internal/secrets"
 	"holdfast/stock"
 )
 
@@ -44,6 +45,8 @@ type Config struct {
 	Path string // of the SQLite file; its directory must exist
 	// Database replaces the named sink in simulations. Sink still determines whether it is shared.
 	Database Sink
+	// Secrets, if set, reloads the passwords and certificates of a shared sink.
+	Secrets *secrets.Watcher
 
 	ClusterID string
 	Epoch     uint16 // incremented by every restore; at most 32767

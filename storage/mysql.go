@@ -340,7 +340,7 @@ var mysqlRemedies = []struct {
 	numbers []uint16
 	remedy  string
 }{
-	{[]uint16{1045, 1698}, "check the user, and the password in MYSQL_PWD or in the URL"},
+	{[]uint16{1045, 1698}, "check the user, and the password in password_file, MYSQL_PWD or the URL"},
 	{[]uint16{1044, tableDenied}, "check that the database exists, and grant create, select, insert and update on it"},
 	{[]uint16{1049}, "create the database; Holdfast creates only the tables"},
 	{[]uint16{1040, 1203, 1226}, "raise the connection limit; each shard needs one connection"},

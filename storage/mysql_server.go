@@ -5,6 +5,7 @@ package storage
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"database/sql/driver"
 	"errors"
 	"fmt"
@@ -18,6 +19,8 @@ import (
 	"time"
 
 	"github.com/go-sql-driver/mysql"
+
+	"holdfast/internal/secrets"
 )
 
 func isMySQL(sink string) bool { return strings.HasPrefix(sink, "mysql://") }
@@ -31,8 +34,8 @@ type mysqlServer struct {
 	warned atomic.Bool
 }
 
-// parseMySQL returns errors without any part of the URL, because each part could be a misplaced
-// password.
+// parseMySQL returns errors without any part of the URL except its files, because each part could
+// be a misplaced password.
 func parseMySQL(sink string) (*mysqlServer, error) {
 	invalid := func(problem string) (*mysqlServer, error) {
 		return nil, fmt.Errorf("%w: the URL of the MySQL sink %s", ErrConfig, problem)
@@ -41,7 +44,7 @@ func parseMySQL(sink string) (*mysqlServer, error) {
 	u, err := url.Parse(sink)
 	if ambiguous != nil || err != nil {
 		return invalid("is not of the form mysql://USER@HOST:PORT/DATABASE: escape special characters as %XX, " +
-			"or move the password to MYSQL_PWD")
+			"or move the password to a file (?password_file=PATH)")
 	}
 	s := &mysqlServer{
 		addr: net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), "3306")), database: strings.TrimPrefix(u.Path, "/"),
@@ -51,9 +54,9 @@ func parseMySQL(sink string) (*mysqlServer, error) {
 	}
 	params := u.Query()
 	for name, values := range params {
-		unknown := name != "tls" && name != "connect_timeout"
+		unknown := !slices.Contains([]string{"tls", "connect_timeout", passwordFileParam, caFileParam}, name)
 		if unknown || len(values) > 1 {
-			return invalid("takes only the parameters tls and connect_timeout, each at most once")
+			return invalid("takes only the parameters tls, connect_timeout, password_file and sslrootcert, each at most once")
 		}
 	}
 	timeout, err := strconv.ParseUint(cmp.Or(params.Get("connect_timeout"), "5"), 10, 16)
@@ -67,10 +70,23 @@ func parseMySQL(sink string) (*mysqlServer, error) {
 	cfg.Addr = s.addr
 	cfg.DBName = s.database
 	cfg.User = u.User.Username()
-	cfg.Passwd = cmp.Or(password, os.Getenv("MYSQL_PWD"))
+	cfg.Passwd, err = readPassword(params, cmp.Or(password, os.Getenv("MYSQL_PWD")))
+	if err != nil {
+		return nil, err
+	}
 	cfg.TLSConfig = cmp.Or(params.Get("tls"), "preferred")
 	if !slices.Contains([]string{"true", "skip-verify", "preferred", "false"}, cfg.TLSConfig) {
 		return invalid("has an invalid tls: use true, skip-verify, preferred or false")
+	}
+	if params.Has(caFileParam) {
+		if cfg.TLSConfig != "true" {
+			return invalid("has sslrootcert, but would not verify the server: add tls=true")
+		}
+		roots, err := secrets.ReadCAs(params.Get(caFileParam))
+		if err != nil {
+			return nil, fmt.Errorf("%w: %s: %w", ErrConfig, caFileParam, err)
+		}
+		cfg.TLS = &tls.Config{RootCAs: roots}
 	}
 	cfg.InterpolateParams = true    // one round trip per statement instead of two
 	cfg.Logger = &mysql.NopLogger{} // it would write plain text into the node's log

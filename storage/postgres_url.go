@@ -16,7 +16,7 @@ const hidden = "xxxxx"
 
 // shownParams are the URL parameters that are safe to display. Any other may be a secret.
 var shownParams = map[string]bool{
-	"application_name": true, "connect_timeout": true, "search_path": true,
+	"application_name": true, "connect_timeout": true, "search_path": true, passwordFileParam: true,
 	"sslmode": true, "sslrootcert": true, "target_session_attrs": true, "tls": true,
 }
 
@@ -26,7 +26,8 @@ func isPostgres(sink string) bool {
 
 // parsePostgres parses a URL like libpq, including its environment variables and password file.
 func parsePostgres(sink string) (*pgx.ConnConfig, error) {
-	if _, err := splitURL(sink); err != nil {
+	u, err := splitURL(sink)
+	if err != nil {
 		return nil, err
 	}
 	cfg, err := pgx.ParseConfig(sink)
@@ -36,7 +37,9 @@ func parsePostgres(sink string) (*pgx.ConnConfig, error) {
 	}
 	// Without a timeout, a database that drops packets would block the flusher for minutes.
 	cfg.ConnectTimeout = cmp.Or(cfg.ConnectTimeout, 5*time.Second)
-	return cfg, nil
+	delete(cfg.RuntimeParams, passwordFileParam) // pgx would send it to the server.
+	cfg.Password, err = readPassword(u.params, cfg.Password)
+	return cfg, err
 }
 
 // sinkURL is a server's URL. net/url cannot parse PostgreSQL's list of hosts with ports.

@@ -34,7 +34,7 @@ func newSQLSink(c *Config) (s *sqlSink, err error) {
 	case c.ClusterID == "":
 		err = fmt.Errorf("%w: ClusterID is missing", ErrConfig)
 	case SharedSink(c.Sink):
-		s.server, err = parseServer(c.Sink)
+		s.server, err = parseServer(c.Sink, c.Secrets)
 	default:
 		s.file, err = newSQLiteFile(c.Path)
 	}

@@ -123,7 +123,7 @@ func CheckSink(sink string) error {
 	case sink == "sqlite", sink == "none":
 		return nil
 	case SharedSink(sink):
-		_, err := parseServer(sink)
+		_, err := parseServer(sink, nil)
 		return err
 	}
 	return fmt.Errorf("%w: use sqlite, none, postgres://USER@HOST:PORT/DATABASE or mysql://USER@HOST:PORT/DATABASE", ErrUnknownSink)

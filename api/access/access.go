@@ -17,7 +17,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
+	"log/slog"
 	"regexp"
 	"slices"
 	"strings"
@@ -26,7 +26,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"holdfast/internal/platform"
+	"holdfast/internal/secrets"
 	"holdfast/internal/share"
 )
 
@@ -151,6 +151,7 @@ type Keys struct {
 	path        string
 	credentials atomic.Pointer[[]credential]
 	exposed     atomic.Bool
+	reloads     atomic.Int64
 }
 
 // LoadKeys reads a key file. Errors wrap ErrKeysFile.
@@ -164,7 +165,7 @@ func LoadKeys(path string) (*Keys, error) {
 
 // Reload rereads the file. Errors wrap ErrKeysFile.
 func (k *Keys) Reload() error {
-	text, exposed, err := readCredentialFile(k.path)
+	text, exposed, err := secrets.Read(k.path)
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrKeysFile, err)
 	}
@@ -172,9 +173,23 @@ func (k *Keys) Reload() error {
 	if err != nil {
 		return fmt.Errorf("%w: %s: %w", ErrKeysFile, k.path, err)
 	}
-	k.credentials.Store(&credentials)
+	previous := k.credentials.Swap(&credentials)
+	if previous != nil {
+		k.reloads.Add(1)
+	}
 	k.exposed.Store(exposed)
 	return nil
+}
+
+// Reloads returns how often the keys have been replaced.
+func (k *Keys) Reloads() int64 { return k.reloads.Load() }
+
+// Log records which keys are in use, and warns if their file is exposed.
+func (k *Keys) Log(log *slog.Logger) {
+	log.Info("loaded API keys", "file", k.path, "keys", k.Len())
+	if k.Exposed() {
+		log.Warn("API key file is accessible to other users; chmod 0600 it", "file", k.path)
+	}
 }
 
 // Path returns the path of the key file.
@@ -379,12 +394,10 @@ func LoadCertificate(certFile, keyFile string) (*Certificate, error) {
 
 // Reload rereads both files. Only new connections use the result. Errors wrap ErrCertificate.
 func (c *Certificate) Reload() error {
-	cert, _, certErr := readCredentialFile(c.certFile)
-	key, exposed, keyErr := readCredentialFile(c.keyFile)
-	if err := cmp.Or(certErr, keyErr); err != nil {
-		return fmt.Errorf("%w: %w", ErrCertificate, err)
+	pair, exposed, err := secrets.ReadKeyPair(c.certFile, c.keyFile)
+	if old := c.current.Load(); err == nil && old != nil {
+		err = secrets.CheckRenewal(old.Leaf, pair.Leaf, time.Now())
 	}
-	pair, err := tls.X509KeyPair(cert, key)
 	if err != nil {
 		return fmt.Errorf("%w %s, %s: %w", ErrCertificate, c.certFile, c.keyFile, err)
 	}
@@ -393,8 +406,16 @@ func (c *Certificate) Reload() error {
 	return nil
 }
 
-// Path returns the path of the certificate file.
-func (c *Certificate) Path() string { return c.certFile }
+// Log records which certificate is in use, and warns if it is exposed or not valid now.
+func (c *Certificate) Log(log *slog.Logger) {
+	log.Info("loaded TLS certificate", "file", c.certFile, "not_after", c.NotAfter().UTC())
+	if c.Exposed() {
+		log.Warn("TLS private key is accessible to other users; chmod 0600 it", "certificate", c.certFile)
+	}
+	if err := secrets.CheckDates(c.current.Load().Leaf, time.Now()); err != nil {
+		log.Warn("TLS certificate has expired or is not valid yet; clients will reject it", "file", c.certFile, "error", err)
+	}
+}
 
 // NotAfter returns the expiry time of the current certificate.
 func (c *Certificate) NotAfter() time.Time { return c.current.Load().Leaf.NotAfter }
@@ -415,24 +436,4 @@ func (c *Certificate) ServerConfig() *tls.Config {
 		},
 		NextProtos: []string{"h2", "http/1.1"},
 	}
-}
-
-// maxFileBytes keeps a wrong path from loading a large file into memory.
-const maxFileBytes = 1 << 20
-
-var errNotRegular = errors.New("not a regular file")
-
-// readCredentialFile rejects pipes and devices, which could block the node's main loop on SIGHUP.
-func readCredentialFile(path string) (data []byte, exposed bool, err error) {
-	stat, err := os.Stat(path)
-	switch {
-	case err != nil:
-		return nil, false, err
-	case !stat.Mode().IsRegular():
-		return nil, false, fmt.Errorf("read %s: %w", path, errNotRegular)
-	case stat.Size() > maxFileBytes:
-		return nil, false, fmt.Errorf("read %s: more than %d bytes", path, maxFileBytes)
-	}
-	data, err = os.ReadFile(path)
-	return data, platform.Exposed(stat.Mode()), err
 }

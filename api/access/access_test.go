@@ -13,6 +13,8 @@ import (
 	"testing"
 
 	"go.uber.org/goleak"
+
+	"holdfast/internal/secrets"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -109,7 +111,7 @@ func TestBadKeysFiles(t *testing.T) {
 		"no YAML":           {good + "- {name: hf_secret\n", "invalid YAML"},
 		"two documents":     {good + "---\n" + good, "second document"},
 		"too many":          {strings.Repeat(good, maxKeys+1), "more than 1000 keys"},
-		"too long":          {good + strings.Repeat("#\n", maxFileBytes/2), "more than 1048576 bytes"},
+		"too long":          {good + strings.Repeat("#\n", secrets.MaxFileBytes/2), "more than 1048576 bytes"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if name == "too many" {

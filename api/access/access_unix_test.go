@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
+
+	"holdfast/internal/secrets"
 )
 
 func TestOnlyRegularFilesAreRead(t *testing.T) {
@@ -15,10 +17,10 @@ func TestOnlyRegularFilesAreRead(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, path := range []string{pipe, "/dev/zero", t.TempDir()} {
-		if _, err := LoadKeys(path); !errors.Is(err, ErrKeysFile) || !errors.Is(err, errNotRegular) {
+		if _, err := LoadKeys(path); !errors.Is(err, ErrKeysFile) || !errors.Is(err, secrets.ErrNotRegular) {
 			t.Errorf("keys: %v", err)
 		}
-		if _, err := LoadCertificate(path, path); !errors.Is(err, ErrCertificate) || !errors.Is(err, errNotRegular) {
+		if _, err := LoadCertificate(path, path); !errors.Is(err, ErrCertificate) || !errors.Is(err, secrets.ErrNotRegular) {
 			t.Errorf("a certificate: %v", err)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"holdfast/internal/secrets"
 	"holdfast/stock"
 )
 
@@ -21,7 +22,7 @@ type Question struct{ Question, Answer string }
 
 // LoadQuestions reads a YAML list of {question, answer}. Errors wrap ErrQuestions.
 func LoadQuestions(path string) ([]Question, error) {
-	text, _, err := readCredentialFile(path)
+	text, _, err := secrets.Read(path)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrQuestions, err)
 	}

@@ -23,13 +23,13 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/codes"
-	"go.opentelemetry.io/otel/exporters/otlp/otlptrace/otlptracehttp"
 	"go.opentelemetry.io/otel/sdk/resource"
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 	semconv "go.opentelemetry.io/otel/semconv/v1.43.0"
 	"go.opentelemetry.io/otel/trace"
 
 	"holdfast/api"
+	"holdfast/internal/secrets"
 )
 
 // ErrConfig reports an invalid OTEL_ variable.
@@ -40,7 +40,9 @@ type Config struct {
 	// NodeID and Version are resource attributes. OTEL_RESOURCE_ATTRIBUTES overrides them.
 	NodeID, Version string
 	// Secure is true if the API uses TLS.
-	Secure     bool
+	Secure bool
+	// Secrets reloads the certificates that the OTEL_ variables name.
+	Secrets    *secrets.Watcher
 	Registerer prometheus.Registerer
 	Logger     *slog.Logger
 	Now        func() time.Time
@@ -64,7 +66,7 @@ func Open(cfg Config) (*Exporter, error) {
 		return nil, err
 	}
 	redirectSDKLog(cfg.Logger)
-	client, err := otlptracehttp.New(context.Background())
+	client, err := newClient(cfg.Secrets)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
 	}

@@ -150,9 +150,9 @@ func CheckNodeID(id string) error {
 }
 
 type metrics struct {
-	conns, clientConns, calling, serving, certExpiry prometheus.Gauge
-	dropped, reloads, calls, served, limited         *prometheus.CounterVec
-	dialsFailed                                      prometheus.Counter
+	conns, clientConns, calling, serving prometheus.Gauge
+	dropped, calls, served, limited      *prometheus.CounterVec
+	dialsFailed                          prometheus.Counter
 }
 
 func newMetrics(reg prometheus.Registerer) *metrics {
@@ -168,9 +168,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		clientConns: gauge("request_connections", "RPC connections to other nodes."),
 		calling:     gauge("requests_in_flight", "Requests to other nodes that are in flight."),
 		serving:     gauge("server_requests_in_flight", "Requests from other nodes that are being handled."),
-		certExpiry:  gauge("certificate_not_after_timestamp_seconds", "Expiry of the peer certificate, 0 for none."),
 		dropped:     counter("connections_dropped_total", "Dropped peer connections by reason.", "reason"),
-		reloads:     counter("reloads_total", "Reloads of the peer certificate by result.", "result"),
 		calls:       counter("requests_total", "Requests to other nodes by result.", "result"),
 		served:      counter("responses_total", "Requests from other nodes by result.", "result"),
 		limited:     counter("overloaded_total", "Requests between nodes that were rejected at a limit.", "bound"),

@@ -15,6 +15,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"holdfast/cluster/peer/peertest"
 	"holdfast/internal/testkit/waittest"
 )
@@ -188,18 +190,23 @@ func TestReloadIdentityKeepsOpenConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ids, made := identities(t, "a", "b")
 		n := peertest.NewNetwork()
-		c := testPort(t, n, "b", func(c *Config) { c.Identity = ids[1] })
+		registry := prometheus.NewRegistry()
+		c := testPort(t, n, "b", func(c *Config) { c.Identity, c.Registerer = ids[1], registry })
 		testStream(t, c, 1)
 		a := testPort(t, n, "a", func(c *Config) { c.Identity = ids[0] })
 		old, err := testStream(t, a, 1).dial("b b", time.Second)
 		if err != nil {
 			t.Fatal(err)
 		}
-		before := value(c.metrics.certExpiry)
+		expiry := func() float64 {
+			families, _ := registry.Gather()
+			return families[0].GetMetric()[0].GetGauge().GetValue() // the first by name
+		}
+		before := expiry()
 		if err := os.WriteFile(made.Nodes[1].Cert, []byte("x"), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if err := c.ReloadIdentity(); !errors.Is(err, ErrCertFiles) || value(c.metrics.reloads.WithLabelValues("failed")) != 1 {
+		if err := ids[1].Reload(); !errors.Is(err, ErrCertFiles) {
 			t.Errorf("bad files: %v", err)
 		}
 		dir := made.CA[:strings.LastIndex(made.CA, "/")]
@@ -209,7 +216,7 @@ func TestReloadIdentityKeepsOpenConnections(t *testing.T) {
 		if _, err := IssueCerts(CertRequest{Dir: dir, Nodes: []string{"b"}, Days: 9}); err != nil {
 			t.Fatal(err)
 		}
-		if err := c.ReloadIdentity(); err != nil || value(c.metrics.certExpiry) <= before {
+		if err := ids[1].Reload(); err != nil || expiry() <= before {
 			t.Errorf("good files: %v", err)
 		}
 		again, err := a.streams[streamKey{kind: streamRaft, shard: 1}].dial("b b", time.Second)

@@ -11,15 +11,14 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
-	"io/fs"
+	"log/slog"
 	"net/url"
-	"os"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
 
-	"holdfast/internal/platform"
+	"holdfast/internal/secrets"
 )
 
 var (
@@ -43,9 +42,9 @@ type Identity struct {
 }
 
 type credentials struct {
-	pair       tls.Certificate
-	roots      *x509.CertPool
-	secretMode fs.FileMode // of the key file or the token file
+	pair    tls.Certificate
+	roots   *x509.CertPool
+	exposed bool // refers to the key file or the token file
 }
 
 // LoadIdentity reads PEM files. Errors wrap ErrCertFiles, and possibly ErrWrongNode or
@@ -72,6 +71,9 @@ func newIdentity(node, path string, load func() (*credentials, error)) (*Identit
 // Reload rereads the files. After an error, such as a half-replaced key pair, nothing changes.
 func (id *Identity) Reload() error {
 	c, err := id.load()
+	if old := id.current.Load(); err == nil && old != nil {
+		err = secrets.CheckRenewal(old.pair.Leaf, c.pair.Leaf, time.Now())
+	}
 	if err != nil {
 		return fmt.Errorf("%w %s: %w", ErrCertFiles, id.path, err)
 	}
@@ -86,28 +88,36 @@ func (id *Identity) Path() string { return id.path }
 func (id *Identity) NotAfter() time.Time { return id.current.Load().pair.Leaf.NotAfter }
 
 // Exposed reports whether the key or token file was group-writable or accessible to all users.
-func (id *Identity) Exposed() bool { return platform.Exposed(id.current.Load().secretMode) }
+func (id *Identity) Exposed() bool { return id.current.Load().exposed }
+
+// Log records which certificate is in use, and warns if it is exposed or not valid now.
+func (id *Identity) Log(logger *slog.Logger) {
+	logger = logger.With("file", id.path)
+	logger.Info("peer certificate loaded", "node", id.node, "not_after", id.NotAfter().UTC())
+	if id.Exposed() {
+		logger.Warn("the peer key or join token is accessible to other users; run chmod 0600")
+	}
+	if err := secrets.CheckDates(id.current.Load().pair.Leaf, time.Now()); err != nil {
+		logger.Warn("the peer certificate has expired or is not valid yet; other nodes will reject this node", "error", err)
+	}
+}
 
 func loadCerts(node, certFile, keyFile, caFile string) (*credentials, error) {
-	pair, err := tls.LoadX509KeyPair(certFile, keyFile)
+	pair, exposed, err := secrets.ReadKeyPair(certFile, keyFile)
 	if err != nil {
 		return nil, fmt.Errorf("with key %s: %w", keyFile, err)
 	}
-	stat, statErr := os.Stat(keyFile)
-	cas, readErr := os.ReadFile(caFile)
+	roots, readErr := secrets.ReadCAs(caFile)
 	chain, parseErr := x509.ParseCertificates(slices.Concat(pair.Certificate...))
-	if err := cmp.Or(statErr, readErr, parseErr); err != nil {
+	if err := cmp.Or(readErr, parseErr); err != nil {
 		return nil, err
 	}
-	c := &credentials{pair, x509.NewCertPool(), stat.Mode()}
-	if !c.roots.AppendCertsFromPEM(cas) {
-		return nil, fmt.Errorf("%s contains no certificate", caFile)
-	}
+	c := &credentials{pair, roots, exposed}
 	if !certNames(pair.Leaf, node) {
 		return nil, fmt.Errorf("%w: node %s has a certificate %s", ErrWrongNode, node, describeCert(pair.Leaf))
 	}
 	for _, usage := range []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth} {
-		if err := verify(chain, c.roots, usage); err != nil && !isExpired(err) {
+		if err := verify(chain, c.roots, usage); err != nil && !secrets.IsExpired(err) {
 			return nil, fmt.Errorf("with CA %s: %w", caFile, err)
 		}
 	}
@@ -120,8 +130,6 @@ const (
 	tokenBytes = 32
 	// maxTokens allows for a rotation, during which the file lists the old and the new token.
 	maxTokens = 8
-	// maxTokenFileBytes keeps a wrong path from loading a large file.
-	maxTokenFileBytes = 4 << 10
 )
 
 // NewToken returns a random join token.
@@ -133,16 +141,12 @@ func NewToken() string {
 
 // loadTokens trusts all tokens in the file, which allows rotation, and signs with the first.
 func loadTokens(node, path string) (*credentials, error) {
-	stat, err := os.Stat(path)
-	if err != nil || !stat.Mode().IsRegular() || stat.Size() > maxTokenFileBytes {
-		return nil, cmp.Or(err, errToken)
-	}
-	text, err := os.ReadFile(path)
+	text, exposed, err := secrets.Read(path)
 	lines := slices.Collect(strings.Lines(string(text)))
 	if err != nil || len(lines) < 1 || len(lines) > maxTokens {
 		return nil, cmp.Or(err, errToken)
 	}
-	c := &credentials{roots: x509.NewCertPool(), secretMode: stat.Mode()}
+	c := &credentials{roots: x509.NewCertPool(), exposed: exposed}
 	for i, line := range lines {
 		encoded, ok := strings.CutPrefix(strings.TrimSpace(line), tokenPrefix)
 		token, err := base64.RawURLEncoding.DecodeString(encoded)
@@ -229,18 +233,12 @@ func verify(chain []*x509.Certificate, roots *x509.CertPool, usage x509.ExtKeyUs
 	switch {
 	case err == nil:
 		return nil
-	case isExpired(err) && time.Now().After(leaf.NotAfter):
+	case secrets.IsExpired(err) && time.Now().After(leaf.NotAfter):
 		hint = " expired on " + leaf.NotAfter.UTC().Format(time.DateTime)
 	case errors.As(err, new(x509.UnknownAuthorityError)):
 		hint = fmt.Sprintf(" is signed by %q, which is not in --peer-ca or --join-token-file", leaf.Issuer.CommonName)
 	}
-	return fmt.Errorf("%w %s%s: %w", ErrUnverified, describeCert(leaf), hint, err)
-}
-
-// isExpired also matches a certificate that is not valid yet.
-func isExpired(err error) bool {
-	invalid, ok := errors.AsType[x509.CertificateInvalidError](err)
-	return ok && invalid.Reason == x509.Expired
+	return fmt.Errorf("%w %s%s: %w", ErrUnverified, describeCert(leaf), hint, secrets.WithClockHint(err))
 }
 
 func nodeURI(node string) *url.URL {

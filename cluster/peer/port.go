@@ -22,7 +22,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"net"
 	"net/netip"
@@ -30,6 +29,9 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"holdfast/internal/lograte"
 )
@@ -308,35 +310,14 @@ func (p *Port) dropped(v verdict, conn net.Conn, node string, err error) {
 	p.cfg.Logger.Warn("dropped a connection to the peer port", args...)
 }
 
-// ReloadIdentity rereads the certificate files or the join token for use by new connections. After
-// an error the old identity stays in use.
-func (p *Port) ReloadIdentity() error {
-	if p.cfg.Identity == nil {
-		return nil
-	}
-	if err := p.cfg.Identity.Reload(); err != nil {
-		p.metrics.reloads.WithLabelValues("failed").Inc()
-		p.cfg.Logger.Error("cannot reload the peer certificate; keeping the old certificate", "error", err)
-		return fmt.Errorf("reload: %w", err)
-	}
-	p.metrics.reloads.WithLabelValues("ok").Inc()
-	p.reportIdentity()
-	return nil
-}
-
+// reportIdentity logs the certificate, and exports its expiry.
 func (p *Port) reportIdentity() {
-	id := p.cfg.Identity
-	if id == nil {
-		return
+	expiry := func() float64 { return 0 }
+	if id := p.cfg.Identity; id != nil {
+		id.Log(p.cfg.Logger)
+		expiry = func() float64 { return float64(id.NotAfter().Unix()) }
 	}
-	expiry := id.NotAfter().UTC()
-	logger := p.cfg.Logger.With("file", id.Path())
-	p.metrics.certExpiry.Set(float64(expiry.Unix()))
-	logger.Info("peer certificate loaded", "node", id.node, "not_after", expiry)
-	if id.Exposed() {
-		logger.Warn("the peer key or join token is accessible to other users; run chmod 0600")
-	}
-	if time.Now().After(expiry) {
-		logger.Warn("the peer certificate has expired; other nodes will reject this node", "not_after", expiry)
-	}
+	promauto.With(p.cfg.Registerer).NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "holdfast_cluster_peer_certificate_not_after_timestamp_seconds", Help: "Expiry of the peer certificate, 0 for none.",
+	}, expiry)
 }

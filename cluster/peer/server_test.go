@@ -23,7 +23,7 @@ func TestCloseLeavesRequestsInFlightUnknown(t *testing.T) {
 		other := testPort(t, n, "a")
 		serveAll(c)
 		serveAll(other)
-		if err := errors.Join(callPeer(t, other, "n1", "n1", kindEcho), callPeer(t, c, "a", "a", kindEcho), c.ReloadIdentity()); err != nil {
+		if err := errors.Join(callPeer(t, other, "n1", "n1", kindEcho), callPeer(t, c, "a", "a", kindEcho)); err != nil {
 			t.Error(err)
 		}
 		results := make(chan error, 2)

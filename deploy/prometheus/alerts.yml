@@ -158,13 +158,22 @@ groups:
           summary: "Holdfast {{ $labels.instance }}: the audit log cannot be written"
           description: "Administrative changes are refused until a line can be written again. Orders are not."
           runbook: docs/operating/monitoring.md#holdfastauditlogfailing
+      - alert: HoldfastReloadFailing
+        expr: holdfast_secrets_stale > 0
+        for: 2m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "Holdfast {{ $labels.instance }}: a key, password or certificate cannot be reloaded"
+          description: "The previous version is still in use, but a restart may fail. Correct the file that the log names."
+          runbook: docs/operating/monitoring.md#holdfastreloadfailing
       - alert: HoldfastCertificateExpiring
         expr: (holdfast_api_certificate_not_after_timestamp_seconds > 0) - time() < 14 * 86400
         labels:
           severity: ticket
         annotations:
           summary: "Holdfast {{ $labels.instance }}: its certificate expires within two weeks"
-          description: "Clients reject an expired certificate. Replace it and send SIGHUP."
+          description: "Clients reject an expired certificate. Replace its files."
           runbook: docs/operating/monitoring.md#holdfastcertificateexpiring
       - alert: HoldfastFeedReaderBehind
         expr: 'min by (job, reader) (holdfast_feed_reader_lag_seconds) > on (job) group_left 0.5 * min by (job) (holdfast_feed_retention_seconds)'
@@ -298,7 +307,7 @@ groups:
           severity: page
         annotations:
           summary: "Holdfast {{ $labels.instance }}: its peer certificate expires within two weeks"
-          description: "Peers reject an expired certificate. Replace it and send SIGHUP."
+          description: "Peers reject an expired certificate. Replace its files."
           runbook: docs/operating/monitoring.md#holdfastpeercertificateexpiring
   # The relay is a separate process, so the console does not show these alerts.
   - name: holdfast-relay

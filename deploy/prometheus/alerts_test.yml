@@ -533,6 +533,32 @@ tests:
       - alertname: HoldfastAuditLogFailing
         eval_time: 10m
         exp_alerts: []
+  - name: HoldfastReloadFailing fires
+    interval: 30s
+    input_series:
+      - series: 'holdfast_secrets_stale{job="holdfast", instance="n1"}'
+        values: '1x40'
+    alert_rule_test:
+      - alertname: HoldfastReloadFailing
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels:
+              severity: "ticket"
+              job: "holdfast"
+              instance: "n1"
+            exp_annotations:
+              summary: "Holdfast n1: a key, password or certificate cannot be reloaded"
+              description: "The previous version is still in use, but a restart may fail. Correct the file that the log names."
+              runbook: docs/operating/monitoring.md#holdfastreloadfailing
+  - name: HoldfastReloadFailing does not fire
+    interval: 30s
+    input_series:
+      - series: 'holdfast_secrets_stale{job="holdfast", instance="n1"}'
+        values: '0x18 1 1 0x20'
+    alert_rule_test:
+      - alertname: HoldfastReloadFailing
+        eval_time: 10m
+        exp_alerts: []
   - name: HoldfastCertificateExpiring fires
     interval: 30s
     input_series:
@@ -548,7 +574,7 @@ tests:
               instance: "n1"
             exp_annotations:
               summary: "Holdfast n1: its certificate expires within two weeks"
-              description: "Clients reject an expired certificate. Replace it and send SIGHUP."
+              description: "Clients reject an expired certificate. Replace its files."
               runbook: docs/operating/monitoring.md#holdfastcertificateexpiring
   - name: HoldfastCertificateExpiring does not fire
     interval: 30s
@@ -994,7 +1020,7 @@ tests:
               instance: "n1"
             exp_annotations:
               summary: "Holdfast n1: its peer certificate expires within two weeks"
-              description: "Peers reject an expired certificate. Replace it and send SIGHUP."
+              description: "Peers reject an expired certificate. Replace its files."
               runbook: docs/operating/monitoring.md#holdfastpeercertificateexpiring
   - name: HoldfastPeerCertificateExpiring does not fire
     interval: 30s

@@ -89,7 +89,7 @@ var rules = []rule{
 	{"HoldfastAuditLogFailing", page, "the audit log cannot be written", "Free disk space or change --audit-log.",
 		when(condition{increase, "holdfast_audit_failures_total", 10 * time.Minute, 0, ""}), nil},
 	{"HoldfastPeerCertificateExpiring", page, "the peer certificate expires within two weeks",
-		"Replace the certificate and send SIGHUP.",
+		"Replace the certificate's files.",
 		when(condition{expiry, "holdfast_cluster_peer_certificate_not_after_timestamp_seconds", twoWeeks, 0, ""}), nil},
 
 	{nodeUnreachable, ticket, "Node problem", "Run 'holdfast cluster nodes'.", nil, []string{checkNodesAnswer}},
@@ -136,8 +136,11 @@ var rules = []rule{
 		nil, []string{checkChanges}},
 	{"HoldfastZoneAtRisk", ticket, "The cluster depends on one zone", "Run nodes in three zones, then rebalance.",
 		nil, []string{checkZones}},
+	{"HoldfastReloadFailing", ticket, "a key, password or certificate cannot be reloaded",
+		"Correct the file that the node's log names.",
+		when(condition{value, "holdfast_secrets_stale", 0, 0, ""}), nil},
 	{"HoldfastCertificateExpiring", ticket, "the TLS certificate expires within two weeks",
-		"Replace the certificate and send SIGHUP.",
+		"Replace the certificate's files.",
 		when(condition{expiry, "holdfast_api_certificate_not_after_timestamp_seconds", twoWeeks, 0, ""}), nil},
 
 	// These checks have no Prometheus alert.

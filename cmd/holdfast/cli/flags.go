@@ -134,13 +134,13 @@ func (o *nodeOptions) storageFlags(f *pflag.FlagSet) {
 func (o *nodeOptions) accessFlags(f *pflag.FlagSet) {
 	a := &o.Access
 	f.BoolVar(&o.Insecure, "insecure", o.Insecure, "allow non-loopback listeners without TLS and authentication")
-	f.StringVar(&a.APIKeys, "api-keys", "", "YAML file of API key hashes; reloaded on SIGHUP")
-	f.StringVar(&a.TLSCert, "tls-cert", "", "PEM certificate for the HTTP listeners; reloaded on SIGHUP")
+	f.StringVar(&a.APIKeys, "api-keys", "", "YAML file of API key hashes")
+	f.StringVar(&a.TLSCert, "tls-cert", "", "PEM certificate for the HTTP listeners")
 	f.StringVar(&a.TLSKey, "tls-key", "", "PEM private key for --tls-cert")
-	f.StringVar(&a.PeerCert, "peer-cert", "", "PEM certificate for peer connections; reloaded on SIGHUP")
+	f.StringVar(&a.PeerCert, "peer-cert", "", "PEM certificate for peer connections")
 	f.StringVar(&a.PeerKey, "peer-key", "", "PEM private key for --peer-cert")
 	f.StringVar(&a.PeerCA, "peer-ca", "", "PEM CA certificates for verifying peers")
-	f.StringVar(&a.JoinToken, "join-token-file", "", "shared secret that replaces peer certificates; reloaded on SIGHUP")
+	f.StringVar(&a.JoinToken, "join-token-file", "", "shared secret that replaces peer certificates")
 	f.Var((*addressList)(&o.TrustedProxies), "trusted-proxies",
 		"comma-separated addresses or networks of proxies whose X-Forwarded-For names the client")
 	f.StringVar(&a.AuditLog, "audit-log", "",

@@ -2,16 +2,12 @@ package cli
 
 import (
 	"context"
-	"crypto/x509"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net"
 	"net/http"
-	"os"
 	"os/signal"
 	"path/filepath"
-	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -22,6 +18,7 @@ import (
 
 	"holdfast/client"
 	"holdfast/cmd/holdfast/relay"
+	"holdfast/internal/secrets"
 	"holdfast/internal/vfs"
 )
 
@@ -39,7 +36,8 @@ func (a *app) feedRelayCommand() *cobra.Command {
 		Example: "  holdfast feed relay --url https://shop.example/hooks --secret-file hook.secret --state-file hook.state",
 		Long: `Send pages of events in order and at least once, signed according to Standard Webhooks. Events are
 retried until the receiver responds with 2xx. Pages grow while the receiver is quick, and shrink
-when it fails. A key with the role read is enough.
+when it fails. A key with the role read is enough. Secrets, keys and CAs are reloaded when their
+files change.
 Create a secret with: echo "whsec_$(openssl rand -base64 32)" > hook.secret
 
 The relay exits with 1 if the receiver responds with 410, or if the cluster rejects the cursor.`,
@@ -105,14 +103,20 @@ func (o *relayOptions) checkValues() error {
 	return nil
 }
 
-func (o *relayOptions) runRelay(ctx context.Context) (err error) {
+func (o *relayOptions) runRelay(ctx context.Context) error {
 	cfg := o.relay
 	cfg.FS = vfs.OS{}
 	cfg.WithHint = o.withHint
-	cfg.Receiver, err = o.newReceiver()
+	registry := prometheus.NewRegistry()
+	cfg.Registerer = registry
+	watcher := secrets.NewWatcher(cfg.Logger, registry)
+	clients, err := o.openClients(watcher)
 	if err != nil {
 		return err
 	}
+	defer clients.closeNodes()
+	cfg.Receiver = clients.receiver
+	cfg.Nodes = clients.currentNodes
 	stateFile, err := filepath.Abs(cfg.StateFile)
 	if err != nil {
 		return err
@@ -120,59 +124,19 @@ func (o *relayOptions) runRelay(ctx context.Context) (err error) {
 	cfg.SkipCommand = func(id string) string {
 		return fmt.Sprintf("holdfast feed skip %s --state-file %s", shellWord(id), shellWord(stateFile))
 	}
-	for addr := range strings.SplitSeq(o.adminAddr, ",") {
-		node, err := o.newClient(strings.TrimSpace(addr))
-		if err != nil {
-			return err
-		}
-		defer node.Close()
-		cfg.Nodes = append(cfg.Nodes, node)
-	}
 	if o.metricsAddr != "" {
-		registry := prometheus.NewRegistry()
-		cfg.Registerer = registry
 		stop, err := serveMetrics(o.metricsAddr, registry)
 		if err != nil {
 			return fmt.Errorf("--metrics-addr: %w", err)
 		}
 		defer stop()
 	}
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	ctx, stopWatching := context.WithCancel(ctx)
+	defer stopWatching()
+	watching.Go(func() { watcher.Run(ctx) })
 	return remoteError(o.withHint(relay.Run(ctx, cfg)))
-}
-
-func (o *relayOptions) newReceiver() (*relay.Receiver, error) {
-	secrets, err := os.ReadFile(o.secretFile)
-	if err != nil {
-		return nil, usagef("--secret-file: %w", err)
-	}
-	cfg := o.receiver
-	cfg.Secrets = string(secrets)
-	cfg.RootCAs, err = o.receiverCAs()
-	if err != nil {
-		return nil, err
-	}
-	receiver, err := relay.NewReceiver(cfg)
-	if errors.Is(err, relay.ErrSecret) {
-		return nil, usagef(`--secret-file %s: %w; create one with: echo "whsec_$(openssl rand -base64 32)" > FILE`, o.secretFile, err)
-	} else if err != nil {
-		return nil, exitWith(ExitUsage, err)
-	}
-	return receiver, nil
-}
-
-// receiverCAs returns nil for the system's CAs alone.
-func (o *relayOptions) receiverCAs() (*x509.CertPool, error) {
-	pool := x509.NewCertPool()
-	switch {
-	case o.receiverCA != "":
-		return pool, addCertificates(pool, "--receiver-ca", o.receiverCA)
-	case o.caFile == "":
-		return nil, nil
-	}
-	if system, err := x509.SystemCertPool(); err == nil { // A container may have none.
-		pool = system
-	}
-	return pool, addCertificates(pool, "--ca", o.caFile)
 }
 
 // serveMetrics serves /metrics until stop is called.

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"errors"
@@ -18,6 +19,7 @@ import (
 	"holdfast/client"
 	"holdfast/cmd/holdfast/config"
 	"holdfast/internal/platform"
+	"holdfast/internal/secrets"
 )
 
 const (
@@ -83,14 +85,22 @@ func (r *remote) stream(ctx context.Context, do func(context.Context, *client.Cl
 	return remoteError(r.withHint(do(ctx, c)))
 }
 
-func (r *remote) newClient(adminAddr string) (*client.Client, error) {
+// clientConfig leaves AdminAddr to the caller.
+func (r *remote) clientConfig() (client.Config, error) {
+	cfg := client.Config{Addr: r.addr, MaxConns: max(1, r.conns), Timeout: r.timeout}
 	if r.timeout <= 0 {
-		return nil, usagef("--timeout must be positive")
+		return cfg, usagef("--timeout must be positive")
 	}
-	cfg := client.Config{Addr: r.addr, AdminAddr: adminAddr, MaxConns: max(1, r.conns), Timeout: r.timeout}
-	if err := r.apply(&cfg); err != nil {
+	err := r.apply(&cfg)
+	return cfg, err
+}
+
+func (r *remote) newClient(adminAddr string) (*client.Client, error) {
+	cfg, err := r.clientConfig()
+	if err != nil {
 		return nil, err
 	}
+	cfg.AdminAddr = adminAddr
 	c, err := client.New(cfg)
 	if err != nil {
 		return nil, exitWith(ExitUsage, err)
@@ -190,7 +200,7 @@ func (c *credentials) apply(cfg *client.Config) (err error) {
 // addCertificates adds the certificates in the file that a flag names.
 func addCertificates(pool *x509.CertPool, flag, file string) error {
 	pem, err := os.ReadFile(file)
-	if err != nil {
+	if err := cmp.Or(err, secrets.CheckPEM(file, pem)); err != nil {
 		return usagef("%s: %w", flag, err)
 	}
 	if !pool.AppendCertsFromPEM(pem) {

@@ -38,7 +38,7 @@ func (a *app) serveCommand() *cobra.Command {
 Use the same command line for the first start and for restarts.
 
 SIGTERM and SIGINT drain the node. Another SIGINT (Ctrl-C), a second or more later, stops it
-immediately. SIGHUP reloads API keys and certificates.
+immediately. Keys, passwords and certificates are reloaded when their files change.
 A flag overrides its environment variable, which overrides the --config file.
 
 Exit codes: 1 unusable port or data directory, 2 invalid settings, 3 cannot join or create a

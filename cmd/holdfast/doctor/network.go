@@ -152,7 +152,7 @@ func loadSecrets(cfg *node.Config) (secrets []secret) {
 }
 
 func (f *facts) checkSecret(s secret) Check {
-	const renew = "renew the certificate and send the node SIGHUP"
+	const renew = "renew the certificate"
 	c := s.name
 	expires := !s.notAfter.IsZero()
 	day := s.notAfter.UTC().Format(time.DateOnly)
@@ -235,7 +235,7 @@ func (f *facts) checkMySQL() []Check {
 	var access Check
 	switch {
 	case f.sinkErr != nil:
-		const fix = "check the server, MYSQL_PWD, and the user and database in "
+		const fix = "check the server, password_file or MYSQL_PWD, and the user and database in "
 		return []Check{c.fail(fix+storage.RedactSink(f.cfg.Sink), "%v", f.sinkErr)}
 	case r.ReadOnly:
 		access = c.fail("connect to the primary", "%s is read-only", r.Where)

@@ -147,7 +147,7 @@ func TestChartValues(t *testing.T) {
 			"NetworkPolicy/holdfast spec.ingress.2":               "^$",
 		}},
 		"all parts": {chartGuide(t, "podMonitor:"), map[string]string{
-			node + "env": "PGPASSWORD.*PGSSLROOTCERT",
+			node + "args": "verify-full&password_file=.*&sslrootcert=",
 			"PrometheusRule/holdfast spec.groups.0.rules": "HoldfastNoLeader",
 			"PodMonitor/holdfast metadata.labels.release": "prometheus",
 		}},
@@ -160,7 +160,7 @@ func TestChartValues(t *testing.T) {
 			"ConfigMap/holdfast-dashboard data":                   `job=\\"sale\\"`,
 		}},
 		"MySQL and settings": {"{database: {sink: 'mysql://u@db:3306/d?tls=true', ca: {secretName: db}, password: {secretName: db}}, settings: {feed-bytes: 4000000000, hot-rps: 0}}", map[string]string{
-			node + "env": "MYSQL_PWD", node + "args": "--feed-bytes=4000000000 --hot-rps=0 ",
+			node + "args": "tls=true&password_file=.*&sslrootcert=.*--feed-bytes=4000000000 --hot-rps=0 ",
 		}},
 		"large numbers": {"{site: {generation: 20261228, stopped: true}, promotion: {enabled: true}, rollout: {drainSeconds: 1000000, catchUpSeconds: 1000000, partition: 1000000}}", map[string]string{
 			node + "args":                 "generation-20261228 .*--drain-timeout=1000000s",

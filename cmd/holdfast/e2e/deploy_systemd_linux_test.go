@@ -98,7 +98,7 @@ func TestSystemdIsNotifiedOfEachState(t *testing.T) {
 // By default Go turns the watchdog's SIGABRT into exit code 2, after which the unit does not
 // restart. The unit's environment must prevent that.
 func TestWatchdogEndsWithASignal(t *testing.T) {
-	_, unit := unitFile(t, "holdfast.service", "")
+	_, unit := unitFile(t, "holdfast.service")
 	for _, line := range regexp.MustCompile(`(?m)^Environment=(\w+)=(.*)$`).FindAllStringSubmatch(unit, -1) {
 		t.Setenv(line[1], line[2])
 	}
@@ -154,7 +154,7 @@ func systemdAnalyze(t *testing.T) string {
 }
 
 // unitFile copies the unit and points it at the test binary, which systemd-analyze must find.
-func unitFile(t *testing.T, name, dropIn string) (path, text string) {
+func unitFile(t *testing.T, name string) (path, text string) {
 	t.Helper()
 	b, err := os.ReadFile("../../../deploy/" + name)
 	if err != nil {
@@ -169,32 +169,20 @@ func unitFile(t *testing.T, name, dropIn string) (path, text string) {
 	if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	if dropIn == "" {
-		return path, text
-	}
-	b, err = os.ReadFile("../../../deploy/" + dropIn)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(path, []byte(text+string(b)), 0o644); err != nil {
-		t.Fatal(err)
-	}
 	return path, text
 }
 
-// The units are valid and hardened, with and without the drop-in.
+// The units are valid and hardened.
 func TestUnit(t *testing.T) {
 	analyze := systemdAnalyze(t)
-	for _, c := range []struct{ name, dropIn string }{
-		{"holdfast.service", ""}, {"holdfast.service", "credentials.conf"}, {"holdfast-relay.service", ""},
-	} {
-		unit, _ := unitFile(t, c.name, c.dropIn)
+	for _, name := range []string{"holdfast.service", "holdfast-relay.service"} {
+		unit, _ := unitFile(t, name)
 		for _, args := range [][]string{
 			{"verify", "--man=no", "--recursive-errors=no", unit}, {"security", "--no-pager", "--offline=yes", "--threshold=" + maxExposure, unit},
 		} {
 			out, err := exec.Command(analyze, args...).CombinedOutput()
-			if err != nil || (args[0] == "verify" && strings.Contains(string(out), c.name+":")) {
-				t.Errorf("%s of %+v: %v\n%s", args[0], c, err, out)
+			if err != nil || (args[0] == "verify" && strings.Contains(string(out), name+":")) {
+				t.Errorf("%s of %s: %v\n%s", args[0], name, err, out)
 			}
 		}
 	}
@@ -202,7 +190,7 @@ func TestUnit(t *testing.T) {
 
 func TestUnitCheckDetectsATypo(t *testing.T) {
 	analyze := systemdAnalyze(t)
-	path, text := unitFile(t, "holdfast.service", "")
+	path, text := unitFile(t, "holdfast.service")
 	if err := os.WriteFile(path, []byte(strings.Replace(text, "ProtectHome=yes", "ProtectHme=yes", 1)), 0o644); err != nil {
 		t.Fatal(err)
 	}
@@ -222,13 +210,17 @@ func TestUnitSettings(t *testing.T) {
 	if len(examples) < 7 {
 		t.Fatalf("%q", examples)
 	}
+	password := filepath.Join(t.TempDir(), "password")
+	if err := os.WriteFile(password, []byte("secret"), 0o600); err != nil {
+		t.Fatal(err)
+	}
 	for _, e := range examples {
 		// there is no such file here
 		if strings.HasPrefix(e[1], "HOLDFAST_") && e[1] != "HOLDFAST_CONFIG" {
-			t.Setenv(e[1], e[2])
+			t.Setenv(e[1], strings.Replace(e[2], "/etc/holdfast/db.password", password, 1))
 		}
 	}
-	_, unit := unitFile(t, "holdfast.service", "")
+	_, unit := unitFile(t, "holdfast.service")
 	start := regexp.MustCompile(`(?m)^ExecStart=\S+ (.*)$`).FindStringSubmatch(unit)
 	if start == nil {
 		t.Fatal("no ExecStart")
@@ -255,10 +247,10 @@ func TestRelayUnitSettings(t *testing.T) {
 	for _, e := range examples {
 		t.Setenv(e[1], e[2])
 	}
-	_, unit := unitFile(t, "holdfast-relay.service", "")
+	_, unit := unitFile(t, "holdfast-relay.service")
 	_, start, _ := strings.Cut(unit, "\nExecStart=")
 	start, _, _ = strings.Cut(start, "\n")
-	if code, text := runFailing(t, strings.Fields(start)[1:]...); code != 2 || !strings.Contains(text, "open %d/hook.secret") {
+	if code, text := runFailing(t, strings.Fields(start)[1:]...); code != 2 || !strings.Contains(text, "open /etc/holdfast/hook.secret") {
 		t.Errorf("exit code %d: %s", code, text)
 	}
 }

@@ -234,7 +234,7 @@ func TestNodeRejectsAndAuditsInvalidKeys(t *testing.T) {
 	}
 }
 
-// SIGHUP changes the certificate for new connections without disturbing a request in flight.
+// New connections get a renewed certificate without a signal, and a request in flight continues.
 func TestCertificateIsReloaded(t *testing.T) {
 	t.Parallel()
 	g := launchSecure(t)
@@ -275,7 +275,7 @@ func TestCertificateIsReloaded(t *testing.T) {
 	go func() {
 		_, _ = io.WriteString(feed, spec[:4])
 		g.certify(2)
-		g.reload("reload complete")
+		waittest.Until(t, "the reload", func() bool { return strings.Count(g.Log(), "loaded TLS certificate") > 1 })
 		_, _ = io.WriteString(feed, spec[4:])
 		feed.Close()
 	}()

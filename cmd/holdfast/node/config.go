@@ -241,7 +241,8 @@ func (c Config) Check() error {
 	if err := c.check(); err != nil {
 		return err
 	}
-	return (&Node{cfg: c}).loadCredentials()
+	_, err := c.LoadCredentials(nil)
+	return err
 }
 
 // minRetention exceeds the longest deadline plus clock skew, so an outcome is remembered for as
@@ -451,27 +452,4 @@ func (a *Access) Identity(node string) (*peer.Identity, error) {
 		return peer.LoadIdentity(node, a.PeerCert, a.PeerKey, a.PeerCA)
 	}
 	return nil, nil
-}
-
-func (n *Node) loadCredentials() (err error) {
-	a := &n.cfg.Access
-	if a.APIKeys != "" {
-		n.keys, err = access.LoadKeys(a.APIKeys)
-	}
-	if err == nil && a.TLSCert != "" {
-		n.certificate, err = access.LoadCertificate(a.TLSCert, a.TLSKey)
-	}
-	if err == nil && n.cfg.Questions != "" {
-		n.questions, err = access.LoadQuestions(n.cfg.Questions)
-	}
-	if err == nil {
-		n.peerCert, err = a.Identity(n.cfg.NodeID)
-	}
-	if err != nil {
-		return configError("%w", err)
-	}
-	if problem := n.cfg.incompleteWaitingRoom(n.keys); problem != "" {
-		n.cfg.Logger.Warn("the waiting room is only partly configured", "problem", problem)
-	}
-	return nil
 }

@@ -25,7 +25,6 @@ import (
 
 	"holdfast/actors"
 	"holdfast/api"
-	"holdfast/api/access"
 	"holdfast/api/monitor"
 	"holdfast/api/monitor/audit"
 	"holdfast/api/tracing"
@@ -39,6 +38,7 @@ import (
 	"holdfast/cluster/peer"
 	"holdfast/cluster/raftgroup"
 	"holdfast/internal/platform"
+	"holdfast/internal/secrets"
 	"holdfast/internal/vfs"
 	"holdfast/stock"
 	"holdfast/storage"
@@ -57,11 +57,8 @@ type Node struct {
 	registry *monitor.Registry
 	voters   atomic.Pointer[voterHints] // of the table that voterAddrs last saw
 
-	// Each credential is nil unless it is configured.
-	keys        *access.Keys
-	certificate *access.Certificate
-	peerCert    *peer.Identity
-	questions   []access.Question
+	*Credentials
+	watcher *secrets.Watcher
 
 	// The components, in order of opening. A listener becomes nil when a component takes it over.
 	listeners  struct{ http, admin, peer, waitingRoom net.Listener }
@@ -125,7 +122,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 		name string
 		run  func() error
 	}{
-		{"reading keys and certificate", n.loadCredentials}, // first, so a bad file changes nothing
+		{"reading keys and certificate", n.watchCredentials}, // first, so a bad file changes nothing
 		{"opening the data directory", n.openDataDir},
 		{"binding the ports", n.listen},
 		// the log needs the cluster id
@@ -285,7 +282,7 @@ func (n *Node) openStorage() (err error) {
 	n.flusher, err = storage.Open(storage.Config{
 		Sink: c.Sink, Path: filepath.Join(c.DataDir, "orders.db"), AdoptSink: c.AdoptSink, Database: c.World.Database,
 		ClusterID: n.id.ClusterID, Epoch: n.id.Epoch, Ancestors: n.id.Origin.Ancestors,
-		Shards: shards, Term: n.flushTerm, BacklogOrders: c.FlushBacklog,
+		Shards: shards, Term: n.flushTerm, BacklogOrders: c.FlushBacklog, Secrets: n.watcher,
 		MaxDelay: c.MaxFlushDelay, CPULoad: cpuLoad, PeakChanges: c.World.PeakChanges, Urgent: n.flushIsUrgent,
 		Now: c.World.Now, Logger: c.Logger, Registerer: n.registry,
 	})
@@ -350,7 +347,7 @@ func (n *Node) startAPI() (err error) {
 	var tracer api.Tracer
 	if c.Tracing {
 		n.tracing, err = tracing.Open(tracing.Config{
-			NodeID: c.NodeID, Version: c.Build.Version, Secure: n.certificate != nil,
+			NodeID: c.NodeID, Version: c.Build.Version, Secure: n.certificate != nil, Secrets: n.watcher,
 			Logger: c.Logger, Registerer: n.registry,
 		})
 		if err != nil {
@@ -368,7 +365,7 @@ func (n *Node) startAPI() (err error) {
 		MaxConns: c.MaxConns, MaxAdminConns: c.MaxAdminConns, BodyTimeout: c.BodyTimeout,
 		MaxWaitingRoomConns: c.MaxWaitingRoomConns, MaxQueuePolls: c.MaxQueuePolls,
 		IdleTimeout: c.IdleTimeout, TrustedProxies: proxies,
-		CheckoutURL: c.CheckoutURL, Questions: n.questions,
+		CheckoutURL: c.CheckoutURL, Questions: n.currentQuestions,
 		// Batches must start to wait well before one SKU has used up its half.
 		BatchGateThreshold: max(1, c.MaxPending/4), MaxBatchWait: c.MaxBatchWait,
 		Build: c.Build, Logger: c.Logger, RequestLog: c.RequestLog, Registry: n.registry, Tracer: tracer,
@@ -490,9 +487,6 @@ func (w *waitLog) note(now time.Time, reason string) {
 
 // Addrs returns the bound addresses.
 func (n *Node) Addrs() Addrs { return n.addrs }
-
-// Reload rereads the API keys and certificates. An invalid file leaves its old content in effect.
-func (n *Node) Reload() error { return errors.Join(n.server.Reload(), n.port.ReloadIdentity()) }
 
 // Issuer returns the issuer in the IDs of new orders.
 func (n *Node) Issuer() stock.Issuer { return stock.IssuerOf(n.id.clusterID()) }

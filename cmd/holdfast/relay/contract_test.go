@@ -63,7 +63,8 @@ func firstWebhook(t *testing.T, single bool) webhook {
 		t.Fatal(err)
 	}
 	err = relay.Run(ctx, relay.Config{
-		Nodes: []*client.Client{node}, Query: client.FeedQuery{Cursor: client.FeedStart}, Single: single, Receiver: receiver,
+		Nodes: func() []*client.Client { return []*client.Client{node} },
+		Query: client.FeedQuery{Cursor: client.FeedStart}, Single: single, Receiver: receiver,
 		MaxEvents: relay.DefaultPageEvents, MaxBytes: relay.DefaultPageBytes, StateFile: "dir/state", FS: vfstest.NewFS(),
 		Logger: slog.New(slog.DiscardHandler), WithHint: func(err error) error { return err }, SkipCommand: strings.Clone,
 	})

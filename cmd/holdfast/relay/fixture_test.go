@@ -71,12 +71,14 @@ func (f *fixture) run(d time.Duration) error {
 	ctx, stop := context.WithTimeout(f.t.Context(), d)
 	defer stop()
 	cfg := f.cfg
+	var nodes []*client.Client
+	cfg.Nodes = func() []*client.Client { return nodes }
 	for port := range f.delays {
 		node, err := client.New(client.Config{AdminAddr: fmt.Sprint("node:", port+1), HTTP: &http.Client{Transport: f}})
 		if err != nil {
 			f.t.Fatal(err)
 		}
-		cfg.Nodes = append(cfg.Nodes, node)
+		nodes = append(nodes, node)
 	}
 	receiver, err := NewReceiver(ReceiverConfig{
 		URL: "http://shop.example/hooks", AllowHTTP: true, Secrets: strings.Join(secrets, "\n"), Timeout: DefaultTimeout,
@@ -89,8 +91,8 @@ func (f *fixture) run(d time.Duration) error {
 	go server.Serve(conns)
 	defer synctest.Wait()
 	defer server.Close()
-	receiver.transport.Proxy = nil
-	receiver.transport.DialContext = func(context.Context, string, string) (net.Conn, error) {
+	receiver.transport.Load().Proxy = nil
+	receiver.transport.Load().DialContext = func(context.Context, string, string) (net.Conn, error) {
 		if f.down {
 			return nil, syscall.ECONNREFUSED
 		}
@@ -155,9 +157,11 @@ func (f *fixture) RoundTrip(r *http.Request) (*http.Response, error) {
 		return nil, r.Context().Err()
 	}
 	w := httptest.NewRecorder()
-	if len(f.problems) > 0 {
+	if len(f.problems) > 0 && f.problems[0] == http.StatusOK {
+		f.problems = f.problems[1:]
+	} else if len(f.problems) > 0 {
 		w.WriteHeader(f.problems[0])
-		code := cmp.Or(map[int]string{409: "cluster_restored", 410: "cursor_expired"}[f.problems[0]], "other")
+		code := cmp.Or(map[int]string{401: "unauthenticated", 409: "cluster_restored", 410: "cursor_expired"}[f.problems[0]], "other")
 		fmt.Fprintf(w, `{"type":"urn:holdfast:problem:%s","code":%[1]q}`, code)
 		f.problems = f.problems[1:]
 		return w.Result(), nil

@@ -55,6 +55,7 @@ func (r *relay) read(ctx context.Context, cursor string) {
 		if err != nil {
 			return
 		}
+		r.hasRead = true
 		cursor = page.NextCursor
 	}
 }
@@ -70,12 +71,14 @@ func (r *relay) fetch(ctx context.Context, q client.FeedQuery) (client.FeedPage,
 		case code == "cursor_expired" || code == "cluster_restored":
 			return page, fmt.Errorf("%w; resynchronize the receiver, delete %s and start with --cursor", err, r.StateFile)
 		case problem != nil && problem.Status == http.StatusTooManyRequests:
+		case r.hasRead && (code == "unauthenticated" || code == "forbidden"):
+			// During a rotation, the relay and the nodes reload their files at different times.
 		case client.IsRefused(err) || errors.Is(err, client.ErrAddr):
 			return page, err
 		}
 		r.Logger.Warn("cannot read the feed; retrying", "error", r.WithHint(err))
 		r.metrics.failures.WithLabelValues("feed").Inc()
-		r.node = (r.node + 1) % len(r.Nodes)
+		r.node = (r.node + 1) % len(r.Nodes())
 		select {
 		case <-time.After(jitter(pause)):
 		case <-ctx.Done():
@@ -87,10 +90,10 @@ func (r *relay) fetch(ctx context.Context, q client.FeedQuery) (client.FeedPage,
 // request reads a page from the current node. Only the first attempt ends at failoverTimeout, so
 // that the relay still advances if all nodes are slower than that.
 func (r *relay) request(ctx context.Context, q client.FeedQuery, first bool) (client.FeedPage, error) {
-	if first && len(r.Nodes) > 1 {
+	if first && len(r.Nodes()) > 1 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, failoverTimeout)
 		defer cancel()
 	}
-	return r.Nodes[r.node].Feed(ctx, q)
+	return r.Nodes()[r.node].Feed(ctx, q)
 }

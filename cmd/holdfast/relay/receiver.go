@@ -62,8 +62,8 @@ type ReceiverConfig struct {
 type Receiver struct {
 	url       string
 	timeout   time.Duration
-	signers   []*webhooks.Webhook
-	transport *http.Transport // Unlike an http.Client, it follows no redirects.
+	signers   atomic.Pointer[[]*webhooks.Webhook]
+	transport atomic.Pointer[http.Transport] // Unlike an http.Client, it follows no redirects.
 }
 
 // NewReceiver validates the URL and the secrets. Errors contain neither.
@@ -77,29 +77,47 @@ func NewReceiver(cfg ReceiverConfig) (*Receiver, error) {
 	if loopback := u.Hostname() == "localhost" || ip.IsLoopback(); u.Scheme == "http" && !loopback && !cfg.AllowHTTP {
 		return nil, errors.New("--url must use https, because events contain user names; in a private network, add --allow-http")
 	}
+	r := &Receiver{url: cfg.URL, timeout: cfg.Timeout}
+	r.SetRootCAs(cfg.RootCAs)
+	if err := r.SetSecrets(cfg.Secrets); err != nil {
+		return nil, err
+	}
+	return r, nil
+}
+
+// SetRootCAs replaces ReceiverConfig.RootCAs for later requests.
+func (r *Receiver) SetRootCAs(roots *x509.CertPool) {
 	// This transport uses HTTP/1.1. One request is in flight at a time, so HTTP/2 would gain
 	// nothing, and its flow control would cost a large page several round trips.
-	transport := &http.Transport{
-		Proxy: http.ProxyFromEnvironment, TLSClientConfig: &tls.Config{RootCAs: cfg.RootCAs, MinVersion: tls.VersionTLS12},
-		TLSHandshakeTimeout: cfg.Timeout, IdleConnTimeout: 90 * time.Second, MaxResponseHeaderBytes: maxBodyBytes,
+	old := r.transport.Swap(&http.Transport{
+		Proxy: http.ProxyFromEnvironment, TLSClientConfig: &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS12},
+		TLSHandshakeTimeout: r.timeout, IdleConnTimeout: 90 * time.Second, MaxResponseHeaderBytes: maxBodyBytes,
+	})
+	if old != nil {
+		old.CloseIdleConnections()
 	}
-	r := &Receiver{url: cfg.URL, timeout: cfg.Timeout, transport: transport}
-	for secret := range strings.FieldsSeq(cfg.Secrets) {
+}
+
+// SetSecrets replaces ReceiverConfig.Secrets for later requests. After an error nothing changes.
+func (r *Receiver) SetSecrets(text string) error {
+	var signers []*webhooks.Webhook
+	for secret := range strings.FieldsSeq(text) {
 		encoded, ok := strings.CutPrefix(secret, "whsec_")
 		key, err := base64.StdEncoding.DecodeString(encoded)
 		if !ok || err != nil || len(key) < minSecretBytes || len(key) > maxSecretBytes {
-			return nil, fmt.Errorf("%w: it must be whsec_ and %d to %d bytes in base64", ErrSecret, minSecretBytes, maxSecretBytes)
+			return fmt.Errorf("%w: it must be whsec_ and %d to %d bytes in base64", ErrSecret, minSecretBytes, maxSecretBytes)
 		}
 		signer, err := webhooks.NewWebhookRaw(key)
 		if err != nil {
-			return nil, err
+			return err
 		}
-		r.signers = append(r.signers, signer)
+		signers = append(signers, signer)
 	}
-	if len(r.signers) != 1 && len(r.signers) != 2 {
-		return nil, fmt.Errorf("%w: the file must have one secret, or two during a rotation", ErrSecret)
+	if len(signers) != 1 && len(signers) != 2 {
+		return fmt.Errorf("%w: the file must have one secret, or two during a rotation", ErrSecret)
 	}
-	return r, nil
+	r.signers.Store(&signers)
+	return nil
 }
 
 // post sends m once.
@@ -112,7 +130,7 @@ func (r *Receiver) post(ctx context.Context, m *message) response {
 	if err != nil {
 		return response{err: err}
 	}
-	resp, err := r.transport.RoundTrip(req)
+	resp, err := r.transport.Load().RoundTrip(req)
 	if errors.Is(err, context.DeadlineExceeded) {
 		err = fmt.Errorf("no response within %v: %w", r.timeout, err)
 	}
@@ -132,8 +150,9 @@ func (r *Receiver) newRequest(ctx context.Context, m *message) (*http.Request, e
 		return nil, err
 	}
 	now := time.Now()
-	signatures := make([]string, len(r.signers))
-	for i, signer := range r.signers {
+	signers := *r.signers.Load()
+	signatures := make([]string, len(signers))
+	for i, signer := range signers {
 		signatures[i], err = signer.Sign(m.id, now, m.body)
 		if err != nil {
 			return nil, err

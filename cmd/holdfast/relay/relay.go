@@ -48,8 +48,9 @@ const (
 
 // Config configures a relay. Only ExplicitCursor, Single, Heartbeat and Registerer are optional.
 type Config struct {
-	// Nodes are clients of one cluster. The relay reads from one of them until that one fails.
-	Nodes []*client.Client
+	// Nodes returns clients of one cluster, with the current credentials and always in the same
+	// order. The relay reads from one of them until that one fails.
+	Nodes func() []*client.Client
 	// Query selects the events. Its Cursor applies only if there is no state file.
 	Query client.FeedQuery
 	// ExplicitCursor is set if the operator chose Query.Cursor, and so expects it to apply.
@@ -78,6 +79,7 @@ type relay struct {
 	pages     chan readResult
 	readLimit atomic.Int64 // events per page of the feed
 	node      int          // index in Nodes; only the reader uses it
+	hasRead   bool         // a read has succeeded; only the reader uses it
 
 	state    state
 	readErr  error // ends the relay after the pending events
@@ -105,7 +107,7 @@ func Run(ctx context.Context, cfg Config) error {
 	if err != nil {
 		return err
 	}
-	defer cfg.Receiver.transport.CloseIdleConnections()
+	defer func() { cfg.Receiver.transport.Load().CloseIdleConnections() }()
 	r.logStart()
 
 	var reader sync.WaitGroup

@@ -231,7 +231,7 @@ func TestMisconfiguredTLS(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		r.transport.TLSClientConfig.ServerName = c.host
+		r.transport.Load().TLSClientConfig.ServerName = c.host
 		if resp := r.post(t.Context(), &message{body: []byte("{}")}); resp.cause() != c.want {
 			t.Errorf("%s: %v is %s, want %s", name, resp.err, resp.cause().name, c.want.name)
 		}

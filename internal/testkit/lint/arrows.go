@@ -169,7 +169,7 @@ var contained = []containment{
 	{"github.com/golang-jwt/jwt/v5", []string{"client", "api", "bench", "cmd"}, aboveCore},
 	{"github.com/google/uuid", []string{"api", "cluster", "cmd", node}, aboveCore},
 	{"github.com/KimMachineGun/automemlimit", []string{"cmd", node}, nil},
-	{"github.com/prometheus/client_golang", aboveCore, nil},
+	{"github.com/prometheus/client_golang", append([]string{"internal/secrets"}, aboveCore...), nil},
 	{"github.com/prometheus/client_golang/prometheus/promhttp", serving, nil},
 	{"github.com/prometheus/client_model", nil, aboveCore},
 	{"github.com/spf13/cobra", []string{"cmd"}, nil},

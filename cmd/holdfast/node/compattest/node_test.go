@@ -229,7 +229,8 @@ func (s *server) relay(dir string, accept func(message) bool) {
 	c, err := client.New(client.Config{AdminAddr: "http://" + s.Addrs().Admin, APIKey: apiKey("operator")})
 	check(t, err)
 	err = relay.Run(waittest.Context(t), relay.Config{
-		Nodes: []*client.Client{c}, Query: client.FeedQuery{Cursor: "start"}, Receiver: receiver,
+		Nodes: func() []*client.Client { return []*client.Client{c} },
+		Query: client.FeedQuery{Cursor: "start"}, Receiver: receiver,
 		MaxEvents: 20, MaxBytes: 1 << 20, StateFile: filepath.Join(dir, "relay.state"), FS: vfs.OS{}, Logger: s.cfg.Logger,
 		WithHint: func(err error) error { return err }, SkipCommand: func(id string) string { return id },
 	})

@@ -2,7 +2,14 @@
 {{- $host := printf "$(POD_NAME).%s" (include "holdfast.domain" .) }}
 {{- $selector := include "holdfast.selector" (list . "node") | fromYaml | toJson }}
 {{- $v := .Values }}
-{{- $mysql := hasPrefix "mysql:" $v.database.sink -}}
+{{- /* Secrets are files without subPath, because Kubernetes updates only those in a running pod. */}}
+{{- $sink := $v.database.sink }}
+{{- if $v.database.password.secretName }}
+  {{- $sink = print $sink (contains "?" $sink | ternary "&" "?") "password_file=/run/holdfast/keys/database.password" }}
+{{- end }}
+{{- if $v.database.ca.secretName }}
+  {{- $sink = print $sink "&sslrootcert=/run/holdfast/keys/database-ca.crt" }}
+{{- end -}}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -119,7 +126,7 @@ spec:
             {{- else }}
             - --peer-ca=/run/holdfast/peers/ca.crt
             {{- end }}
-            - {{ print "--sink=" $v.database.sink | quote }}
+            - {{ print "--sink=" $sink | quote }}
             - --drain-timeout={{ int $v.rollout.drainSeconds }}s
             {{- if $v.waitingRoom.enabled }}
             - --waiting-room=0.0.0.0:8083
@@ -142,13 +149,6 @@ spec:
             {{- if $v.zones.enabled }}
             - name: POD_ZONE
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['{{ $v.zones.podLabel | default "topology.kubernetes.io/zone" }}']"}}
-            {{- end }}
-            {{- with $v.database.password.secretName }}
-            - name: {{ ternary "MYSQL_PWD" "PGPASSWORD" $mysql }}
-              valueFrom: {secretKeyRef: {name: {{ quote . }}, key: {{ quote $v.database.password.key }}}}
-            {{- end }}
-            {{- if $v.database.ca.secretName }}
-            - {name: {{ ternary "SSL_CERT_FILE" "PGSSLROOTCERT" $mysql }}, value: /run/holdfast/keys/database-ca.crt}
             {{- end }}
             # For commands in "kubectl exec".
             - {name: HOLDFAST_ADDR, value: "https://{{ $host }}:8080"}
@@ -224,6 +224,11 @@ spec:
                     {{- with $v.apiKeys.adminKey }}
                     - {key: {{ quote . }}, path: admin.key}
                     {{- end }}
+              {{- with $v.database.password.secretName }}
+              - secret:
+                  name: {{ quote . }}
+                  items: [{key: {{ quote $v.database.password.key }}, path: database.password}]
+              {{- end }}
               {{- with $v.database.ca.secretName }}
               - secret:
                   name: {{ quote . }}
