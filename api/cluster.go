@@ -113,6 +113,7 @@ func (req *request) updateLimits() *problem {
 		field{name: "report_ms", dst: &patch.ReportMS, min: meta.MinLimitIntervalMS, max: meta.MaxLimitIntervalMS},
 		field{name: "payment_rps", dst: &patch.PaymentRPS, max: meta.MaxRate},
 		field{name: "degradation", dst: &degradation},
+		field{name: "trace_ppm", dst: &patch.TracePPM, max: meta.MaxTracePPM},
 	); p != nil {
 		return p
 	}

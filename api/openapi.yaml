@@ -1177,7 +1177,7 @@ paths:
               example:
                 {enabled: false, limited_rps: 0, reject_rps: 0, burst: 8192, identity_ttl_ms: 600000,
                  redirect_url: '', divert_url: '', report_url: '', report_ms: 15000, payment_rps: 0,
-                 degradation: none}
+                 degradation: none, trace_ppm: 1000000}
         default: {$ref: '#/components/responses/Problem'}
       x-problem-codes: [no_leader, deadline_exceeded]
     patch:
@@ -1201,7 +1201,7 @@ paths:
               example:
                 {enabled: true, limited_rps: 20000, reject_rps: 0, burst: 8192, identity_ttl_ms: 600000,
                  redirect_url: '', divert_url: '', report_url: '', report_ms: 15000, payment_rps: 0,
-                 degradation: none}
+                 degradation: none, trace_ppm: 1000000}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
 
@@ -2813,6 +2813,12 @@ components:
         degradation:
           type: [string, 'null']
           enum: [none, reduced, priority_only, payments_only, null]
+        trace_ppm:
+          type: [integer, 'null']
+          format: int64
+          minimum: 0
+          maximum: 1000000
+          description: Traces in a million that nodes export. Each degradation level divides it by ten.
     UpdateSettings:
       description: null leaves a setting unchanged.
       type: object
@@ -3507,7 +3513,7 @@ components:
       description: UpdateLimits describes the members.
       type: object
       required: [enabled, limited_rps, reject_rps, burst, identity_ttl_ms, redirect_url, divert_url,
-                 report_url, report_ms, payment_rps, degradation]
+                 report_url, report_ms, payment_rps, degradation, trace_ppm]
       properties:
         enabled: {type: boolean}
         limited_rps: {$ref: '#/components/schemas/Count'}
@@ -3520,6 +3526,7 @@ components:
         report_ms: {$ref: '#/components/schemas/PositiveCount'}
         payment_rps: {$ref: '#/components/schemas/Count'}
         degradation: {$ref: '#/components/schemas/Degradation'}
+        trace_ppm: {$ref: '#/components/schemas/Count'}
     Settings:
       type: object
       required: [retention_ms, sold_retention_ms, max_open_orders_per_sku, max_nodes]

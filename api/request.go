@@ -101,7 +101,7 @@ func (req *request) finish() {
 		cmp.Or(req.scope.metrics.allRoutes, req.route).observe(req.status, now.Sub(req.start))
 		req.countRequest(now.Sub(req.start))
 		s.requestLog.log(req, now)
-		if s.cfg.Tracer != nil && (!req.isAnonymous() || s.anonymousSpans.AllowN(now, 1)) {
+		if s.cfg.Tracer != nil && req.sampleTrace(now) {
 			s.cfg.Tracer.Record(req.span(now))
 		}
 	}

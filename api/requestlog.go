@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"log/slog"
+	"math/bits"
 	"math/rand/v2"
 	"net/http"
 	"slices"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	"holdfast/api/transport"
+	"holdfast/cluster/meta"
 	"holdfast/internal/lograte"
 	"holdfast/stock"
 )
@@ -150,7 +152,7 @@ func (req *request) log(level slog.Level, msg string, attrs ...slog.Attr) {
 	}, attrs...)...)
 }
 
-// Tracer receives every completed request. Record must not block. Package tracing, which imports
+// Tracer receives every sampled request. Record must not block. Package tracing, which imports
 // this package, implements it.
 type Tracer interface {
 	Record(Span)
@@ -170,6 +172,18 @@ type Span struct {
 }
 
 var standardMethods = []string{"GET", "HEAD", "POST", "PUT", "DELETE", "CONNECT", "OPTIONS", "TRACE", "PATCH"}
+
+// sampleTrace applies the cluster's sampling rate, also to traces that the client has sampled. It
+// uses the same bits of the trace ID as the ratio sampler of OpenTelemetry for Go, so all nodes
+// keep the same traces.
+func (req *request) sampleTrace(now time.Time) bool {
+	s := req.server
+	position, _ := bits.Mul64(binary.BigEndian.Uint64(req.traceContext().TraceID[8:]), meta.MaxTracePPM)
+	if int64(position) >= s.limiter.Load().EffectiveTracePPM() { // 0 <= position < MaxTracePPM
+		return false
+	}
+	return !req.isAnonymous() || s.anonymousSpans.AllowN(now, 1)
+}
 
 func (req *request) span(end time.Time) Span {
 	s := Span{

@@ -6,13 +6,16 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"net/http"
+	"net/http/httptest"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"holdfast/cluster/meta"
 	"holdfast/internal/testkit/logtest"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
@@ -406,6 +409,36 @@ func TestTraceContextAllocatesNothing(t *testing.T) {
 	for name, h := range map[string]http.Header{"absent": {}, "present": {"Traceparent": {someHeader}}} {
 		if n := testing.AllocsPerRun(100, func() { _ = newTraceContext(h) }); n != 0 {
 			t.Errorf("%s: %v allocations", name, n)
+		}
+	}
+}
+
+// The trace IDs are evenly spaced, and the client has sampled all of them.
+func TestLimitsSetTheSamplingRate(t *testing.T) {
+	const requests = 1000
+	var got spans
+	s := newFixture(t, func(c *Config) { c.Tracer = &got })
+	for _, c := range []struct {
+		ppm   int64
+		level meta.Degradation
+		want  int
+	}{
+		{0, meta.DegradationNone, 0},
+		{250_000, meta.DegradationNone, 250},
+		{250_000, meta.DegradationReduced, 25},
+		{meta.MaxTracePPM, meta.DegradationPriorityOnly, 10},
+		{meta.MaxTracePPM, meta.DegradationPaymentsOnly, 1},
+		{meta.MaxTracePPM, meta.DegradationNone, requests},
+	} {
+		s.server.SetLimits(meta.Limits{TracePPM: c.ppm, Degradation: c.level})
+		got.all = nil
+		r := httptest.NewRequest("GET", "/livez", nil)
+		for i := range uint64(requests) {
+			r.Header.Set("Traceparent", fmt.Sprintf("00-%032x-%s-01", (i+1)*(math.MaxUint64/requests), someParent))
+			s.server.Public().ServeHTTP(httptest.NewRecorder(), r)
+		}
+		if len(got.all) != c.want {
+			t.Errorf("%+v: %d spans", c, len(got.all))
 		}
 	}
 }

@@ -1,5 +1,5 @@
 // Package tracing exports API requests as OpenTelemetry spans over OTLP/HTTP. The standard OTEL_
-// environment variables configure it.
+// environment variables configure it, except for the sampling rate, which package api applies.
 //
 // Spans are built after the response from recorded timestamps, then enter a bounded buffer. A slow
 // or failing collector loses spans but never delays a request. A process can have only one Exporter
@@ -107,6 +107,7 @@ const (
 	envEndpoint       = "OTEL_EXPORTER_OTLP_ENDPOINT"
 	envTracesEndpoint = "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT"
 	envExporter       = "OTEL_TRACES_EXPORTER"
+	envSampler        = "OTEL_TRACES_SAMPLER"
 	envDisabled       = "OTEL_SDK_DISABLED"
 	envBufferSize     = "OTEL_BSP_MAX_QUEUE_SIZE"
 	envBatch          = "OTEL_BSP_MAX_EXPORT_BATCH_SIZE"
@@ -124,8 +125,14 @@ func Enabled(env func(string) string) bool {
 }
 
 // Check rejects an invalid endpoint, which the SDK would silently replace with its default. The
-// error wraps ErrConfig and omits the value, which may contain a password.
+// error wraps ErrConfig and omits the value, which may contain a password. Check also rejects a
+// sampler that would drop traces which the cluster's limits keep.
 func Check(env func(string) string) error {
+	sampler := strings.ToLower(strings.TrimSpace(env(envSampler)))
+	if strings.HasSuffix(sampler, "traceidratio") || strings.HasSuffix(sampler, "always_off") {
+		return fmt.Errorf("%w: the sampling rate is a limit of the cluster; unset %s, and run 'holdfast cluster limits --trace-ppm N'",
+			ErrConfig, envSampler)
+	}
 	for _, name := range []string{envTracesEndpoint, envEndpoint} {
 		value := strings.TrimSpace(env(name))
 		u, err := url.Parse(value)

@@ -160,13 +160,12 @@ func checkAccepted(t *testing.T, c *collector, s *tracepb.Span) {
 
 func TestSampling(t *testing.T) {
 	for sampler, want := range map[string]int{
-		"": 2, "parentbased_always_on": 2, "parentbased_always_off": 1, "parentbased_traceidratio": 1, "traceidratio": 0, "always_on": 3, "always_off": 0,
+		"": 2, "parentbased_always_on": 2, "always_on": 3,
 	} {
 		t.Run(sampler, func(t *testing.T) {
 			c := newCollector(t, nil)
 			if sampler != "" {
 				t.Setenv("OTEL_TRACES_SAMPLER", sampler)
-				t.Setenv("OTEL_TRACES_SAMPLER_ARG", "0")
 			}
 			f := newTracedServer(t)
 			f.send(f.server.Public(), "GET", "/livez", "")
@@ -180,6 +179,15 @@ func TestSampling(t *testing.T) {
 				t.Errorf("%d spans, not %d", got, want)
 			}
 		})
+	}
+}
+
+func TestSamplerWithItsOwnRateIsRejected(t *testing.T) {
+	for _, sampler := range []string{"always_off", "parentbased_always_off", "traceidratio", "Parentbased_TraceIDRatio"} {
+		t.Setenv(envSampler, sampler)
+		if _, err := Open(Config{}); !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), "--trace-ppm") {
+			t.Errorf("%s: %v", sampler, err)
+		}
 	}
 }
 
@@ -339,24 +347,19 @@ func TestExportFailuresAreLoggedOncePerMinute(t *testing.T) {
 
 func BenchmarkRecord(b *testing.B) {
 	b.Setenv(envEndpoint, "http://127.0.0.1:1")
-	for _, sampler := range []string{"always_off", "always_on"} {
-		b.Run("sampler="+sampler, func(b *testing.B) {
-			b.Setenv("OTEL_TRACES_SAMPLER", sampler)
-			e, err := Open(Config{})
-			if err != nil {
-				b.Fatal(err)
-			}
-			now := time.Now()
-			s := api.Span{TraceContext: api.TraceContext{TraceID: [16]byte{1}, SpanID: [8]byte{2}},
-				Method: "POST", Route: "/v1/orders", Status: 201, RequestID: "r",
-				Start: now, CoreStart: now, CoreEnd: now, End: now}
-			b.ReportAllocs()
-			for b.Loop() {
-				e.Record(s)
-			}
-			ctx, cancel := context.WithCancel(b.Context())
-			cancel()
-			_ = e.Close(ctx)
-		})
+	e, err := Open(Config{})
+	if err != nil {
+		b.Fatal(err)
 	}
+	now := time.Now()
+	s := api.Span{TraceContext: api.TraceContext{TraceID: [16]byte{1}, SpanID: [8]byte{2}},
+		Method: "POST", Route: "/v1/orders", Status: 201, RequestID: "r",
+		Start: now, CoreStart: now, CoreEnd: now, End: now}
+	b.ReportAllocs()
+	for b.Loop() {
+		e.Record(s)
+	}
+	ctx, cancel := context.WithCancel(b.Context())
+	cancel()
+	_ = e.Close(ctx)
 }

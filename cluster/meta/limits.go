@@ -19,6 +19,8 @@ const (
 	MinLimitIntervalMS = 1000
 	MaxLimitIntervalMS = 30 * 86_400_000
 	MaxURLBytes        = 512 // a rejection contains the URL and has at most 1 KiB
+	// MaxTracePPM traces every request.
+	MaxTracePPM = 1_000_000
 )
 
 // Limits protect the nodes from overload. The cluster stores one value, and each node enforces it
@@ -27,7 +29,7 @@ const (
 //
 // A rate is per node and second, and 0 means no limit. An empty URL means none.
 type Limits struct {
-	// Enabled turns rates and reports on. IdentityTTLMS and Degradation always apply.
+	// Enabled turns rates and reports on. IdentityTTLMS, Degradation and TracePPM always apply.
 	Enabled bool `json:"enabled"`
 	// Above LimitedRPS a node accepts only priority orders, and above RejectRPS no orders.
 	LimitedRPS int64 `json:"limited_rps"`
@@ -45,11 +47,22 @@ type Limits struct {
 	ReportMS    int64       `json:"report_ms"`
 	PaymentRPS  int64       `json:"payment_rps"`
 	Degradation Degradation `json:"degradation"`
+	// TracePPM is the number of traces in a million that nodes export; see EffectiveTracePPM.
+	TracePPM int64 `json:"trace_ppm"`
 }
 
 // DefaultLimits returns the limits of a new cluster. Burst admits the largest batch.
 func DefaultLimits() Limits {
-	return Limits{Burst: 8192, IdentityTTLMS: 600_000, ReportMS: 15_000}
+	return Limits{Burst: 8192, IdentityTTLMS: 600_000, ReportMS: 15_000, TracePPM: MaxTracePPM}
+}
+
+// EffectiveTracePPM returns the sampling rate, which each degradation level divides by ten.
+func (l Limits) EffectiveTracePPM() int64 {
+	ppm := l.TracePPM
+	for range l.Degradation {
+		ppm /= 10
+	}
+	return ppm
 }
 
 // Check returns an InvalidValue outcome for the first invalid member. Each member is valid or not
@@ -66,6 +79,7 @@ func (l Limits) Check() Outcome {
 		checkRange("report_ms", l.ReportMS, MinLimitIntervalMS, MaxLimitIntervalMS),
 		checkRange("payment_rps", l.PaymentRPS, 0, MaxRate),
 		checkRange("degradation", int64(l.Degradation), 0, int64(DegradationPaymentsOnly)),
+		checkRange("trace_ppm", l.TracePPM, 0, MaxTracePPM),
 		accepted,
 	)
 }
@@ -112,6 +126,7 @@ type LimitsPatch struct {
 	ReportMS      *int64       `json:"report_ms,omitempty"`
 	PaymentRPS    *int64       `json:"payment_rps,omitempty"`
 	Degradation   *Degradation `json:"degradation,omitempty"`
+	TracePPM      *int64       `json:"trace_ppm,omitempty"`
 }
 
 // Apply returns l with the patch applied.
@@ -128,6 +143,7 @@ func (p LimitsPatch) Apply(l Limits) Limits {
 		ReportMS:      *cmp.Or(p.ReportMS, &l.ReportMS),
 		PaymentRPS:    *cmp.Or(p.PaymentRPS, &l.PaymentRPS),
 		Degradation:   *cmp.Or(p.Degradation, &l.Degradation),
+		TracePPM:      *cmp.Or(p.TracePPM, &l.TracePPM),
 	}
 }
 

@@ -58,6 +58,7 @@ func TestLimitsCheck(t *testing.T) {
 	}{
 		{"limited_rps", LimitsPatch{LimitedRPS: new(int64(-1))}},
 		{"reject_rps", LimitsPatch{RejectRPS: new(int64(MaxRate + 1))}},
+		{"trace_ppm", LimitsPatch{TracePPM: new(int64(MaxTracePPM + 1))}},
 		{"payment_rps", LimitsPatch{PaymentRPS: new(int64(-1))}},
 		{"identity_ttl_ms", LimitsPatch{IdentityTTLMS: new(int64(999))}},
 		{"report_ms", LimitsPatch{ReportMS: new(int64(999))}},

@@ -17,7 +17,7 @@ func (a *app) clusterLimitsCommand(r *remote) *cobra.Command {
 		Example: `  holdfast cluster limits --enabled --limited-rps 20000 --reject-rps 30000
   holdfast cluster limits --degradation payments_only`,
 		Long: `Show the limits, after changing those that are given as flags. Environment variables have no effect.
-Rates are per node, and 0 means no limit. An empty URL removes the URL.`,
+Request rates are per node, and 0 means no limit. An empty URL removes the URL.`,
 	}
 	f := cmd.Flags()
 	enabled := f.Bool("enabled", false, "apply the rates, and send the reports")
@@ -31,6 +31,7 @@ Rates are per node, and 0 means no limit. An empty URL removes the URL.`,
 	report := f.String("report-url", "", "base URL of a Prometheus Pushgateway")
 	interval := f.Duration("report-interval", 0, "time between reports")
 	degradation := f.String("degradation", "", "degradation level: none, reduced, priority_only or payments_only")
+	tracePPM := f.Int64("trace-ppm", 0, "trace sampling rate in parts per million; each degradation level divides it by ten")
 	cmd.RunE = r.run(func(ctx context.Context, c *client.Client, _ []string) (err error) {
 		level, known := meta.ParseDegradation(*degradation)
 		ttlMS, ttlErr := milliseconds("identity-ttl", *identityTTL)
@@ -41,7 +42,7 @@ Rates are per node, and 0 means no limit. An empty URL removes the URL.`,
 			Burst: ifFlag(a, "burst", burst), PaymentRPS: ifFlag(a, "payment-rps", payment),
 			RedirectURL: ifFlag(a, "redirect-url", redirect), DivertURL: ifFlag(a, "divert-url", divert),
 			ReportURL: ifFlag(a, "report-url", report), ReportMS: ifFlag(a, "report-interval", &reportMS),
-			IdentityTTLMS: ifFlag(a, "identity-ttl", &ttlMS),
+			IdentityTTLMS: ifFlag(a, "identity-ttl", &ttlMS), TracePPM: ifFlag(a, "trace-ppm", tracePPM),
 		}
 		var limits meta.Limits
 		switch {
@@ -85,6 +86,7 @@ func limitsTable(l meta.Limits) table {
 	t.add("divert-url", l.DivertURL)
 	t.add("report-url", l.ReportURL)
 	t.add("report-interval", fromMS(l.ReportMS))
+	t.add("trace-ppm", l.TracePPM)
 	t.add("degradation", l.Degradation)
 	return t
 }
