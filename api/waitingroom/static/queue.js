@@ -8,12 +8,20 @@ const minPauseMs = 600;
 // The API is beside this module, also below a proxy's prefix.
 const base = new URL('.', import.meta.url);
 
+// A page can load this module from two URLs. All copies share this symbol.
+const errorBrand = Symbol.for('holdfast.QueueError');
+
 /** A response that a retry cannot change. code is the problem code, such as identity_invalid. */
 export class QueueError extends Error {
   constructor(problem) {
     super(problem.field && problem.reason ? `${problem.field} ${problem.reason}` : problem.detail ?? problem.code);
     this.name = 'QueueError';
     this.code = problem.code;
+    this[errorBrand] = true;
+  }
+
+  static [Symbol.hasInstance](value) {
+    return this === QueueError ? errorBrand in Object(value) : super[Symbol.hasInstance](value);
   }
 }
 

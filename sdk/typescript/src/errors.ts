@@ -107,6 +107,27 @@ export class DrawVerificationError extends HoldfastError {
   override name = 'DrawVerificationError';
 }
 
+// A program can load this package twice, for example once per bundle in Next.js, and share a client
+// between the copies. So `instanceof` checks for a global symbol on the prototype, which all copies
+// share. The names are keys, because a minifier renames classes.
+for (const [name, type] of Object.entries({
+  HoldfastError,
+  NotExecutedError,
+  RefusedError,
+  OutcomeUnknownError,
+  WebhookVerificationError,
+  DrawVerificationError,
+})) {
+  const brand = Symbol.for(`holdfast.${name}`);
+  Object.defineProperty(type.prototype, brand, { value: true });
+  Object.defineProperty(type, Symbol.hasInstance, {
+    value(this: unknown, value: unknown): boolean {
+      // A subclass in the shop inherits this method, and must not match its parent's instances.
+      return this === type ? brand in Object(value) : Function.prototype[Symbol.hasInstance].call(this, value);
+    },
+  });
+}
+
 /** @internal */
 export function invalidArgument(message: string): NotExecutedError {
   return new NotExecutedError('invalid_argument', message);

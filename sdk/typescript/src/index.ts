@@ -10,8 +10,7 @@
 // The invariant of the package: once an attempt may have been executed, the call reports either a
 // decision that took this attempt into account, or an OutcomeUnknownError.
 //
-// The package has one CommonJS build, which ES modules import too. With two builds, a program could
-// load both, and `instanceof OutcomeUnknownError` would then miss an unknown outcome.
+// The package has one CommonJS build, which ES modules import too.
 //
 // Unlike the Go client, it does not spread the orders for a sold-out SKU over the voters. That
 // would complicate the one loop on which safety depends, and grouping already turns a crowd of
