@@ -2,6 +2,7 @@ package client
 
 import (
 	"cmp"
+	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -142,10 +143,14 @@ type NoResponseError struct {
 
 // Error implements error.
 func (e *NoResponseError) Error() string {
-	if e.Sent {
-		return "client: outcome unknown: " + e.Err.Error()
+	cause := e.Err.Error()
+	if invalid, ok := errors.AsType[x509.CertificateInvalidError](e.Err); ok && invalid.Reason == x509.Expired {
+		cause += "; check this machine's clock, or renew the node's certificate"
 	}
-	return "client: not sent: " + e.Err.Error()
+	if e.Sent {
+		return "client: outcome unknown: " + cause
+	}
+	return "client: not sent: " + cause
 }
 
 // Unwrap returns the cause.

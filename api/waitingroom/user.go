@@ -44,13 +44,17 @@ func VerifyIdentity(token, sku string, keys [][]byte, maxAge time.Duration, now 
 		return "", "The identity token is for another SKU."
 	case c.IssuedAt.Sub(now) > maxIssuerSkew,
 		c.NotBefore != nil && c.NotBefore.Sub(now) > maxIssuerSkew:
-		return "", "The identity token is not valid yet. Its times must be in seconds."
+		return "", "The identity token is not valid yet. Its times must be in seconds." + clockHint(now)
 	case now.Sub(c.IssuedAt.Time) > maxAge:
-		return "", "The identity token has expired: iat is older than identity_ttl_ms."
+		return "", "The identity token has expired: iat is older than identity_ttl_ms." + clockHint(now)
 	case c.ExpiresAt != nil && !now.Before(c.ExpiresAt.Time):
-		return "", "The identity token has expired."
+		return "", "The identity token has expired." + clockHint(now)
 	}
 	return c.Subject, ""
+}
+
+func clockHint(now time.Time) string {
+	return " If the token is new, compare the shop's clock with this node's clock, which shows " + now.UTC().Format(time.RFC3339) + "."
 }
 
 // WindowMS is the minimum time between two joins, or two polls, of a user. It keeps one script from

@@ -92,7 +92,7 @@ var codes = [...]struct{ name, text, hint string }{
 	InvalidValue:     {"invalid_value", "{field} {reason}", "correct the value"},
 	KeyReused:        {"idempotency_key_reused", "the key belongs to another command", "use a new key"},
 	Overloaded:       {"overloaded", "the limit of {limit} commands is reached", tryAgain},
-	DeadlineExceeded: {"deadline_exceeded", "the deadline has passed", "try again with a longer timeout"},
+	DeadlineExceeded: {"deadline_exceeded", "the deadline has passed", "try again with a longer timeout, and compare the clocks in 'holdfast cluster nodes'"},
 	NotVoter:         {"not_voter", "node {node} is not a voter of {shard}", "choose a voter from 'holdfast cluster shards'"},
 	NoLeader:         {"no_leader", "the group has no reachable leader", seeStatus},
 	Draining:         {"draining", "the node is shutting down", "use another node"},

@@ -86,7 +86,7 @@ func (s *State) executeOnce(c Command) Outcome {
 	case h.Deadline <= s.now:
 		return Outcome{Code: DeadlineExceeded}
 	case h.Deadline > latest:
-		return invalid("deadline", "must be at most an hour ahead")
+		return invalid("deadline", "must be at most an hour ahead; check the nodes' clocks")
 	case stock.CheckKey(h.Key) != "":
 		return invalid("key", stock.CheckKey(h.Key))
 	case len(s.memory) >= maxRemembered:

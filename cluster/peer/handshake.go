@@ -401,7 +401,7 @@ func explainTLS(id *Identity, err error) error {
 		return fmt.Errorf("the other end does not use TLS, and this node has --peer-cert or --join-token-file: %w", err)
 	case errors.As(err, &alert) && alert.Op == "remote error":
 		return fmt.Errorf("the other node rejects this node's certificate (%s, for node %s, valid until %s): "+
-			"it may have expired, or the nodes have different --peer-ca or --join-token-file: %w",
+			"it may have expired, that node's clock may be wrong, or the nodes have different --peer-ca or --join-token-file: %w",
 			id.Path(), id.node, id.NotAfter().UTC().Format(time.DateTime), err)
 	}
 	return err

@@ -235,7 +235,7 @@ func (l *Ledger) checkEntrants(next *stock.Spec, now stock.Time) stock.Outcome {
 	}
 	moved := next.ClosesAt != 0 && next.ClosesAt != l.spec.ClosesAt
 	if moved && l.closed(now) {
-		return invalid("closes_at", "has passed, and is final on a SKU that is ranked or has entries")
+		return invalid("closes_at", "has passed by the cluster's clock, and is final on a SKU that is ranked or has entries")
 	}
 	if e := next.Features().Conflict(stock.FeatureEntrants); e != nil {
 		return e.Refusal()

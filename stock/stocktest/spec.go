@@ -122,7 +122,7 @@ func (s *sku) patched(now stock.Time, p *stock.Patch, retention int64) (stock.Sp
 	case spec.ClosesAt == 0:
 		no = invalidValue("closes_at", "cannot be cleared on a SKU that is ranked or has entries")
 	case spec.ClosesAt != s.row.ClosesAt && s.ended(now):
-		no = invalidValue("closes_at", "has passed, and is final on a SKU that is ranked or has entries")
+		no = invalidValue("closes_at", "has passed by the cluster's clock, and is final on a SKU that is ranked or has entries")
 	case spec.Queue:
 		no = invalidValue("queue", "cannot be turned on for a SKU that is ranked or has entries")
 	}

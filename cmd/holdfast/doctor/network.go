@@ -158,7 +158,7 @@ func (f *facts) checkSecret(s secret) Check {
 	day := s.notAfter.UTC().Format(time.DateOnly)
 	switch {
 	case expires && f.now.After(s.notAfter):
-		return c.fail(renew, "expired on %s", day)
+		return c.fail(renew+", or check the clock", "expired on %s", day)
 	case f.now.Before(s.notBefore):
 		return c.fail("check the clock, or "+renew, "not valid before %s", s.notBefore.UTC().Format(time.RFC3339))
 	case expires && s.notAfter.Sub(f.now) < renewBefore:

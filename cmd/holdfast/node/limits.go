@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/push"
 
 	"holdfast/cluster/meta"
+	"holdfast/internal/secrets"
 )
 
 const (
@@ -112,7 +113,7 @@ func (f *limitsFollower) runReports(ctx context.Context, report reportConfig) {
 		default:
 			f.reports.WithLabelValues("failed").Inc()
 			if !failing {
-				f.cfg.Logger.Warn("pushing metrics to report_url failed; retrying", "error", err)
+				f.cfg.Logger.Warn("pushing metrics to report_url failed; retrying", "error", secrets.WithClockHint(err))
 			}
 		}
 		failing = err != nil

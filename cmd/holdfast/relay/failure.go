@@ -20,18 +20,18 @@ type cause struct {
 var (
 	causeUnreachable = &cause{"unreachable", false, "check that the receiver runs, and the host and port in --url"}
 	causeUntrusted   = &cause{"untrusted", false, "pass the certificate of the receiver's CA with --receiver-ca FILE"}
-	causeCertificate = &cause{"certificate", false, "the receiver needs a valid certificate for the host in --url"}
+	causeCertificate = &cause{"certificate", false, "the receiver needs a valid certificate for the host in --url; if it has one, check this machine's clock"}
 	causeNoTLS       = &cause{"no_tls", false, "the receiver does not use TLS; enable it, or use http:// with --allow-http"}
 	causeRedirect    = &cause{"redirect", false, "the relay follows no redirects; if the location is the receiver, set --url to it"}
 	causeWrongPath   = &cause{"not_found", false, "check the path in --url, and that the receiver accepts POST there"}
 	causeBusy        = &cause{"busy", false, "the receiver asks for a pause; nothing is lost"}
 	causeSignature   = &cause{"unauthorized", false, "check that the receiver has the secret of --secret-file, and both clocks"}
 	// A firewall responds with 403 to a large body or to a suspicious string.
-	causeForbidden = &cause{"forbidden", true, "check the receiver's secret, and its firewall and CSRF protection"}
+	causeForbidden = &cause{"forbidden", true, "check the receiver's secret, both clocks, and its firewall and CSRF protection"}
 	causeTooLarge  = &cause{"too_large", true, "raise the receiver's limit for a body, or lower --max-page-bytes"}
 	causeTimeout   = &cause{"timeout", true, "if the receiver needs more time, raise --receiver-timeout and its proxy's timeout"}
 	causeClosed    = &cause{"closed", true, "the receiver closed the connection; see its log, and its limit for a body"}
-	causeRejected  = &cause{"rejected", true, "see the receiver's log; if it rejects every page, check its secret"}
+	causeRejected  = &cause{"rejected", true, "see the receiver's log; if it rejects every page, check its secret and both clocks"}
 	// The relay still divides the page, because that is how it goes through the cuts.
 	causeCursor = &cause{"cursor", true, "if this persists, the page does not follow the receiver's cursor: " +
 		"stop all its relays, move the state file away, and start one relay with --cursor set to the receiver's cursor"}

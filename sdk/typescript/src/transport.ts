@@ -212,7 +212,7 @@ function connectionFailure(node: Node, sent: boolean, error: NodeJS.ErrnoExcepti
   if (sent) return noAnswer('connection_lost', true, `The connection to ${node.url.origin} broke (${reason}).`, error);
   let advice = 'Check the address, and that the node is running.';
   if (/SELF_SIGNED|UNABLE_TO_/.test(reason)) advice = 'Pass the certificate of its CA as the option ca.';
-  else if (/CERT/.test(reason)) advice = "Check the names and dates in the node's certificate.";
+  else if (/CERT/.test(reason)) advice = "Check the names and dates in its certificate, and this machine's clock.";
   else if (/EPROTO|ERR_SSL/.test(reason)) advice = 'If the node does not use TLS, start its address with http://.';
   return noAnswer('unreachable', false, `Cannot connect to ${node.url.origin} (${reason}). ${advice}`, error);
 }

@@ -99,7 +99,10 @@ def _failure(node: Node, attempt: Attempt, error: Exception) -> Failure:
         return Failure("connection_lost", text, True)
     advice = "Check the address, and that the node is running."
     if "CERTIFICATE_VERIFY_FAILED" in str(error):
-        advice = "Pass its CA as the option ca, and check the names and dates in its certificate."
+        advice = (
+            "Pass its CA as the option ca. "
+            "Check the names and dates in its certificate, and this machine's clock."
+        )
     elif "SSL" in str(error):
         advice = "If the node does not use TLS, start its address with http://."
     return Failure("unreachable", f"Cannot connect to {node.url} ({error}). {advice}", False)
