@@ -241,7 +241,7 @@ func TestFullAuditLog(t *testing.T) {
 	if err := os.Rename(log, log+".full"); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.server.cfg.Keys.Reload(); err != nil {
+	if err := s.server.cfg.Audit.Reopen(); err != nil {
 		t.Fatal(err)
 	}
 	if err := os.Mkdir(log, 0o700); err != nil {

@@ -1,6 +1,8 @@
 package client_test
 
 import (
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"net/http"
@@ -138,5 +140,12 @@ func TestPlainHTTPToTLSListenerIsNotExecuted(t *testing.T) {
 		}
 		c.Close()
 		s.Close()
+	}
+}
+
+func TestExpiredCertificateNamesTheClock(t *testing.T) {
+	err := &client.NoResponseError{Err: &tls.CertificateVerificationError{Err: x509.CertificateInvalidError{Reason: x509.Expired}}}
+	if !strings.Contains(err.Error(), "clock") {
+		t.Error(err)
 	}
 }

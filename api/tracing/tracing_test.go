@@ -3,10 +3,13 @@ package tracing
 import (
 	"bytes"
 	"context"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"runtime"
 	"strings"
 	"testing"
@@ -17,6 +20,7 @@ import (
 
 	"holdfast/api"
 	"holdfast/api/apitest"
+	"holdfast/internal/secrets"
 	"holdfast/internal/testkit/logtest"
 	"holdfast/internal/testkit/waittest"
 	"holdfast/stock"
@@ -188,6 +192,35 @@ func TestSamplerWithItsOwnRateIsRejected(t *testing.T) {
 		if _, err := Open(Config{}); !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), "--trace-ppm") {
 			t.Errorf("%s: %v", sampler, err)
 		}
+	}
+}
+
+func TestCollectorCAIsReloaded(t *testing.T) {
+	collector := httptest.NewTLSServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	defer collector.Close()
+	file := filepath.Join(t.TempDir(), "ca")
+	write := func(der []byte) {
+		if err := os.WriteFile(file, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	t.Setenv(envEndpoint, collector.URL)
+	t.Setenv("OTEL_EXPORTER_OTLP_CERTIFICATE", file)
+	ca := collector.Certificate()
+	name := ca.Subject.Organization[0]
+	// The first CA has another name, so it does not verify the collector.
+	write(bytes.ReplaceAll(ca.Raw, []byte(name), bytes.Repeat([]byte("x"), len(name))))
+	w := secrets.NewWatcher(new(logtest.Journal).Logger(), nil)
+	f := newTracedServer(t, func(c *Config) { c.Secrets = w })
+	for _, der := range [][]byte{ca.Raw, nil} {
+		write(der)
+		if err := w.Reload(); (err == nil) != (der != nil) {
+			t.Errorf("reload of %d bytes: %v", len(der), err)
+		}
+	}
+	f.send(f.server.Public(), "GET", "/livez", "")
+	if err := f.close(time.Hour); err != nil || f.log.String() != "" {
+		t.Errorf("the span was lost: %v %s", err, &f.log)
 	}
 }
 

@@ -13,7 +13,7 @@ import (
 func everyLimit() LimitsPatch {
 	return LimitsPatch{
 		new(true), new(int64(1)), new(int64(2)), new(int64(3)), new(int64(4000)), new("https://a/?b"),
-		new("https://c"), new("http://d:9091/e"), new(int64(5000)), new(int64(6)), new(DegradationReduced),
+		new("https://c"), new("http://d:9091/e"), new(int64(5000)), new(int64(6)), new(DegradationReduced), new(int64(7)),
 	}
 }
 
@@ -45,7 +45,7 @@ func TestLimitsPatchKeepsOtherMembers(t *testing.T) {
 	apply(&SetLimits{Patch: LimitsPatch{DivertURL: new("")}})
 	// One invalid member refuses the whole patch.
 	apply(&SetLimits{Patch: LimitsPatch{Enabled: new(false), Burst: new(int64(0))}})
-	want := Limits{true, 1, 0, 3, 4000, "https://a/?b", "", "http://d:9091/e", 5000, 6, DegradationReduced}
+	want := Limits{true, 1, 0, 3, 4000, "https://a/?b", "", "http://d:9091/e", 5000, 6, DegradationReduced, 7}
 	if got := s.Table().Limits(); got != want {
 		t.Errorf("%+v, want %+v", got, want)
 	}

@@ -88,7 +88,7 @@ func CheckDates(c *x509.Certificate, now time.Time) error {
 		format(c.NotBefore), format(c.NotAfter), format(now))
 }
 
-// CheckRenewal rejects the replacement of a valid certificate by one that is not valid now.
+// CheckRenewal rejects next if current is valid now and next is not.
 func CheckRenewal(current, next *x509.Certificate, now time.Time) error {
 	if CheckDates(current, now) == nil {
 		return CheckDates(next, now)

@@ -82,7 +82,7 @@ func (a *app) newKey(name, roleName, file string, shadow bool) error {
 		text = entry
 		where = "Wrote the key to " + file + "."
 	}
-	a.note("%s Add the entry to the --api-keys file and send the node SIGHUP.", where)
+	a.note("%s Add the entry to the --api-keys file of each node.", where)
 	if a.output == "json" {
 		return json.NewEncoder(a.Out).Encode(struct {
 			Key   string `json:"key,omitempty"`

@@ -43,25 +43,8 @@ Create a secret with: echo "whsec_$(openssl rand -base64 32)" > hook.secret
 The relay exits with 1 if the receiver responds with 410, or if the cluster rejects the cursor.`,
 	}
 	o := &relayOptions{remote: remote{credentials: credentials{env: a.Env}}}
+	o.defineFlags(cmd)
 	f := cmd.Flags()
-	f.StringVar(&o.receiver.URL, "url", "", "URL of the receiver: https, or http on loopback (required)")
-	f.BoolVar(&o.receiver.AllowHTTP, "allow-http", false, "allow http for any host; only for a private network, because events contain user names")
-	f.DurationVar(&o.receiver.Timeout, "receiver-timeout", relay.DefaultTimeout, "time in which the receiver must respond")
-	f.StringVar(&o.receiverCA, "receiver-ca", "", "PEM CA certificates for verifying the receiver (default: system CAs and --ca)")
-	f.StringVar(&o.secretFile, "secret-file", "", "file with one whsec_ secret, or two during a rotation (required)")
-	f.StringVar(&o.relay.StateFile, "state-file", "", "file in which the relay keeps its position (required)")
-	f.StringVar(&o.relay.Query.Cursor, "cursor", client.FeedNow, "position to start at without a state file: a cursor, start, now or stored")
-	f.StringVar(&o.relay.Query.SKU, "sku", "", "SKU whose events to send (default: all SKUs)")
-	f.StringSliceVar(&o.relay.Query.Types, "types", nil, "prefixes of the event types to send (default: all types)")
-	f.BoolVar(&o.relay.Single, "single", false, "send one event per request instead of pages")
-	f.IntVar(&o.relay.MaxEvents, "max-page-events", relay.DefaultPageEvents, "maximum number of events in a page")
-	f.IntVar(&o.relay.MaxBytes, "max-page-bytes", relay.DefaultPageBytes, "maximum size of a page's body")
-	f.DurationVar(&o.relay.Heartbeat, "heartbeat", relay.DefaultHeartbeat,
-		"time without a page after which an empty page moves the receiver's cursor; 0 disables it")
-	f.StringVar(&o.metricsAddr, "metrics-addr", "", "host:port on which to serve /metrics, without authentication (default: none)")
-	o.admin(cmd)
-	cmd.Flag("admin-addr").Usage = "comma-separated admin listeners"
-	cmd.Flag("timeout").Usage = "timeout of a request to a node"
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		for _, name := range []string{"url", "secret-file", "state-file"} {
 			if f.Lookup(name).Value.String() == "" {
@@ -84,6 +67,28 @@ The relay exits with 1 if the receiver responds with 410, or if the cluster reje
 		return o.runRelay(ctx)
 	}
 	return cmd
+}
+
+func (o *relayOptions) defineFlags(cmd *cobra.Command) {
+	f := cmd.Flags()
+	f.StringVar(&o.receiver.URL, "url", "", "URL of the receiver: https, or http on loopback (required)")
+	f.BoolVar(&o.receiver.AllowHTTP, "allow-http", false, "allow http for any host; only for a private network, because events contain user names")
+	f.DurationVar(&o.receiver.Timeout, "receiver-timeout", relay.DefaultTimeout, "time in which the receiver must respond")
+	f.StringVar(&o.receiverCA, "receiver-ca", "", "PEM CA certificates for verifying the receiver (default: system CAs and --ca)")
+	f.StringVar(&o.secretFile, "secret-file", "", "file with one whsec_ secret, or two during a rotation (required)")
+	f.StringVar(&o.relay.StateFile, "state-file", "", "file in which the relay keeps its position (required)")
+	f.StringVar(&o.relay.Query.Cursor, "cursor", client.FeedNow, "position to start at without a state file: a cursor, start, now or stored")
+	f.StringVar(&o.relay.Query.SKU, "sku", "", "SKU whose events to send (default: all SKUs)")
+	f.StringSliceVar(&o.relay.Query.Types, "types", nil, "prefixes of the event types to send (default: all types)")
+	f.BoolVar(&o.relay.Single, "single", false, "send one event per request instead of pages")
+	f.IntVar(&o.relay.MaxEvents, "max-page-events", relay.DefaultPageEvents, "maximum number of events in a page")
+	f.IntVar(&o.relay.MaxBytes, "max-page-bytes", relay.DefaultPageBytes, "maximum size of a page's body")
+	f.DurationVar(&o.relay.Heartbeat, "heartbeat", relay.DefaultHeartbeat,
+		"time without a page after which an empty page moves the receiver's cursor; 0 disables it")
+	f.StringVar(&o.metricsAddr, "metrics-addr", "", "host:port on which to serve /metrics, without authentication (default: none)")
+	o.admin(cmd)
+	cmd.Flag("admin-addr").Usage = "comma-separated admin listeners"
+	cmd.Flag("timeout").Usage = "timeout of a request to a node"
 }
 
 func (o *relayOptions) checkValues() error {

@@ -122,7 +122,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 		name string
 		run  func() error
 	}{
-		{"reading keys and certificate", n.watchCredentials}, // first, so a bad file changes nothing
+		{"reading keys and certificate", n.watchCredentials}, // first: a bad file changes nothing
 		{"opening the data directory", n.openDataDir},
 		{"binding the ports", n.listen},
 		// the log needs the cluster id

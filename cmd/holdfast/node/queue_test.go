@@ -165,12 +165,12 @@ func TestIncompleteWaitingRoomIsLogged(t *testing.T) {
 		"only the page": {checkout: "/checkout", want: "set --waiting-room"},
 	} {
 		var logged logtest.Journal
-		n := &Node{cfg: config(t.TempDir())}
-		n.cfg.WaitingRoom = c.listener
-		n.cfg.Access.APIKeys = c.keys
-		n.cfg.CheckoutURL = c.checkout
-		n.cfg.Logger = logged.Logger()
-		err := n.loadCredentials()
+		cfg := config(t.TempDir())
+		cfg.WaitingRoom = c.listener
+		cfg.Access.APIKeys = c.keys
+		cfg.CheckoutURL = c.checkout
+		cfg.Logger = logged.Logger()
+		err := cfg.Check()
 		if got := logged.String(); err != nil || (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
 			t.Errorf("%s: %v, logged %q", name, err, got)
 		}

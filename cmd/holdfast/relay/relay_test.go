@@ -475,3 +475,34 @@ func TestReceiverIsValidated(t *testing.T) {
 		}
 	}
 }
+
+func TestRejectedKeyEndsOnlyAStartingRelay(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t, "xx")
+		f.pageEvents, f.problems = 1, []int{401, 200, 401, 401}
+		if err := f.run(time.Minute); client.CodeOf(err) != "unauthenticated" {
+			t.Errorf("at the start: %v", err)
+		}
+		f.mustRun(time.Minute)
+		f.wantApplied(0, 1)
+	})
+}
+
+func TestRequestsAreSignedWithTheLastValidSecrets(t *testing.T) {
+	t.Parallel()
+	r, err := NewReceiver(ReceiverConfig{URL: "https://shop.example", Secrets: secrets[0]})
+	if err != nil || r.SetSecrets(secrets[1]) != nil || r.SetSecrets(secrets[0]+"\nwhsec_") == nil {
+		t.Fatalf("wrong validation of a secret: %v", err)
+	}
+	m := &message{id: "m", body: []byte("{}")}
+	req, err := r.newRequest(t.Context(), m)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, secret := range secrets {
+		if _, err := client.VerifyWebhook(secret, req.Header, m.body); (err == nil) != (i == 1) {
+			t.Errorf("secret %d: %v", i, err)
+		}
+	}
+}

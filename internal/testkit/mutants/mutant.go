@@ -42,7 +42,7 @@ type mutant struct {
 
 func all() []mutant {
 	return slices.Concat(domain, actors, shedding, cluster, log, storageAndAPI, changeFeed, entryNode, counts, carts, amounts, scopes, identities, restore,
-		shadowLedgers, promotionSet, placement, followers, learners, allocation, quotes, rehearsals, autoFreeze)
+		shadowLedgers, promotionSet, placement, followers, learners, allocation, quotes, rehearsals, autoFreeze, reloads)
 }
 
 var (

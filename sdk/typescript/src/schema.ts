@@ -1883,6 +1883,11 @@ export interface components {
             payment_rps?: number | null;
             /** @enum {string|null} */
             degradation?: "none" | "reduced" | "priority_only" | "payments_only" | null;
+            /**
+             * Format: int64
+             * @description Traces in a million that nodes export. Each degradation level divides it by ten.
+             */
+            trace_ppm?: number | null;
         };
         /** @description null leaves a setting unchanged. */
         UpdateSettings: {
@@ -2461,6 +2466,7 @@ export interface components {
             report_ms: components["schemas"]["PositiveCount"];
             payment_rps: components["schemas"]["Count"];
             degradation: components["schemas"]["Degradation"];
+            trace_ppm: components["schemas"]["Count"];
         };
         Settings: {
             retention_ms: components["schemas"]["Count"];
@@ -5587,7 +5593,8 @@ export interface operations {
                      *       "report_url": "",
                      *       "report_ms": 15000,
                      *       "payment_rps": 0,
-                     *       "degradation": "none"
+                     *       "degradation": "none",
+                     *       "trace_ppm": 1000000
                      *     }
                      */
                     "application/json": components["schemas"]["Limits"];
@@ -5641,7 +5648,8 @@ export interface operations {
                      *       "report_url": "",
                      *       "report_ms": 15000,
                      *       "payment_rps": 0,
-                     *       "degradation": "none"
+                     *       "degradation": "none",
+                     *       "trace_ppm": 1000000
                      *     }
                      */
                     "application/json": components["schemas"]["Limits"];
