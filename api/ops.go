@@ -72,6 +72,8 @@ type Check struct {
 	OK           bool
 	// Advisory checks are reported but do not affect readiness.
 	Advisory bool
+	// Public is set if Detail has no host names or other secrets, so that any caller may see it.
+	Public bool
 }
 
 func (c Check) passes() bool { return c.OK || c.Advisory }
@@ -83,7 +85,9 @@ func (req *request) getReady() *problem {
 	if !req.router.admin || req.scope.shadow || req.checkAccess(access.RoleAdmin) != nil {
 		// Details contain host names and database errors, so only administrators see them.
 		for i := range checks {
-			checks[i].Detail = ""
+			if !checks[i].Public {
+				checks[i].Detail = ""
+			}
 		}
 	}
 	code := stock.NoLeader

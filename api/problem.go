@@ -381,6 +381,8 @@ func beginProblem(b []byte, p *problem, requestID string) []byte {
 	case p.code == stock.Overloaded && p.details().Bound == ledger.BoundDeletedPerName:
 		b = constField(b, "detail", "Too many deleted SKUs with this name are still kept for retries. Nothing was executed. "+
 			"Freeze this SKU and use another name, or delete it after the setting retention_ms has passed, by default a day.")
+	case p.code == stock.NoLeader && p.details().Reason != "":
+		b = stringField(b, "detail", "Nothing was executed, because "+truncate(p.detail.Reason, maxRefusalBytes)+".")
 	case p.code == stock.InvalidState:
 		b = constField(b, "detail", cmp.Or(stateAdvice(p.details()), kind.detail))
 	case kind.detail == "":

@@ -13,6 +13,7 @@
 //   - The outcome is "not executed" only if no attempt can have been proposed.
 //   - All copies of a command have one key and one deadline, so no copy takes effect after a final
 //     outcome (rule R4).
+//   - A forming cluster executes no request (rule R22).
 //   - Only the node with the caller's connection retries. No request is forwarded twice.
 package forward
 
@@ -53,6 +54,8 @@ type Gateway interface {
 // Routes is implemented by *membership.Manager.
 type Routes interface {
 	Leader(shard uint32) (node, address string, term uint64)
+	Forming() string
+	Leaderless(shard uint32) string
 	Changed() <-chan struct{}
 	Nodes() []membership.NodeReport
 	AddressOf(node string) string
@@ -183,7 +186,7 @@ func (f *Forwarder) start(run func()) bool {
 
 // Do executes one request.
 func (f *Forwarder) Do(ctx context.Context, r ledger.Request) stock.Outcome {
-	if _, bounded := ctx.Deadline(); !bounded || f.draining.Load() || f.isRemote(r) {
+	if _, bounded := ctx.Deadline(); !bounded || f.draining.Load() || f.isRemote(r) || f.cfg.Routes.Forming() != "" {
 		return f.DoAll(ctx, []ledger.Request{r})[0]
 	}
 	began := f.now()
@@ -204,6 +207,13 @@ func (f *Forwarder) Do(ctx context.Context, r ledger.Request) stock.Outcome {
 func (f *Forwarder) DoAll(ctx context.Context, rs []ledger.Request) (outs []stock.Outcome) {
 	if f.draining.Load() && (len(rs) == 0 || ledger.TraitsOf(rs[0]).Class != ledger.Completion) {
 		return slices.Repeat([]stock.Outcome{{Code: stock.Draining}}, len(rs))
+	}
+	if reason := f.cfg.Routes.Forming(); reason != "" {
+		outs = make([]stock.Outcome, len(rs))
+		for i := range outs {
+			outs[i] = unavailable(reason)
+		}
+		return outs
 	}
 	ctx, cancel := withDeadline(ctx)
 	defer cancel()
@@ -227,6 +237,11 @@ func (f *Forwarder) DoAll(ctx context.Context, rs []ledger.Request) (outs []stoc
 		f.noteRefusals(open)
 	}
 	return outs
+}
+
+// unavailable returns the outcome of a request that is rejected without waiting for a leader.
+func unavailable(reason string) stock.Outcome {
+	return stock.Outcome{Code: stock.NoLeader, Detail: &stock.Detail{Reason: reason}}
 }
 
 // timedOut returns the outcome of a request that has no time for a retry. Callers never see Busy.
@@ -341,9 +356,9 @@ const (
 )
 
 type metrics struct {
-	local, remote, follower, notSpread prometheus.Counter
-	resends, unknown, frames           prometheus.Counter
-	forwarded, leaderless, busy, ahead prometheus.Gauge
+	local, remote, follower, notSpread   prometheus.Counter
+	resends, unknown, frames, failedFast prometheus.Counter
+	forwarded, leaderless, busy, ahead   prometheus.Gauge
 
 	frameRequests prometheus.Histogram
 	overloaded    *prometheus.CounterVec
@@ -367,6 +382,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		notSpread:  counters("unspread_refusals_total", "Refusals beyond 1,024 SKUs whose orders go to any voter.").WithLabelValues(),
 		resends:    counters("resends_total", "Commands resent while a copy may be in flight.").WithLabelValues(),
 		unknown:    counters("unknown_outcomes_total", "Commands that ended with an unknown outcome.").WithLabelValues(),
+		failedFast: counters("circuit_breaker_requests_total", "Requests that an open circuit breaker has ended.").WithLabelValues(),
 		frames:     counters("frames_total", "Request frames sent to other nodes.").WithLabelValues(),
 		overloaded: counters("overloaded_total", "Requests rejected as overloaded, by bound.", "bound"),
 		forwarded:  gauge("forwarded_requests", "Requests waiting for another node (max-forwarded, per node)."),

@@ -53,8 +53,8 @@ func (f *Forwarder) Shards() (first []stock.Partition) {
 }
 
 // SKUs returns up to limit SKUs with names above after, in byte order, that match the filter. It
-// never returns a partial page: if a shard stays unavailable until ctx ends, the error wraps
-// stock.ErrNotExecuted.
+// never returns a partial page: if a shard stays unavailable until ctx ends or its circuit breaker
+// opens, the error wraps stock.ErrNotExecuted.
 func (f *Forwarder) SKUs(ctx context.Context, after string, limit int, filter stock.SKUFilter) (skus []stock.SKU, more bool, err error) {
 	ctx, cancel := withDeadline(ctx)
 	defer cancel()
@@ -65,6 +65,11 @@ func (f *Forwarder) SKUs(ctx context.Context, after string, limit int, filter st
 	}
 	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
 		changed := f.cfg.Routes.Changed()
+		for _, shard := range missing {
+			if reason := f.cfg.Routes.Leaderless(shard); reason != "" {
+				return nil, false, fmt.Errorf("%w: forward: %s", stock.ErrNotExecuted, reason)
+			}
+		}
 		var part []stock.SKU
 		part, missing, err = f.listShards(ctx, listRequest{missing, after, limit + 1, filter})
 		skus = append(skus, part...)

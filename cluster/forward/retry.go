@@ -4,7 +4,7 @@
 // A dead leader reports nothing. In each case, shardCall.run sends a copy with the same key to the
 // next leader (nextCopy). If the first copy committed, the ledger finds the key and returns that
 // order. At the deadline, giveUp returns OutcomeUnknown (HTTP 504) if any attempt is unresolved,
-// and otherwise "not executed" (HTTP 503).
+// and otherwise "not executed" (HTTP 503). An open circuit breaker has the same effect, earlier.
 
 package forward
 
@@ -110,7 +110,9 @@ func (c *shardCall) run() {
 		changed := c.f.cfg.Routes.Changed()
 		leader, hinted := c.f.leader(c.requests[0].req.Target().Partition())
 		now := time.Now() // Read once, so the backoff cannot end between the two checks below.
-		if leader.node != "" && (leader != c.tried || !now.Before(c.retryAt)) {
+		if reason := c.f.cfg.Routes.Leaderless(c.shard); reason != "" {
+			c.failFast(reason)
+		} else if leader.node != "" && (leader != c.tried || !now.Before(c.retryAt)) {
 			c.sendReady(leader)
 		}
 		c.countWaiting()
@@ -354,12 +356,28 @@ func (c *shardCall) retry(r *request, a *attempt) {
 	}
 }
 
-// timeOut cancels the attempts, collects their results and gives up on the remaining requests.
-func (c *shardCall) timeOut() {
+// endAttempts cancels the attempts and collects their results.
+func (c *shardCall) endAttempts() {
 	c.cancelAttempts()
 	for len(c.inFlight) > 0 {
 		c.complete(<-c.completed)
 	}
+}
+
+// failFast gives up on the remaining requests, because the shard's circuit breaker is open.
+func (c *shardCall) failFast(reason string) {
+	c.endAttempts()
+	for _, r := range c.requests {
+		if !r.done {
+			c.f.metricsOf(r.req).failedFast.Inc()
+			c.giveUp(r, unavailable(reason))
+		}
+	}
+}
+
+// timeOut gives up on the remaining requests at the deadline.
+func (c *shardCall) timeOut() {
+	c.endAttempts()
 	for _, r := range c.requests {
 		if !r.done {
 			c.giveUp(r, stock.Outcome{Code: r.lastCode})

@@ -227,6 +227,8 @@ func (n *node) waitWhileStalled() {
 
 func (n *node) Availability(string) (stock.Availability, bool) { return stock.Availability{}, false }
 
+func (n *node) Forming() string                  { return "" }
+func (n *node) Leaderless(uint32) string         { return "" }
 func (n *node) AddressOf(name string) string     { return name }
 func (n *node) ShardOf(p stock.Partition) uint32 { return n.w.shardOf(p) }
 func (n *node) leads(s *shard) bool              { return s.node == n.name }

@@ -148,11 +148,15 @@ var wrongLeader = []error{
 }
 
 // atLeader calls try with the leader of a shard, and again while the leader is wrong or missing. It
-// returns the error of the last attempt.
+// returns the error of the last attempt, or of the shard's open circuit breaker.
 func (m *Manager) atLeader(ctx context.Context, shard uint32, try func(context.Context, leaderTerm) error) (err error) {
 	ctx, cancel := withDefaultTimeout(ctx)
 	defer cancel()
 	_ = m.await(ctx, func() bool {
+		if reason := m.Leaderless(shard); reason != "" {
+			err = unavailable(reason)
+			return true
+		}
 		leader, _, term := m.Leader(shard)
 		err = errNoLeader
 		if leader != "" {

@@ -66,6 +66,7 @@ func (m *Manager) runObserver() {
 	var previous map[uint32]leaderTerm
 	var exchanged time.Time
 	var outages outageLog
+	observed := time.Now()
 	for ok := true; ok; ok = m.sleep(m.ctx, pollInterval, m.leaderMoved) == nil {
 		leaders := make(map[uint32]leaderTerm)
 		for shard, g := range m.groups {
@@ -77,6 +78,11 @@ func (m *Manager) runObserver() {
 			m.mu.Lock()
 			m.lastEvent = time.Now()
 			m.mu.Unlock()
+			m.notify()
+		}
+		switched := m.advanceBreakers(time.Since(observed), leaders)
+		observed = time.Now()
+		if switched {
 			m.notify()
 		}
 		if moved || time.Since(exchanged) >= m.exchangeInterval() {
@@ -250,6 +256,7 @@ func (m *Manager) record(from string, status statusMessage, sample *clockSample)
 	p := m.peerLocked(from)
 	old := p.report
 	p.report.update(status, m.cfg.Now())
+	closed := m.resetBreakersLocked(status.Replicas)
 	if sample != nil {
 		p.addSample(*sample)
 	}
@@ -257,7 +264,7 @@ func (m *Manager) record(from string, status statusMessage, sample *clockSample)
 		m.lastEvent = time.Now()
 	}
 	m.mu.Unlock()
-	if !old.Reachable || old.Addresses != status.Addresses || !slices.EqualFunc(old.Replicas, status.Replicas, sameState) {
+	if closed || !old.Reachable || old.Addresses != status.Addresses || !slices.EqualFunc(old.Replicas, status.Replicas, sameState) {
 		m.notify()
 	}
 	return nil

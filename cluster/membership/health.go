@@ -142,6 +142,7 @@ func (m *Manager) updateGauges() {
 	m.metrics.unreachable.Set(float64(unreachable))
 	m.metrics.clockOffset.Set(offset.Seconds())
 	m.metrics.openSteps.Set(float64(steps))
+	m.metrics.openBreakers.Set(float64(len(m.routes.Load().open)))
 }
 
 // outageLog replaces Raft's frequent messages about unreachable nodes and missing leaders.

@@ -19,12 +19,20 @@ import (
 
 // Errors of Join.
 var (
-	ErrCreate      = errors.New("membership: this node must create the cluster")
 	ErrJoinTimeout = errors.New("membership: no cluster to join")
 	// ErrMemberKnown indicates a lost disk: the data directory is empty, but a member has
 	// connected.
 	ErrMemberKnown = errors.New("membership: this node belongs to an existing cluster")
 )
+
+// CreateError is the result of Join on the node that must create the cluster.
+type CreateError struct {
+	// FormingWith is the value for meta.Create.
+	FormingWith []string
+}
+
+// Error implements error.
+func (*CreateError) Error() string { return "membership: this node must create the cluster" }
 
 // JoinConfig configures Join.
 type JoinConfig struct {
@@ -36,6 +44,8 @@ type JoinConfig struct {
 	Self    func() EmptyNode
 	Timeout time.Duration
 	Logger  *slog.Logger
+	// Waiting receives the obstacle after each round. Optional.
+	Waiting func(reason string)
 }
 
 // EmptyNode is the join response of a node that belongs to no cluster.
@@ -48,6 +58,7 @@ type EmptyNode struct {
 	Member string
 	// Waited is set once the members of an existing cluster have had time to connect.
 	Waited bool
+	Site   string
 }
 
 // joinResponse is the join response of a member.
@@ -82,7 +93,7 @@ func Join(ctx context.Context, cfg JoinConfig) (*meta.Table, error) {
 		reason := cmp.Or(round.checkAddresses(seen), round.mayCreate(&self))
 		switch {
 		case reason == nil:
-			return nil, ErrCreate
+			return nil, &CreateError{FormingWith: round.formingWith(&self)}
 		case errors.Is(reason, ErrMemberKnown) && round.alone(&self):
 			return nil, reason
 		case ctx.Err() != nil:
@@ -91,6 +102,9 @@ func Join(ctx context.Context, cfg JoinConfig) (*meta.Table, error) {
 			cfg.Logger.Info("not in a cluster yet", "reason", Plain(reason), "timeout", cfg.Timeout.String())
 		}
 		last = reason
+		if cfg.Waiting != nil {
+			cfg.Waiting(Plain(reason).Error())
+		}
 		select {
 		case <-time.After(retryInterval):
 		case <-ctx.Done():
@@ -157,7 +171,8 @@ func (r *joinRound) checkAddresses(seen map[string]string) error {
 //
 //   - every address of its list, including its own, has responded in this round,
 //   - all nodes are empty and have the same list and distinct IDs,
-//   - all nodes have waited for members of an existing cluster, and no member has connected, and
+//   - all nodes have waited for members of an existing cluster, and no member has connected,
+//   - a list of three or more addresses has three nodes that can vote, and
 //   - its ID is the lowest.
 //
 // No election is needed: nodes with the same list see the same lowest ID. The creator is empty
@@ -183,7 +198,11 @@ func (r *joinRound) mayCreate(self *EmptyNode) error {
 		}
 	}
 	if failed := slices.Sorted(maps.Keys(r.failed)); len(failed) > 0 {
-		return fmt.Errorf("%s: %w", failed[0], r.failed[failed[0]])
+		err := fmt.Errorf("%s: %w", failed[0], r.failed[failed[0]])
+		if len(failed) > 1 {
+			err = fmt.Errorf("%w; also missing: %s", err, strings.Join(failed[1:], ", "))
+		}
+		return err
 	}
 	if !listed {
 		return errors.New("no node of the --join list belongs to a cluster, and the address of this node is not in the list")
@@ -192,6 +211,12 @@ func (r *joinRound) mayCreate(self *EmptyNode) error {
 	if i := slices.IndexFunc(ids, func(id string) bool { return nodes[id].Member != "" }); i >= 0 {
 		return fmt.Errorf("%w: %s connected to node %s", ErrMemberKnown, nodes[ids[i]].Member, ids[i])
 	}
+	creator := nodes[ids[0]]
+	if voters := r.formingWith(&creator); voters != nil && len(voters) < meta.ReplicationFactor {
+		return fmt.Errorf("a --join list of %d addresses needs three voters, but site %s of node %s has only %s: "+
+			"list only the nodes of the primary site, each with one address",
+			len(self.Join), creator.Site, creator.Node, strings.Join(voters, ", "))
+	}
 	if ids[0] != self.Node {
 		return fmt.Errorf("node %s creates the cluster", ids[0])
 	}
@@ -199,6 +224,21 @@ func (r *joinRound) mayCreate(self *EmptyNode) error {
 		return fmt.Errorf("node %s waits in case it is a member of an existing cluster", ids[i])
 	}
 	return nil
+}
+
+// formingWith returns the nodes at the creator's site, or nil for fewer than three addresses.
+func (r *joinRound) formingWith(creator *EmptyNode) []string {
+	if len(creator.Join) < meta.ReplicationFactor {
+		return nil
+	}
+	var ids []string
+	for _, n := range r.empty {
+		if n.Site == creator.Site {
+			ids = append(ids, n.Node)
+		}
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids)
 }
 
 // onlyIn describes the addresses that are in list but not in other. It returns nil for none.

@@ -52,7 +52,7 @@ func (e *emptyNodes) run(t *testing.T, ctx context.Context, id string, incarnati
 		Request: meta.AddNode{Node: id, Incarnation: incarnation, Addresses: meta.Addresses{Peer: id + ":1"}, Binary: build()},
 		Send:    e.ask, Self: self, Timeout: time.Minute,
 	})
-	if errors.Is(err, ErrCreate) {
+	if _, creates := errors.AsType[*CreateError](err); creates {
 		e.mu.Lock()
 		e.created = append(e.created, id)
 		e.mu.Unlock()
@@ -151,6 +151,8 @@ func TestReasonsAgainstCreation(t *testing.T) {
 		{name: "another list", self: same, c: node("n3", 3, func(n *EmptyNode) { n.Join = []string{"a:1", "b:1", "d:1"} }), message: "only here: c:1; only there: d:1"},
 		{name: "an id twice", self: same, c: node("n2", 3, nil), message: "node id n2"},
 		{name: "its own id twice", self: same, c: node("n1", 3, nil), message: "node id n1"},
+		{name: "two addresses of one node", self: same, c: node("n2", 2, nil), message: "has only n1, n2"},
+		{name: "a standby cannot vote", self: same, c: node("n3", 3, func(n *EmptyNode) { n.Site = "west" }), message: "has only n1, n2"},
 		{name: "a lower id", self: same, c: node("n0", 3, nil), message: "n0 creates the cluster"},
 		{name: "another node waits", self: same, c: node("n3", 3, func(n *EmptyNode) { n.Waited = false }), message: "node n3 waits"},
 		{name: "this node waits", self: func(n *EmptyNode) { n.Waited = false }, c: node("n3", 3, nil), message: "node n1 waits"},

@@ -68,8 +68,17 @@ func (m *Manager) submit(ctx context.Context, cmd meta.Command) (meta.Outcome, e
 	if err != nil {
 		return meta.Outcome{}, notExecuted(err)
 	}
+	if reason := m.Forming(); reason != "" && !meta.AllowedWhileForming(cmd) {
+		return meta.Outcome{}, unavailable(reason)
+	}
 	verdict := stock.ErrNotExecuted // until an attempt may have reached a log
 	for attempt := uint16(1); ; attempt++ {
+		switch reason := m.Leaderless(0); {
+		case reason != "" && verdict == stock.ErrUnknown:
+			return meta.Outcome{}, unknownOutcome(errors.New(reason))
+		case reason != "":
+			return meta.Outcome{}, unavailable(reason)
+		}
 		out, err := m.attempt(ctx, cmd, peer.Request{Kind: peer.KindMetaCommand, Attempt: attempt, Body: entry})
 		switch {
 		case verdict == stock.ErrNotExecuted && (err == nil || errors.Is(err, errBusy)):

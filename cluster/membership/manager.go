@@ -147,6 +147,7 @@ type Manager struct {
 	peers        map[string]*peerState
 	waiters      map[chan meta.Outcome]meta.Header
 	seedingSince map[replicaID]time.Time
+	breakers     map[uint32]breaker
 	changed      chan struct{}
 	lastEvent    time.Time // last change of a leader or of a node's reachability
 }
@@ -166,6 +167,7 @@ func New(cfg Config) *Manager {
 		peers:        make(map[string]*peerState),
 		waiters:      make(map[chan meta.Outcome]meta.Header),
 		seedingSince: make(map[replicaID]time.Time),
+		breakers:     make(map[uint32]breaker),
 		changed:      make(chan struct{}),
 	}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
@@ -342,8 +344,8 @@ func (m *Manager) send(ctx context.Context, node, address string, r peer.Request
 }
 
 type metrics struct {
-	version, unreachable, clockOffset, openSteps prometheus.Gauge
-	exchanges, commands, bound, steps, replicas  *prometheus.CounterVec
+	version, unreachable, clockOffset, openSteps, openBreakers prometheus.Gauge
+	exchanges, commands, bound, steps, replicas                *prometheus.CounterVec
 }
 
 func newMetrics(registerer prometheus.Registerer) metrics {
@@ -365,7 +367,8 @@ func newMetrics(registerer prometheus.Registerer) metrics {
 		clockOffset: gauge("clock_offset_seconds", "Largest clock offset to another node (max-clock-skew)."),
 		openSteps: gauge("change_steps_remaining",
 			"Remaining steps of the running change on the meta group's leader; 1 on other nodes; 0 without a change."),
-		exchanges: counter("exchanges_total", "Status exchanges with other nodes.", "result", "ok", "failed"),
+		openBreakers: gauge("circuit_breakers_open", "Raft groups whose requests fail at once, because they have had no leader for too long."),
+		exchanges:    counter("exchanges_total", "Status exchanges with other nodes.", "result", "ok", "failed"),
 		commands: counter("commands_total", "Meta group commands submitted on this node.",
 			"result", "ok", "refused", "not_executed", "unknown"),
 		bound:    counter("overloaded_total", "Commands rejected at a limit.", "bound", "commands"),

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"errors"
 	"reflect"
 	"slices"
 
@@ -194,14 +195,22 @@ func (m *Manager) ChangeSettings(ctx context.Context, patch meta.SettingsPatch) 
 		return meta.Settings{}, err
 	}
 	var settings meta.Settings
+	var outage error
 	err = m.await(ctx, func() bool {
 		current := m.Table().Settings
 		if patch.Apply(current) != current {
 			return settings != meta.Settings{} // replaced, or not in this node's table yet
 		}
 		settings = current
-		return m.shardsApplied(settings)
+		if m.shardsApplied(settings) {
+			return true
+		}
+		outage = m.CheckBreakers()
+		return outage != nil
 	})
+	if outage != nil { // It is not wrapped, because the meta group has executed the command.
+		err = errors.New(outage.Error())
+	}
 	if err != nil {
 		return meta.Settings{}, unknownOutcome(err)
 	}

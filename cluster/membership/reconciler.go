@@ -102,7 +102,7 @@ func (m *Manager) runReconciler() {
 func (r *reconciler) reconcile() {
 	table := r.m.Table()
 	change := table.ActiveChange()
-	if change == nil && len(table.Joining()) == 0 && time.Now().Before(r.idleUntil) {
+	if change == nil && len(table.Joining()) == 0 && !table.Forming() && time.Now().Before(r.idleUntil) {
 		return
 	}
 	// Copy inFlight and retries before calling observe. Otherwise a step could finish in between,
@@ -137,12 +137,16 @@ func (r *reconciler) reconcile() {
 	case r.isStuck(change, &work):
 		r.abort(table, v)
 	case change == nil:
-		r.beginIfNeeded(table, v, work.Repairs)
+		r.beginIfNeeded(table, v, slices.Concat(work.Repairs, formationRepairs(table, v)))
 		if len(work.Steps) == 0 && len(work.Repairs) == 0 {
 			r.idleUntil = time.Now().Add(idleInterval)
 		}
 	case work.Done() && len(inFlight) == 0:
 		r.propose(&meta.Finish{Change: change.ID}, slog.LevelInfo, "membership change completed", change.Goal)
+	}
+	// Running steps end first, so that the first orders do not meet transfers of leadership.
+	if table.Forming() && len(inFlight) == 0 && v.formed(table) {
+		r.endFormation()
 	}
 }
 
@@ -254,8 +258,16 @@ func (r *reconciler) abort(table *meta.Table, v *view) {
 	}
 }
 
-// propose makes one attempt to commit a command. After a failure, a later round derives it again.
+// propose commits a command about a change, and logs its success.
 func (r *reconciler) propose(cmd meta.Command, level slog.Level, event string, goal meta.Goal) {
+	out, ok := r.commit(cmd)
+	if ok {
+		r.m.log.Log(r.m.ctx, level, event, "change", out.Change.String(), "kind", goal.Kind.String(), "node", goal.Node)
+	}
+}
+
+// commit makes one attempt to commit a command. After a failure, a later round derives it again.
+func (r *reconciler) commit(cmd meta.Command) (meta.Outcome, bool) {
 	ctx, cancel := context.WithTimeout(r.m.ctx, commandTimeout)
 	defer cancel()
 	*cmd.Head() = newHeader(r.clock.now(), commandTimeout)
@@ -263,9 +275,8 @@ func (r *reconciler) propose(cmd meta.Command, level slog.Level, event string, g
 	err = cmp.Or(err, out.Err())
 	if err != nil {
 		r.m.log.Debug("reconciler command failed", "command", fmt.Sprintf("%T", cmd), "error", err)
-		return
 	}
-	r.m.log.Log(ctx, level, event, "change", out.Change.String(), "kind", goal.Kind.String(), "node", goal.Node)
+	return out, err == nil
 }
 
 // stopwatch measures how long a condition has held without interruption.

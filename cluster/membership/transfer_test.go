@@ -90,7 +90,8 @@ func TestTransferWaitsForLateSuccessor(t *testing.T) {
 	})
 }
 
-// Without a majority, transfers and snapshots wait until the deadline and are not executed.
+// Without a majority, transfers and snapshots wait until the deadline or until the circuit breaker
+// opens, and are not executed.
 func TestTransferWithoutALeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newThreeNodes(t, 1)
@@ -104,12 +105,17 @@ func TestTransferWithoutALeader(t *testing.T) {
 			"snapshot": func(ctx context.Context) error { _, err := c.Snapshot(ctx, 1); return err },
 		} {
 			began := time.Now()
-			ctx, cancel := context.WithTimeout(t.Context(), 6*time.Second)
+			ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
 			err := ask(ctx)
 			cancel()
-			if took := time.Since(began); !errors.Is(err, errNoLeader) || !errors.Is(err, stock.ErrNotExecuted) || took != 6*time.Second {
+			if took := time.Since(began); !rejectedWith(err, wrongLeader...) || took != 500*time.Millisecond {
 				t.Errorf("%s: %v after %v", what, err, took)
 			}
+		}
+		began := time.Now()
+		_, err := c.Snapshot(t.Context(), 1)
+		if took := time.Since(began); meta.RefusalOf(err).Code != meta.NoLeader || took > openWithoutMajority {
+			t.Errorf("with time to wait: %v after %v", err, took)
 		}
 	})
 }

@@ -213,10 +213,16 @@ type leaderTerm struct {
 type routes struct {
 	leaders   map[uint32]leaderTerm
 	addresses map[string]string
+	open      map[uint32]bool // has the groups with an open circuit breaker
 }
 
 func (m *Manager) routesLocked() *routes {
-	r := &routes{leaders: make(map[uint32]leaderTerm), addresses: make(map[string]string)}
+	r := &routes{leaders: make(map[uint32]leaderTerm), addresses: make(map[string]string), open: make(map[uint32]bool)}
+	for shard, b := range m.breakers {
+		if b.open {
+			r.open[shard] = true
+		}
+	}
 	for _, n := range m.Table().Nodes {
 		r.addresses[n.ID] = n.Peer
 	}

@@ -46,7 +46,7 @@ func everyCommand() []Command {
 		&Create{
 			Header: keyed("k-create"), ClusterID: id, Epoch: 1, Level: 1, Node: "n1", Incarnation: 1<<64 - 1, Addresses: at, Binary: binary,
 			Shards: 4, Partitions: Partitions(4), Settings: DefaultSettings(), Promotions: Promotions{7, "restored"},
-			Site: "east", Zone: "a", Replaced: []string{"09"},
+			Site: "east", Zone: "a", Replaced: []string{"09"}, FormingWith: []string{"n1", "n2", "n3"},
 		},
 		&AddNode{Header: keyed("k-add"), ClusterID: id, Node: "n2", Incarnation: 300, Addresses: Addresses{Peer: "b:1"}, Binary: binary, Site: "west", Zone: "b"},
 		&UpdateAddresses{Header: keyed("k-update"), Node: "n2", Incarnation: 300, Addresses: at},
@@ -68,6 +68,7 @@ func everyCommand() []Command {
 		&SetPromotions{Header: keyed("k-promotions"), IfTag: "7-0123456789abcdef", Document: `{"promotions":[]}`},
 		&UpdateZone{Header: keyed("k-zone"), Node: "n2", Incarnation: 300, Zone: "c"},
 		&Begin{Header: keyed("k-switch"), Goal: Goal{Kind: Switching, Site: "west"}, Base: 1},
+		&EndFormation{Header: keyed("k-formed")},
 	}
 }
 

@@ -20,7 +20,7 @@ var commandKinds = []Command{
 	5: &Begin{}, 6: &Finish{}, 7: &Abort{},
 	8: &SetSettings{}, 9: &RaiseLevel{}, 10: &RaiseEpoch{},
 	11: &SetLimits{}, 12: &CreateTicketKey{}, 13: &RotateTicketKey{}, 14: &SetPromotions{},
-	15: &UpdateZone{},
+	15: &UpdateZone{}, 16: &EndFormation{},
 }
 
 // Header makes a command idempotent: the outcome for its key is remembered until its deadline (R5).
@@ -62,6 +62,8 @@ type Create struct {
 	Site, Zone string
 	// Replaced becomes Table.Replaced.
 	Replaced []string
+	// FormingWith becomes Table.FormingWith.
+	FormingWith []string
 }
 
 func (c *Create) apply(t *Table, _ stock.Time) Outcome {
@@ -87,7 +89,7 @@ func (c *Create) apply(t *Table, _ stock.Time) Outcome {
 	*t = Table{
 		ID: c.ClusterID, Epoch: c.Epoch, Level: c.Level, Partitions: c.Partitions, Nodes: []Node{node},
 		NextReplica: 2, NextChange: 1, Settings: c.Settings, Promotions: c.Promotions, StoredLimits: c.Limits,
-		PrimarySite: c.Site, Replaced: c.Replaced,
+		PrimarySite: c.Site, Replaced: c.Replaced, FormingWith: c.FormingWith,
 	}
 	for id := range c.Shards + 1 {
 		t.Shards = append(t.Shards, Placement{ID: id, Replicas: []Replica{{c.Node, 1, Voter}}})

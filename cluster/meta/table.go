@@ -71,6 +71,9 @@ type Table struct {
 	// Replaced has the IDs, in hex and newest first, of the clusters that site promotions have
 	// replaced on the way to this one. It never changes.
 	Replaced []string
+	// FormingWith has the IDs of the nodes that the cluster was created with, until EndFormation.
+	// It is empty for a cluster that began with fewer than three nodes, or from a backup.
+	FormingWith []string
 }
 
 // find returns the first element that matches, or nil.

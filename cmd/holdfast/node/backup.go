@@ -228,6 +228,9 @@ func closeDisks(o *backup.Offline) (err error) {
 
 // streamBackup streams a consistent backup of all shards.
 func (n *Node) streamBackup(ctx context.Context) (io.ReadCloser, error) {
+	if err := n.members.CheckBreakers(); err != nil {
+		return nil, err
+	}
 	stream, err := n.backups.Stream(ctx)
 	if err == nil {
 		return stream, nil

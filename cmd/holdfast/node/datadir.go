@@ -61,6 +61,8 @@ type Identity struct {
 	Site string `json:"site,omitempty"`
 	// Founder is set on the node that created the cluster and bootstrapped its Raft groups.
 	Founder bool `json:"founder,omitempty"`
+	// FormingWith keeps that field of meta.Create, in case the founder crashes before proposing it.
+	FormingWith []string `json:"forming_with,omitempty"`
 	// Epoch increases with each restore. Origin is set on the founder of a restored cluster.
 	Epoch  uint16 `json:"epoch,omitempty"`
 	Origin origin `json:"restored,omitzero"`

@@ -60,11 +60,15 @@ func (n *Node) notReady() string {
 func (n *Node) memberCheck() api.Check {
 	c := api.Check{Name: "cluster"}
 	table := n.members.Table()
+	forming := n.members.Forming()
 	switch member := table.Node(n.cfg.NodeID); {
 	case n.members.Removed():
 		c.Detail = "this node was removed from the cluster: stop it; its id and data directory cannot be reused"
 	case member == nil:
 		c.Detail = "waiting for the cluster's table"
+	case forming != "":
+		c.Detail = forming
+		c.Public = n.keys == nil
 	default:
 		c.OK = true
 		c.Detail = fmt.Sprintf("%v of %d, table %d", member.State, len(table.Nodes), table.Version)

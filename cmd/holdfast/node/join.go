@@ -6,11 +6,14 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
+	"holdfast/api"
 	"holdfast/api/monitor/audit"
 	"holdfast/cluster/membership"
 	"holdfast/cluster/meta"
@@ -29,15 +32,15 @@ func (n *Node) join(ctx context.Context) error {
 	}
 	if len(n.cfg.Join) == 0 {
 		if wait == 0 {
-			return n.createCluster()
+			return n.createCluster(nil)
 		}
 		n.cfg.Logger.Info("empty data directory: creating a cluster unless a member of an existing one connects",
 			"wait", wait.String())
 	}
 	table, contactedBy, err := n.discover(ctx, wait)
-	switch {
-	case errors.Is(err, membership.ErrCreate):
-		return n.createCluster()
+	switch create, creates := errors.AsType[*membership.CreateError](err); {
+	case creates:
+		return n.createCluster(create.FormingWith)
 	case errors.Is(err, membership.ErrJoinTimeout):
 		return fmt.Errorf("%w within %v: %w", ErrJoin, n.cfg.JoinTimeout+wait, membership.Plain(err))
 	case errors.Is(err, membership.ErrMemberKnown):
@@ -74,7 +77,7 @@ func (n *Node) discover(ctx context.Context, wait time.Duration) (table *meta.Ta
 	}
 	self := func() membership.EmptyNode {
 		return membership.EmptyNode{
-			Node: request.Node, Incarnation: request.Incarnation, Member: member.Load().(string),
+			Node: request.Node, Incarnation: request.Incarnation, Member: member.Load().(string), Site: request.Site,
 			Join: slices.Compact(slices.Sorted(slices.Values(n.cfg.Join))), Waited: time.Since(began) >= wait,
 		}
 	}
@@ -89,17 +92,61 @@ func (n *Node) discover(ctx context.Context, wait time.Duration) (table *meta.Ta
 	if err != nil {
 		return nil, "", err
 	}
+	var obstacle atomic.Value
+	obstacle.Store(strings.Join(n.cfg.Join, ", "))
+	stopServing, err := n.serveWhileJoining(func() string { return obstacle.Load().(string) })
+	if err != nil {
+		return nil, "", errors.Join(err, stopServing(), port.Close())
+	}
 	table, err = membership.Join(ctx, membership.JoinConfig{
 		Request: request, Self: self, Timeout: n.cfg.JoinTimeout + wait, Logger: n.cfg.Logger,
+		Waiting: func(reason string) { obstacle.Store(reason) },
 		Send: func(ctx context.Context, address string, body []byte) ([]byte, error) {
 			return peer.Join(ctx, client, address, body)
 		},
 	})
-	return table, self().Member, cmp.Or(port.Close(), err)
+	return table, self().Member, cmp.Or(stopServing(), port.Close(), err)
 }
 
+// serveWhileJoining lets the public and the admin listener name the nodes that a new cluster waits
+// for. The caller must call stop, also after an error.
+func (n *Node) serveWhileJoining(reason func() string) (stop func() error, err error) {
+	joining := &api.Joining{Keys: n.keys, Certificate: n.certificate, Reason: reason}
+	stops := make(map[interruptible]func())
+	stop = func() (err error) {
+		for l, stopServer := range stops {
+			stopServer()
+			err = errors.Join(err, l.SetDeadline(time.Time{}), pauseAccept(l))
+		}
+		return err
+	}
+	for addr, listener := range map[string]net.Listener{n.cfg.HTTP: n.listeners.http, n.cfg.Admin: n.listeners.admin} {
+		l, ok := listener.(interruptible)
+		if !ok || ephemeral(addr) || len(n.cfg.Join) < meta.ReplicationFactor {
+			continue
+		}
+		if err := resumeAccept(l); err != nil {
+			return stop, err
+		}
+		stops[l] = joining.Serve(lentListener{l})
+	}
+	return stop, nil
+}
+
+// interruptible is a TCP listener, or that of a simulation.
+type interruptible interface {
+	net.Listener
+	SetDeadline(time.Time) error
+}
+
+// lentListener keeps its port when it is closed.
+type lentListener struct{ interruptible }
+
+// Close only interrupts Accept.
+func (l lentListener) Close() error { return l.SetDeadline(time.Unix(1, 0)) }
+
 // createCluster writes the new cluster's id to disk before any other node can see it.
-func (n *Node) createCluster() error {
+func (n *Node) createCluster(formingWith []string) error {
 	if len(n.cfg.Join) == 0 { // Another process may have claimed the directory during the wait.
 		if err := checkUnclaimed(n.cfg.DataDir); err != nil {
 			return err
@@ -107,6 +154,7 @@ func (n *Node) createCluster() error {
 	}
 	n.id.found(n.cfg.Shards)
 	n.id.Site = n.cfg.Site
+	n.id.FormingWith = formingWith
 	n.created = true
 	n.cfg.Logger.Info("created a cluster", "cluster", n.id.ClusterID, "shards", n.id.Shards)
 	return n.id.write(n.cfg.DataDir)
@@ -129,7 +177,7 @@ func (n *Node) createCommand() *meta.Create {
 		ClusterID: n.id.clusterID(), Epoch: n.id.Epoch, Level: n.cfg.World.Level, Settings: settings, Replaced: n.id.Origin.Replaced,
 		Node: n.cfg.NodeID, Incarnation: n.id.incarnation(), Addresses: n.advertised(), Binary: n.binary(),
 		Shards: uint32(n.id.Shards), Partitions: meta.Partitions(n.id.Shards), Promotions: n.id.Origin.Promotions,
-		Site: n.cfg.Site, Zone: n.cfg.Zone, Limits: n.id.Origin.Limits,
+		Site: n.cfg.Site, Zone: n.cfg.Zone, Limits: n.id.Origin.Limits, FormingWith: n.id.FormingWith,
 	}
 }
 

@@ -105,7 +105,8 @@ type Node struct {
 // Addrs are the bound addresses of a node. WaitingRoom may be empty.
 type Addrs struct{ HTTP, Admin, Peer, WaitingRoom string }
 
-// Open starts a node and returns when it has recovered and every shard has a leader. A node that
+// Open starts a node and returns when it has recovered and every shard has a leader. In a new
+// cluster of three or more nodes, it also waits until every shard has three voters. A node that
 // was removed from its cluster may never become ready; Open then waits for ctx. After an error
 // nothing stays open, and ExitCode classifies the error.
 func Open(ctx context.Context, cfg Config) (*Node, error) {
@@ -441,6 +442,8 @@ const pollInterval = 2 * time.Millisecond
 func (n *Node) awaitReady(ctx context.Context) error {
 	log := waitLog{logger: n.cfg.Logger}
 	for {
+		changed := n.members.Changed()
+		forming := n.members.Table().Forming()
 		reason := n.notReady()
 		if reason == "" && n.hasSpareSegment() {
 			return nil
@@ -453,8 +456,13 @@ func (n *Node) awaitReady(ctx context.Context) error {
 				return err
 			}
 		}
+		pause := pollInterval
+		if forming { // That can take long, and changed signals its end.
+			pause = maintenanceInterval
+		}
 		select {
-		case <-time.After(pollInterval):
+		case <-time.After(pause):
+		case <-changed:
 		case err := <-n.fatal:
 			return err
 		case <-ctx.Done():

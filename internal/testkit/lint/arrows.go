@@ -183,6 +183,7 @@ var contained = []containment{
 	{"github.com/getkin/kin-openapi", nil, []string{"api"}},
 	{"golang.org/x/sys", []string{"internal/platform", "internal/vfs", "wal", "storage", "cmd", node}, aboveCore},
 	{"golang.org/x/net/http2", nil, []string{"api"}},
+	{"golang.org/x/net/netutil", []string{"api"}, nil},
 	{"golang.org/x/sync", aboveCore, nil},
 	{"golang.org/x/time", []string{"api"}, nil},
 	{"golang.org/x/text", []string{"cmd"}, nil},

@@ -223,6 +223,7 @@ func (s *scenario) rareCommands() {
 		&meta.RaiseLevel{Level: table.Level},
 		&meta.RaiseEpoch{Epoch: table.Epoch},
 		&meta.Abort{Change: 1},
+		&meta.EndFormation{},
 	} {
 		_, err := control.Do(waittest.Context(s.t), c)
 		check(s.t, err)

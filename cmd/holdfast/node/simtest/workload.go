@@ -152,6 +152,9 @@ func (c *client) doAt(m *member, n *node.Node, sku string, r any) stock.Outcome 
 		op.Result.Replayed = false
 	}
 	c.sim.calls.add(call{op, r, out})
+	if out.Code == stock.NoLeader {
+		sleep(ctx, time.Second) // Retry-After; an open circuit breaker takes no virtual time.
+	}
 	return out
 }
 
