@@ -101,7 +101,7 @@ type router struct {
 	unmatched   *routeMetrics
 	openAPI     func() openAPIDocument
 	// shadowRequests has the running requests of shadow keys, as a share of maxConns. The transport
-	// misses those that a proxy sends on the connections of a real key.
+	// does not count them if a proxy sends them on the connections of a real key.
 	shadowRequests share.Pool
 	maxConns       int64
 }

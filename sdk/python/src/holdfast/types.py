@@ -94,7 +94,8 @@ ProblemCode: TypeAlias = (
     "draining", "deadline_exceeded", "outcome_unknown", "hold_above_max", "identity_invalid",
     "challenge_required", "ticket_required", "ticket_not_active", "ticket_used", "too_many_unpaid",
     "rate_limited", "payment_refused", "payment_bought_order", "too_many_refunds", "diverted",
-    "degraded", "entries_waiting", "wave_sold_out", "draw_expired", "precondition_failed"]
+    "degraded", "entries_waiting", "wave_sold_out", "draw_expired", "precondition_failed",
+    "sku_replaced", "sku_id_required"]
 )
 """The cause of a problem. docs/reference/api.md has the next step for each code."""
 
@@ -649,6 +650,7 @@ class Sku(SkuSettings):
     """stock = available + held + sold."""
 
     sku: str
+    id: str
     stock: int
     available: int
     held: int
@@ -853,6 +855,7 @@ class WithReason(TypedDict):
 
 class DeletedSku(TypedDict):
     sku: str
+    id: str
     deleted_at: str
 
 
