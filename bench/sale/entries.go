@@ -14,12 +14,15 @@ import (
 
 // replayedSKU is the state of a SKU according to its events.
 type replayedSKU struct {
-	replay                *Replay
-	name                  string
-	spec                  stock.Spec
-	frozen, broken, drawn bool
+	replay        *Replay
+	name          string
+	spec          stock.Spec
+	frozen, drawn bool
 	// drawAt is zero until the first entry starts a window.
 	drawAt stock.Time
+	// frozenAt is the last freeze or change of closes_at. extendedTo is the end of the entries after
+	// a freeze has moved it.
+	frozenAt, extendedTo stock.Time
 	// now is the time of the current event. available and held are the balances before it.
 	now             stock.Time
 	available, held int64
@@ -107,10 +110,13 @@ func (s *replayedSKU) apply(e *stock.Event) {
 	case stock.EventWaveOpened:
 		s.announce(e)
 	case stock.EventUpdated:
+		if e.Spec.ClosesAt != s.spec.ClosesAt {
+			s.frozenAt = s.now
+			s.extendedTo = 0
+		}
 		s.spec = *e.Spec
 	case stock.EventFrozen, stock.EventUnfrozen:
-		s.frozen = e.Type == stock.EventFrozen
-		s.broken = e.Reason == "broken"
+		s.setFrozen(e.Type == stock.EventFrozen)
 	case stock.EventDeleted:
 		if s.wanted > 0 {
 			s.violate("the SKU was deleted while entries waited")
@@ -119,6 +125,21 @@ func (s *replayedSKU) apply(e *stock.Event) {
 	s.available = e.Available
 	s.held = e.Held
 }
+
+// setFrozen gives the entries their remaining time back after a freeze that has covered their end.
+func (s *replayedSKU) setFrozen(frozen bool) {
+	if !s.frozen {
+		s.frozenAt = s.now
+	}
+	s.frozen = frozen
+	if s.losing() && s.wanted > 0 {
+		left := max(s.spec.ClosesAt, s.extendedTo) - max(s.frozenAt, s.drawAt)
+		s.extendedTo = s.now + max(left, 0)
+	}
+}
+
+// losing reports whether the time of the entries is over.
+func (s *replayedSKU) losing() bool { return s.closed() && !s.frozen && s.now >= s.extendedTo }
 
 func (s *replayedSKU) closed() bool { return s.spec.ClosesAt != 0 && s.now >= s.spec.ClosesAt }
 
@@ -153,7 +174,7 @@ func (s *replayedSKU) worst() (worst *replayedOrder) {
 
 // next returns the next entry at the given balances. After closes_at, none waits for held units.
 func (s *replayedSKU) next(available, held int64) *replayedOrder {
-	if s.closed() {
+	if s.losing() {
 		return s.best(available)
 	}
 	return s.best(available + held)
@@ -314,6 +335,8 @@ func (s *replayedSKU) lose(o *replayedOrder, e *stock.Event) {
 	switch winner := s.winner(e.Available, e.Held); {
 	case !s.closed():
 		s.violate("entry %s lost before closes_at", o.id)
+	case !s.losing():
+		s.violate("entry %s lost because of a freeze", o.id)
 	case s.drawDue() && s.spec.PublicSource == "":
 		s.violate("entry %s lost without the draw that was due", o.id)
 	case s.undrawn():
@@ -332,7 +355,7 @@ func (s *replayedSKU) draw(e *stock.Event) {
 	case !s.undrawn():
 		s.violate("the SKU was drawn twice, or has no draw")
 		return
-	case !s.drawDue(), awaited && s.closed():
+	case !s.drawDue(), awaited && s.losing():
 		s.violate("the draw was outside the time from draw_at to closes_at")
 	case awaited != (e.PublicValue != ""):
 		s.violate("the draw has the public value %q for the source %q", e.PublicValue, s.spec.PublicSource)
@@ -394,12 +417,12 @@ func (s *replayedSKU) announce(e *stock.Event) {
 func (s *replayedSKU) settled(now stock.Time) {
 	s.now = max(s.now, now)
 	switch winner := s.winner(s.available, s.held); {
-	case s.broken:
+	case s.frozen:
 	case s.drawDue() && s.spec.PublicSource == "":
 		s.violate("the draw is missing")
 	case winner != nil:
 		s.violate("entry %s is next and its units are available, but it has not won", winner.id)
-	case s.closed() && s.wanted > 0:
+	case s.losing() && s.wanted > 0:
 		s.violate("entry %s still waits after closes_at", s.worst().id)
 	}
 	for _, w := range s.spec.Waves.List() {

@@ -23,6 +23,9 @@ func (l *Ledger) Apply(at stock.Position, c Command) stock.Outcome {
 	l.addDecisionTo(&out)
 	l.checkInvariants()
 	l.applyAutoFreeze()
+	if l.allocation != nil {
+		l.followFreeze()
+	}
 	l.compactDeadlines()
 	return out
 }

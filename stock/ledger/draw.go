@@ -67,16 +67,32 @@ func (l *Ledger) addToDraw(counter uint64, r *row) {
 	a.LastEntry = counter
 }
 
-// dueDrawStep is the part of dueStep for the draw.
+// drawScheduled reports whether the entry period ends within the sale.
+func (l *Ledger) drawScheduled() bool {
+	return l.allocation.DrawAt != 0 && l.allocation.DrawAt <= l.spec.ClosesAt
+}
+
+// tooLateToDraw reports whether a draw that still waits at a time is called off.
+func (l *Ledger) tooLateToDraw(now stock.Time) bool {
+	if l.drawScheduled() {
+		return l.entriesEnded(now)
+	}
+	return l.closed(now)
+}
+
+// dueDrawStep is the part of dueStep for the draw. A draw is final, so it waits for the end of a
+// freeze. With a public source it is sealed on time, because the shop must publish the digest
+// before the value exists.
 func (l *Ledger) dueDrawStep(now stock.Time) func(*Ledger) {
 	a := l.allocation
-	scheduled := a.DrawAt != 0 && a.DrawAt <= l.spec.ClosesAt
+	waits := l.frozen && l.spec.PublicSource == ""
+	undecided := a.Draw == stock.DrawEntering || a.Draw == stock.DrawSealed
 	switch {
-	case a.Draw == stock.DrawEntering && scheduled && now >= a.DrawAt:
+	case a.Draw == stock.DrawEntering && l.drawScheduled() && now >= a.DrawAt && !waits:
 		return (*Ledger).seal
 	case a.Draw == stock.DrawSealed && l.spec.PublicSource == "":
 		return (*Ledger).draw
-	case a.Draw == stock.DrawEntering && l.closed(now), a.Draw == stock.DrawSealed && l.closed(now):
+	case undecided && l.tooLateToDraw(now):
 		return (*Ledger).callOff
 	case a.Draw.Decided() && a.Ranked < a.LastEntry:
 		return (*Ledger).rankNext
@@ -258,7 +274,7 @@ func (c *SubmitDraw) apply(l *Ledger) stock.Outcome {
 		return refuse(stock.Frozen)
 	case c.late(l.now):
 		return refuse(stock.DeadlineExceeded)
-	case a.Draw == stock.DrawCalledOff || l.closed(l.now):
+	case a.Draw == stock.DrawCalledOff || l.tooLateToDraw(l.now):
 		return refuseDraw("The sale has closed without a public value, so the draw is called off.")
 	case l.entering(l.now):
 		return refuseDraw("The entry period has not ended. Submit the value from draw_at on.")

@@ -100,8 +100,8 @@ type allocation struct {
 	ranking ranking.Ranking
 }
 
-// allocationState is the part of an allocation that is in snapshots and in the state hash. It is
-// zero for a SKU that has only a waitlist.
+// allocationState is the part of an allocation that is in snapshots and in the state hash. A SKU
+// that has only a waitlist uses only FrozenAt and ExtendedTo.
 type allocationState struct {
 	// Draw is 0 unless the SKU is ranked.
 	Draw stock.DrawState
@@ -119,12 +119,16 @@ type allocationState struct {
 	// Taken has the held and sold units of each wave. Announced has a bit for each wave.
 	Taken     [stock.MaxWaves]int64
 	Announced uint8
+	// FrozenAt is the start of a freeze in which entries wait, or 0. ExtendedTo is 0 unless a freeze
+	// has moved the end of the entries; see draw_freeze.go.
+	FrozenAt, ExtendedTo stock.Time
 }
 
 func hashAllocation(d *statehash.Digest, s *allocationState) {
 	d.Texts(string(s.Seed[:]), string(s.Digest[:]), s.PublicValue)
 	d.Words(uint64(s.Draw), uint64(s.DrawAt), s.LastEntry, s.Ranked, bit(s.Evicted), uint64(s.Announced))
 	d.Ints(s.Taken[:]...)
+	d.Ints(int64(s.FrozenAt), int64(s.ExtendedTo))
 }
 
 // startAllocation is called when a SKU is created. Only a ranked SKU uses the seed.
@@ -149,10 +153,15 @@ func (l *Ledger) setAllocation(s *allocationState) {
 
 // storedAllocation returns the state for snapshot and hash, or nil.
 func (l *Ledger) storedAllocation() *allocationState {
-	if !l.spec.Allocates() {
+	a := l.allocation
+	if a == nil || !a.needsStoring(&l.spec) {
 		return nil
 	}
-	return &l.allocation.allocationState
+	return &a.allocationState
+}
+
+func (s *allocationState) needsStoring(spec *stock.Spec) bool {
+	return spec.Allocates() || s.FrozenAt != 0 || s.ExtendedTo != 0
 }
 
 // countEntry is the part of countRow for an order in StateEntered.
@@ -308,7 +317,7 @@ func (l *Ledger) winner(now stock.Time) (c ranking.Class, best ranking.Rank, fou
 	if l.frozen || l.balance.Takeable() == 0 || !a.mayGrant() {
 		return c, best, false
 	}
-	if l.closed(now) {
+	if l.entriesEnded(now) {
 		return a.nextEntry(l.balance.Takeable())
 	}
 	c, best, found = a.nextEntry(l.balance.Takeable() + l.balance.Held())
@@ -330,15 +339,14 @@ func (l *Ledger) dueStep(now stock.Time) func(*Ledger) {
 	if l.waveToAnnounce(now) != 0 {
 		return (*Ledger).announceWave
 	}
-	if a.entries > 0 && l.closed(now) {
+	if a.entries > 0 && l.entriesEnded(now) {
 		return (*Ledger).lose
 	}
 	return nil
 }
 
 // NextStep returns when Expire next has a step of the allocation to take, unless another command
-// changes the SKU before. A SKU that is frozen or awaits its public value has none before it
-// closes.
+// changes the SKU before.
 func (l *Ledger) NextStep() (stock.Time, bool) {
 	a := l.allocation
 	if a == nil {
@@ -360,6 +368,7 @@ func (l *Ledger) NextStep() (stock.Time, bool) {
 		try(a.waves[i].OpensAt)
 	}
 	try(l.spec.ClosesAt)
+	try(a.ExtendedTo)
 	if next == never {
 		return 0, false
 	}

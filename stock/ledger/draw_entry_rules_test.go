@@ -142,7 +142,7 @@ func TestAllocationKeepsUnitsForTheNextEntry(t *testing.T) {
 		b, _ := start(t)
 		b.want(1500, &Freeze{SKU: "tea", Frozen: true}, stock.OK)
 		b.wantStates(2000, stock.StateExpired, stock.StateEntered, stock.StateEntered)
-		b.wantStates(closing, stock.StateExpired, stock.StateLost, stock.StateLost)
+		b.wantStates(closing, stock.StateExpired, stock.StateEntered, stock.StateEntered)
 	})
 }
 
@@ -356,7 +356,7 @@ func TestAllocationSteps(t *testing.T) {
 	}
 }
 
-// A leader sleeps until closes_at if only a command can let the SKU continue.
+// If only a command can let the SKU continue, a leader sleeps until closes_at or through a freeze.
 func TestAllocationStepsWaitForACommand(t *testing.T) {
 	t.Parallel()
 	awaiting := byScore(2)
@@ -375,7 +375,7 @@ func TestAllocationStepsWaitForACommand(t *testing.T) {
 			b.enter(entering, "ann", 1, PlaceOptions{})
 			b.want(entering, &Freeze{SKU: "tea", Frozen: c.frozen}, stock.OK)
 			b.wantStates(drawing, stock.StateEntered)
-			if at, _ := b.NextWake(); at != closing {
+			if at, wakes := b.NextWake(); wakes == c.frozen || (wakes && at != closing) {
 				t.Errorf("wakes at %d", at)
 			}
 			b.want(drawing, c.resume, stock.OK)

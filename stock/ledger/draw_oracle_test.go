@@ -64,7 +64,7 @@ var allocationSituations = map[string]string{
 	"Upsert":     "ok sku_exists invalid_value",
 	"Create":     "invalid_value",
 	"Delete":     "timed sku_in_use",
-	"Expire":     "wins_after_closing wins_for_erased_user loses_while_frozen",
+	"Expire":     "wins_after_closing wins_for_erased_user loses_after_extension",
 	"event":      "order.entered order.lost sku.drawn wave.opened",
 }
 
@@ -165,7 +165,10 @@ func (a *allocationAudit) checkEvents(at stock.Position, l *ledger.Ledger) strin
 			a.note("Expire wins_after_closing", e.Won && l.View().ClosesAt <= at.Now)
 			a.note("Expire wins_for_erased_user", e.Won && e.User == "")
 		case stock.EventLost:
-			a.note("Expire loses_while_frozen", l.View().Frozen)
+			a.note("Expire loses_after_extension", l.EntriesEndAt() > l.View().ClosesAt)
+			if l.View().Frozen {
+				return "an entry loses in a freeze"
+			}
 		}
 	}
 	if l == nil {

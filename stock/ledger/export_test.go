@@ -67,3 +67,5 @@ func (b *Book) HasUserBytes(text string) (found bool) {
 	})
 	return found
 }
+
+func (l *Ledger) EntriesEndAt() stock.Time { return l.entriesEndAt() }

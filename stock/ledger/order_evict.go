@@ -186,7 +186,8 @@ func (l *Ledger) nextEvictable(now stock.Time, flushed uint64, early bool) *dead
 	if closesLater || l.keepsKeys(now) {
 		return nil
 	}
-	if l.spec.Ranked() && !l.Deleted() && now < l.spec.ClosesAt.Add(l.retention()) { // for GetDraw
+	recent := l.Entries() > 0 || now < l.entriesEndAt().Add(l.retention())
+	if l.spec.Ranked() && !l.Deleted() && recent { // for GetDraw
 		return nil
 	}
 	q := &l.settled

@@ -158,6 +158,7 @@ func (l *Ledger) setSpec(next stock.Spec) {
 	l.spec = next
 	l.switchQueue(&before)
 	l.switchUnpaid(&before)
+	l.switchClosing(&before)
 	l.touch()
 	if next != before {
 		l.recordSKU(stock.EventUpdated, skuChange{changed: stock.SpecDifferences(&before, &next)})

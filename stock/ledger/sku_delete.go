@@ -104,7 +104,7 @@ func (c *Delete) apply(l *Ledger) stock.Outcome {
 	if l.broken {
 		return refuse(stock.Frozen)
 	}
-	if c.Number != 0 && (c.Number != l.number || l.spec.DeleteAfterMS == 0 || l.now < deletionTime(&l.spec)) {
+	if c.Number != 0 && (c.Number != l.number || l.spec.DeleteAfterMS == 0 || l.now < l.deletionTime()) {
 		return refuse(stock.Outdated)
 	}
 	if out := l.checkUnused(); out.Code != 0 {
@@ -161,7 +161,7 @@ func (l *Ledger) hasUnpaid() bool {
 	return l.waiting > 0 || len(l.records.voted) > 0 || len(l.inProgress) > 0
 }
 
-func deletionTime(s *stock.Spec) stock.Time { return s.ClosesAt.Add(s.DeleteAfterMS) }
+func (l *Ledger) deletionTime() stock.Time { return l.entriesEndAt().Add(l.spec.DeleteAfterMS) }
 
 // nextDeletion returns the time of the timed deletion. It returns false while unpaid orders would
 // prevent it, because the command that settles the last of them schedules the ledger again.
@@ -172,7 +172,7 @@ func (l *Ledger) nextDeletion() (stock.Time, bool) {
 	if l.spec.DeleteAfterMS == 0 || l.Deleted() || l.broken || l.hasUnpaid() || l.recovering() {
 		return 0, false
 	}
-	at := max(deletionTime(&l.spec), l.deleteRetryAt)
+	at := max(l.deletionTime(), l.deleteRetryAt)
 	if l.recovery != nil { // The payments that the recovery has put off must find their orders.
 		at = max(at, l.recovery.PayUntil)
 	}

@@ -91,7 +91,7 @@ func (l *Ledger) evictableUpTo(flushed uint64) uint64 {
 func (l *Ledger) shadowDeleteAt() stock.Time {
 	at := l.createdAt.Add(l.spec.ShadowTTL())
 	if l.spec.DeleteAfterMS != 0 && !l.hasUnpaid() {
-		return min(at, deletionTime(&l.spec))
+		return min(at, l.deletionTime())
 	}
 	return at
 }

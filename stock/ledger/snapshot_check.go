@@ -91,7 +91,7 @@ func (h *ledgerHead) queueProblem() string {
 
 func (h *ledgerHead) allocationProblem() string {
 	s := h.Allocation
-	if (s != nil) != h.Spec.Allocates() {
+	if (s != nil) != cmp.Or(s, new(allocationState)).needsStoring(&h.Spec) {
 		return "the allocation does not match the settings allocation and waves"
 	}
 	if s == nil {
@@ -107,6 +107,8 @@ func (h *ledgerHead) allocationProblem() string {
 		}
 	}
 	switch {
+	case s.FrozenAt != 0 && !h.Frozen:
+		return "entries wait for a freeze that has ended"
 	case s.Announced>>waves != 0:
 		return "an unknown wave is announced"
 	case s.Draw > stock.DrawCalledOff, (s.Draw != 0) != h.Spec.Ranked():

@@ -93,7 +93,7 @@ func (o *Oracle) delete(s *sku, at stock.Position, c *ledger.Delete) stock.Outco
 		if s.shadow() {
 			return s.deleteShadow(at, c)
 		}
-		due := s.row.DeleteAfterMS != 0 && at.Now >= s.row.ClosesAt.Add(s.row.DeleteAfterMS)
+		due := s.row.DeleteAfterMS != 0 && at.Now >= s.lastChance().Add(s.row.DeleteAfterMS)
 		switch {
 		case s.row.Broken:
 			return refuse(stock.Frozen)

@@ -152,6 +152,8 @@ func (g *generator) entryCommand() ledger.Command {
 		return &ledger.Create{Meta: g.nodeMeta(), Spec: g.spec(name)}
 	case k < 24 && s.nextStep(g.at) != nil:
 		return &ledger.Expire{SKU: name}
+	case k == 43 && s.row.Entries > 0, k < 12 && s.row.Frozen && s.ended(g.at.Now):
+		return &ledger.Freeze{Meta: g.nodeMeta(), SKU: name, Frozen: !s.row.Frozen}
 	case k < 12 && s.draw.state == stock.DrawSealed, k == 24:
 		return &ledger.SubmitDraw{Meta: g.nodeMeta(), SKU: name, PublicValue: oneOf(g, "7", "7", "8")}
 	case k < 24 && s.ended(g.at.Now), k == 25:
@@ -214,7 +216,7 @@ func (g *generator) windUp(s *sku) ledger.Command {
 		return &ledger.Delete{Meta: g.nodeMeta(), SKU: s.row.SKU, Purge: g.roll(2) == 1}
 	case 3:
 		g.at.Index++
-		g.at.Now = max(g.at.Now, s.row.ClosesAt.Add(s.row.DeleteAfterMS-int64(g.roll(2))))
+		g.at.Now = max(g.at.Now, s.lastChance().Add(s.row.DeleteAfterMS-int64(g.roll(2))))
 	}
 	return &ledger.Delete{Meta: g.nodeMeta(), SKU: s.row.SKU, Purge: true, Number: max(1, s.row.Number-uint32(g.roll(6)/5))}
 }

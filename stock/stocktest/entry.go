@@ -15,6 +15,33 @@ func (s *sku) ranked() bool { return s.row.Allocation != stock.AllocationFirstCo
 
 func (s *sku) ended(now stock.Time) bool { return s.row.ClosesAt != 0 && now >= s.row.ClosesAt }
 
+// pause is what a SKU's freezes have meant for its entries since closes_at was last set.
+type pause struct {
+	closesAt stock.Time
+	frozen   bool
+	// left is the time for wins that remained when the freeze began. delay is added to closes_at.
+	left, delay stock.Time
+}
+
+// lastChance returns when the entries lose, unless the SKU is frozen then.
+func (s *sku) lastChance() stock.Time { return s.row.ClosesAt + s.pause.delay }
+
+func (s *sku) losing(now stock.Time) bool { return s.ended(now-s.pause.delay) && !s.row.Frozen }
+
+// observeFreeze follows each command.
+func (s *sku) observeFreeze(now stock.Time) {
+	if s.pause.closesAt != s.row.ClosesAt {
+		s.pause = pause{closesAt: s.row.ClosesAt}
+	}
+	switch p := &s.pause; {
+	case s.row.Frozen && !p.frozen:
+		p.left = max(0, min(s.lastChance()-now, s.lastChance()-s.row.DrawsAt))
+	case p.frozen && s.losing(now) && s.row.Entries > 0:
+		p.delay = now + p.left - s.row.ClosesAt
+	}
+	s.pause.frozen = s.row.Frozen
+}
+
 // entering reports whether every order becomes an entry of the draw.
 func (s *sku) entering(now stock.Time) bool {
 	return s.ranked() && (s.row.DrawsAt == 0 || now < s.row.DrawsAt)
@@ -226,7 +253,7 @@ func (s *sku) lose(r *row, at stock.Position) {
 // held units.
 func (s *sku) winner(now stock.Time) *row {
 	r := s.best(s.row.Available + s.row.Held)
-	if s.ended(now) {
+	if s.losing(now) {
 		r = s.best(s.row.Available)
 	}
 	awaitsDraw := s.ranked() && !s.draw.decided()
@@ -267,7 +294,7 @@ func (s *sku) nextStep(at stock.Position) func() {
 	if name := s.unannounced(at.Now); name != "" {
 		return func() { s.announced = append(s.announced, name) }
 	}
-	if all := s.entries(); len(all) > 0 && s.ended(at.Now) {
+	if all := s.entries(); len(all) > 0 && s.losing(at.Now) {
 		return func() { s.lose(all[len(all)-1], at) }
 	}
 	return nil
@@ -275,7 +302,7 @@ func (s *sku) nextStep(at stock.Position) func() {
 
 // moments returns the times at which a step or the deletion can become due.
 func (s *sku) moments() []stock.Time {
-	times := []stock.Time{s.row.OpensAt, s.row.DrawsAt, s.row.ClosesAt, s.row.ClosesAt.Add(s.row.DeleteAfterMS)}
+	times := []stock.Time{s.row.OpensAt, s.row.DrawsAt, s.row.ClosesAt, s.lastChance(), s.lastChance().Add(s.row.DeleteAfterMS)}
 	for _, w := range s.waves() {
 		times = append(times, w.OpensAt)
 	}

@@ -92,6 +92,7 @@ func (o *Oracle) Apply(at stock.Position, c ledger.Command) (stock.Outcome, bool
 	out, meaningful := o.apply(at, c)
 	for _, s := range o.skus {
 		s.enforce(at, s.row.AutoFreeze)
+		s.observeFreeze(at.Now)
 	}
 	if out.Order != nil && out.Order.Cart != nil {
 		_, r, _ := o.findOrder(out.Order.ID)

@@ -82,20 +82,25 @@ func (s *sku) moveDraw(at stock.Position, state stock.DrawState) {
 	s.touch(at)
 }
 
+// cutShort reports whether the sale has closed before the end of its entry period.
+func (s *sku) cutShort(now stock.Time) bool {
+	return s.ended(now) && (s.row.DrawsAt == 0 || s.row.DrawsAt > s.row.ClosesAt)
+}
+
 // drawStep returns the draw's next step at a time, or nil.
 func (s *sku) drawStep(at stock.Position) func() {
 	d := &s.draw
-	drawsAt := s.row.DrawsAt
 	moveTo := func(state stock.DrawState) func() { return func() { s.moveDraw(at, state) } }
 	switch {
 	case !s.ranked():
-	case d.state == stock.DrawEntering && s.ended(at.Now) && (drawsAt == 0 || drawsAt > s.row.ClosesAt):
+	case d.state == stock.DrawEntering && s.cutShort(at.Now):
 		return moveTo(stock.DrawCalledOff)
+	case d.state == stock.DrawEntering && s.row.Frozen && s.row.PublicSource == "":
 	case d.state == stock.DrawEntering && !s.entering(at.Now):
 		return moveTo(stock.DrawSealed)
 	case d.state == stock.DrawSealed && s.row.PublicSource == "":
 		return moveTo(stock.DrawDrawn)
-	case d.state == stock.DrawSealed && s.ended(at.Now):
+	case d.state == stock.DrawSealed && (s.losing(at.Now) || s.cutShort(at.Now)):
 		return moveTo(stock.DrawCalledOff)
 	case d.state == stock.DrawEntering, d.state == stock.DrawSealed:
 	case !d.allExamined():
@@ -128,7 +133,7 @@ func (s *sku) submitDraw(at stock.Position, c *ledger.SubmitDraw) stock.Outcome 
 		return refuse(stock.Frozen)
 	case late(&c.Meta, at.Now):
 		return refuse(stock.DeadlineExceeded)
-	case s.ended(at.Now):
+	case d.state == stock.DrawCalledOff, s.losing(at.Now), s.cutShort(at.Now):
 		return noDraw("The sale has closed without a public value, so the draw is called off.")
 	case s.entering(at.Now):
 		return noDraw("The entry period has not ended. Submit the value from draw_at on.")

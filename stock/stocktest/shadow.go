@@ -51,7 +51,7 @@ func (o *Oracle) add(s *sku) {
 }
 
 func (s *sku) deleteShadow(at stock.Position, c *ledger.Delete) stock.Outcome {
-	ended := s.row.DeleteAfterMS != 0 && at.Now >= s.row.ClosesAt.Add(s.row.DeleteAfterMS) && !s.hasUnpaid()
+	ended := s.row.DeleteAfterMS != 0 && at.Now >= s.lastChance().Add(s.row.DeleteAfterMS) && !s.hasUnpaid()
 	due := ended || at.Now >= s.row.CreatedAt.Add(shadowTTL(&s.row.Spec))
 	if c.Number != 0 && (c.Number != s.row.Number || !due) {
 		return refuse(stock.Outdated)

@@ -41,6 +41,7 @@ type sku struct {
 	draw     draw
 	history  history
 	recovery recovery
+	pause    pause
 	// announced has the waves that have had their event.
 	announced []string
 	// evictedWaveUnits counts the units of evicted confirmed orders per wave.
@@ -474,7 +475,7 @@ func (o *Oracle) evictable(s *sku, r *row, now stock.Time, c *ledger.FlushSpan) 
 	old := o.keptUntil(s, r, c.Early) <= now && s.deletion.Deadline <= now
 	durable := r.fence || s.shadow() || r.order.Version <= c.Index
 	over := s.row.ClosesAt == 0 || now >= s.row.ClosesAt
-	exported := !s.ranked() || s.deleted() || now >= s.row.ClosesAt.Add(o.settings.RetentionMS)
+	exported := !s.ranked() || s.deleted() || (s.row.Entries == 0 && now >= s.lastChance().Add(o.settings.RetentionMS))
 	return old && durable && over && exported
 }
 

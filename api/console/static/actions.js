@@ -92,7 +92,7 @@ export function saleActions(state) {
 const freeze = ({ sku, entries }) => ({
   title: `Freeze ${sku}?`,
   effect: ['New orders are refused until you unfreeze. Buyers can still pay for their holds, and unpaid holds still expire.',
-    entries > 0 && ' No entry wins in the meantime.'],
+    entries > 0 && ' No entry wins or loses in the meantime.'],
   button: 'Freeze sales',
   danger: true,
   run: (body) => call('POST', `${skuPath(sku)}/freeze`, { body }).then(() => `${sku} is frozen.`),

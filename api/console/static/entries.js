@@ -25,8 +25,11 @@ const when = (time, now) => (Date.parse(time) > now ? `in ${duration((Date.parse
 
 // steps returns the phases of the sale as [progress, title, text].
 function steps(sku, now) {
-  const { draw, closes_at: closesAt } = sku, closed = Date.parse(closesAt) <= now;
-  const close = [closed ? 'done' : 'later', closed ? 'Remaining entries lost' : 'Remaining entries lose', when(closesAt, now)];
+  const { draw, closes_at: closesAt } = sku, passed = Date.parse(closesAt) <= now;
+  // A freeze postpones the end of the entries beyond closes_at.
+  const postponed = passed && sku.entries > 0, closed = passed && !postponed;
+  const close = [closed ? 'done' : 'later', closed ? 'Remaining entries lost' : 'Remaining entries lose',
+    postponed ? 'once any time in a freeze is made up' : when(closesAt, now)];
   if (!draw) return [[closed ? 'done' : 'now', 'Entries win by arrival', 'as units return'], close];
   if (draw.state === 'called_off') return [['failed', 'The draw is called off', `All entries lose ${when(closesAt, now)}.`]];
   const entering = draw.state === 'entering', drawn = draw.state === 'drawn';
