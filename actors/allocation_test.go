@@ -270,3 +270,22 @@ func TestTimedDeletionSurvivesALostProposalAndALeaderChange(t *testing.T) {
 		}
 	})
 }
+
+func TestErasureCancelsEntriesAtOnce(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, n *node, hot bool) {
+		n.must(raffle("shoe", 2, hot))
+		n.must(place("shoe", "ada", "k1"))
+		n.must(place("shoe", "bob", "k2"))
+		if got := *n.must(&ledger.EraseUser{User: "ada"}).Erased; got != (stock.Erased{SKUs: 1, Orders: 1, Entries: 1}) {
+			t.Errorf("the erasure has matched %+v", got)
+		}
+		advance(time.Second)
+		if a := n.available("shoe"); a.Entries != 1 {
+			t.Errorf("before the draw: %+v", a)
+		}
+		advance(time.Minute)
+		if a := n.available("shoe"); a.Held != 1 {
+			t.Errorf("after the draw: %+v", a)
+		}
+	})
+}

@@ -1,6 +1,7 @@
 // This file follows the deletion of SKUs (ADR 79). The outcome of a Delete decides which ledger
 // gets the next command for the name, so the shard actor must apply the Delete itself. If the SKU
 // is hot, the actor demotes it first, and postpones the entry until the ledger has come back.
+// An erasure recalls all hot SKUs in the same way, because its outcome counts their orders.
 
 package actors
 
@@ -14,7 +15,7 @@ import (
 	"holdfast/stock/ledger"
 )
 
-// recallLedgers demotes the hot SKUs that an entry deletes, and reports whether there are any.
+// recallLedgers demotes the hot SKUs that an entry needs, and reports whether there are any.
 func (s *shardActor) recallLedgers(ctx actor.Context, e *logEntry) (waits bool) {
 	if len(s.hot) == 0 {
 		return false
@@ -31,6 +32,10 @@ func (s *shardActor) recallLedgers(ctx actor.Context, e *logEntry) (waits bool) 
 		case deletes:
 			if owner := s.book.Owner(&ledger.GetSKU{SKU: c.SKU}); owner.Detached() {
 				recall(s.hot[owner.Number])
+			}
+		case ledger.TraitsOf(cmd).NeedsLedgers:
+			for _, h := range s.hot {
+				recall(h)
 			}
 		case ledger.TraitsOf(cmd).DeletesShadows:
 			for number, h := range s.hot {
@@ -64,13 +69,27 @@ func (s *shardActor) resume(ctx actor.Context) {
 // mayPromote reports whether a hot SKU can get its actor before the next commands are applied.
 // Otherwise a later command for the SKU promotes it.
 func (s *shardActor) mayPromote(l *ledger.Ledger, next []item) bool {
-	deletes := func(it item) bool {
+	recalls := func(it item) bool {
 		if c, ok := it.cmd.(*ledger.Delete); ok && c.SKU == l.Name() {
+			return true
+		}
+		if ledger.TraitsOf(it.cmd).NeedsLedgers {
 			return true
 		}
 		return l.Shadow() && ledger.TraitsOf(it.cmd).DeletesShadows
 	}
-	return s.book.MayDetach(l) && s.hasActorFor(l) && !slices.ContainsFunc(next, deletes)
+	return s.book.MayDetach(l) && s.hasActorFor(l) && !slices.ContainsFunc(next, recalls)
+}
+
+// promoteRecalled gives the hot SKUs their actors again after a command that needed all ledgers.
+func (s *shardActor) promoteRecalled(ctx actor.Context, next []item) {
+	s.book.Each(func(l *ledger.Ledger) {
+		if l.Hot() && s.mayPromote(l, next) {
+			handler := s.handler(ledger.Owner{Ledger: l, Number: l.Number()})
+			handler.publishAndReply()
+			s.promote(ctx, handler)
+		}
+	})
 }
 
 // postponedItems returns the commands of the entry that waits for a ledger, if there is one.

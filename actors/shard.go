@@ -151,7 +151,7 @@ func (s *shardActor) request(ctx actor.Context, p *pending, clock stock.Time) {
 		p.finish(stock.Outcome{Code: stock.NoLeader})
 	case isFind:
 		s.output.reply(p, s.findRefunds(find), s.term)
-	case ledger.TraitsOf(p.flight.Req).Broadcast():
+	case ledger.TraitsOf(p.flight.Req).Broadcast(), ledger.TraitsOf(p.flight.Req).NeedsLedgers:
 		s.output.propose(p.flight.Req.(ledger.Command), p, s.term)
 	default:
 		s.admitNew(p, clock)
@@ -277,6 +277,9 @@ func (s *shardActor) applyCommand(ctx actor.Context, at stock.Position, e *logEn
 	it := e.items[i]
 	if ledger.TraitsOf(it.cmd).ForShard() {
 		s.applyToShard(ctx, at, e, it)
+		if ledger.TraitsOf(it.cmd).NeedsLedgers {
+			s.promoteRecalled(ctx, e.items[i+1:])
+		}
 		return nil
 	}
 	owner := s.book.Owner(it.cmd)

@@ -152,7 +152,7 @@ func addsShadowRecord(req ledger.Request, l *ledger.Ledger) bool {
 	return ledger.TraitsOf(req).Class == ledger.Operator || ledger.CriticalPressure.Refuses(req, l)
 }
 
-// measureShadowSKUs updates the sizes of the cold shadow SKUs after an eviction or an erasure.
+// measureShadowSKUs updates the sizes of the cold shadow SKUs after an eviction.
 func (s *shardActor) measureShadowSKUs(reach ledger.Reach) {
 	d := &s.r.directory
 	s.book.EachShadow(func(l *ledger.Ledger) {

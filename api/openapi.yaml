@@ -1003,7 +1003,8 @@ paths:
       operationId: eraseUser
       summary: Erase a user's name from all orders
       description: >-
-        The orders remain, with an empty `user`, and the user's limits start again. The database
+        The orders remain, with an empty `user`, and the user's limits start again. The user's
+        entries in raffles and waitlists are cancelled. The name must match exactly. The database
         follows with its next flush. After any error, some shards may have erased the name and
         others not, so repeat the call. The audit log records the call without the name.
       tags: [skus]
@@ -1015,13 +1016,13 @@ paths:
             example: {user: zoe}
       responses:
         '200':
-          description: Every shard has applied the erasure, whether or not it knew the name.
+          description: Every shard has applied the erasure. Check `result`.
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
           content:
             application/json:
-              schema: {$ref: '#/components/schemas/EmptyObject'}
-              example: {}
+              schema: {$ref: '#/components/schemas/Erasure'}
+              example: {result: no_match, skus: 0, orders: 0, cancelled_entries: 0, unpaid_orders: 0}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
 
@@ -2845,6 +2846,18 @@ components:
         max_nodes: {type: [integer, 'null'], format: int64, minimum: 1, maximum: 64}
 
     # Responses
+    Erasure:
+      description: >-
+        What this call has matched in memory. Orders that only the database has are erased too, but
+        are not counted. Nor is what an earlier attempt has erased.
+      type: object
+      required: [result, skus, orders, cancelled_entries, unpaid_orders]
+      properties:
+        result: {type: string, enum: [erased, no_match], description: no_match means that no SKU had the name.}
+        skus: {type: integer, format: int64, description: The SKUs that had the name.}
+        orders: {type: integer, format: int64, description: The user's orders. A cart counts once for each of its SKUs.}
+        cancelled_entries: {type: integer, format: int64, description: The orders that were entries and can no longer win.}
+        unpaid_orders: {type: integer, format: int64, description: The orders that stay open or held and can still be paid.}
     EmptyObject: {type: object, properties: {}}
     Order:
       type: object

@@ -37,14 +37,30 @@ func (req *request) eraseUser() *problem {
 	if p := erasureProblem(outcomes); p != nil {
 		return p
 	}
-	return req.writeJSON(http.StatusOK, append(req.out, "{}"...))
+	return req.writeJSON(http.StatusOK, appendErasure(req.out, outcomes))
+}
+
+func appendErasure(b []byte, outcomes []stock.Outcome) []byte {
+	var sum stock.Erased
+	for i := range outcomes {
+		sum.Add(outcomes[i].Erased)
+	}
+	result := "erased"
+	if sum.SKUs == 0 {
+		result = "no_match"
+	}
+	b = appendString(append(b, `{"result":`...), result)
+	b = intField(b, "skus", sum.SKUs)
+	b = intField(b, "orders", sum.Orders)
+	b = intField(b, "cancelled_entries", sum.Entries)
+	return append(intField(b, "unpaid_orders", sum.Unpaid), '}')
 }
 
 // erasureProblem returns the problem of the first shard that failed, or nil. An unknown outcome
 // comes first, because a copy of that command may still erase orders that are placed later.
 func erasureProblem(outcomes []stock.Outcome) (first *problem) {
 	for i := range outcomes {
-		p := outcomeProblem(&outcomes[i], true)
+		p := outcomeProblem(&outcomes[i], outcomes[i].Erased != nil)
 		if first == nil || outcomes[i].Code == stock.OutcomeUnknown {
 			first = p
 		}

@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"fmt"
 	"testing"
 
 	"holdfast/stock"
@@ -18,7 +19,7 @@ func (threeShards) Shards() []stock.Partition { return []stock.Partition{0, 1, 2
 
 func (c threeShards) DoAll(_ context.Context, rs []ledger.Request) (outcomes []stock.Outcome) {
 	for _, r := range rs {
-		outcomes = append(outcomes, stock.Outcome{Code: c.codes[r.Target().Partition()]})
+		outcomes = append(outcomes, stock.Outcome{Code: c.codes[r.Target().Partition()], Erased: &stock.Erased{SKUs: 1}})
 	}
 	return outcomes
 }
@@ -36,7 +37,10 @@ func TestErasureSucceedsOnlyOnAllShards(t *testing.T) {
 		{[3]stock.Code{stock.NoLeader, stock.OutcomeUnknown, stock.OK}, 504, "outcome_unknown"},
 	} {
 		s := newFixture(t, func(cfg *Config) { cfg.Core = threeShards{cfg.Core, c.codes} })
-		s.want(s.admin("POST /v1/users:erase", `{"user":"ada"}`), c.status, c.code)
+		got := s.want(s.admin("POST /v1/users:erase", `{"user":"ada"}`), c.status, c.code)
+		if c.status == 200 && fmt.Sprint(got["skus"]) != "3" {
+			t.Errorf("the sum of the shards is %v", got)
+		}
 	}
 }
 
@@ -47,7 +51,14 @@ func TestOrderOfAnErasedUser(t *testing.T) {
 	s.sku("shoe", `{"stock":9,"limit_per_user":1}`)
 	id := s.place("first", body)
 	s.want(s.admin("POST /v1/users:erase", `{"user":""}`), 400, "invalid_value")
-	s.want(s.admin("POST /v1/users:erase", `{"user":"ada"}`), 200, "")
+	for user, want := range map[string]string{
+		"Ada": "map[cancelled_entries:0 orders:0 result:no_match skus:0 unpaid_orders:0]",
+		"ada": "map[cancelled_entries:0 orders:1 result:erased skus:1 unpaid_orders:1]",
+	} {
+		if got := s.want(s.admin("POST /v1/users:erase", `{"user":"`+user+`"}`), 200, ""); fmt.Sprint(got) != want {
+			t.Errorf("%s: %v, want %s", user, got, want)
+		}
+	}
 	s.want(s.public("POST /v1/orders", body, "Idempotency-Key: first"), 422, "idempotency_key_reused")
 	paid := s.want(s.public("POST /v1/orders/"+id+"/confirm", `{"payment_id":"p"}`), 200, "")
 	if paid["user"] != "" || paid["state"] != "confirmed" {

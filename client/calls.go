@@ -287,11 +287,24 @@ func (c *Client) listSKUs(ctx context.Context, prefix string, query url.Values) 
 	return do[SKUPage](ctx, c, c.admin.call("GET", "/v1/skus?"+query.Encode(), nil))
 }
 
-// EraseUser empties a user's name in all orders. After an error, some shards may have erased the
-// name and others not, so repeat the call.
-func (c *Client) EraseUser(ctx context.Context, user string) error {
-	_, err := do[struct{}](ctx, c, c.admin.call("POST", "/v1/users:erase", object{"user": user}))
-	return err
+// Erasure is what an EraseUser has matched in memory. Orders that only the database has are erased
+// too, but are not counted. Nor is what an earlier attempt has erased.
+type Erasure struct {
+	// Result is "erased", or "no_match" if no SKU had the name.
+	Result string `json:"result"`
+	SKUs   int64  `json:"skus"`
+	// Orders counts a cart once for each of its SKUs.
+	Orders int64 `json:"orders"`
+	// Of these orders, CancelledEntries can no longer win, and UnpaidOrders can still be paid.
+	CancelledEntries int64 `json:"cancelled_entries"`
+	UnpaidOrders     int64 `json:"unpaid_orders"`
+}
+
+// EraseUser empties a user's name in all orders, and cancels the user's entries. The name must
+// match exactly, so check the result. After an error, some shards may have erased the name and
+// others not, so repeat the call.
+func (c *Client) EraseUser(ctx context.Context, user string) (Erasure, error) {
+	return do[Erasure](ctx, c, c.admin.call("POST", "/v1/users:erase", object{"user": user}))
 }
 
 // Live returns nil if the node's process responds.

@@ -29,6 +29,7 @@ func (r *Refund) isEmpty() bool  { return r.PaymentID == "" }
 func (s *SKU) isEmpty() bool     { return s.SKU == "" }
 
 func (s *DeletedSKU) isEmpty() bool { return s.SKU == "" }
+func (e *Erasure) isEmpty() bool    { return e.Result == "" }
 func (p *OrderPage) isEmpty() bool  { return p.Orders == nil }
 func (p *RefundPage) isEmpty() bool { return p.Refunds == nil }
 func (p *SKUPage) isEmpty() bool    { return p.SKUs == nil }

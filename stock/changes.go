@@ -7,6 +7,32 @@ type Erasure struct {
 	Index uint64
 }
 
+// Erased is what an EraseUser has matched in memory.
+type Erased struct {
+	// SKUs counts the SKUs that had the name. A SKU keeps it after the orders have left memory.
+	SKUs int64
+	// Orders counts a cart once for each of its SKUs.
+	Orders int64
+	// Of these orders, Entries are cancelled, and Unpaid stay open or held.
+	Entries, Unpaid int64
+}
+
+// Add adds the counts of another SKU or shard.
+func (e *Erased) Add(other *Erased) {
+	e.SKUs += other.SKUs
+	e.Orders += other.Orders
+	e.Entries += other.Entries
+	e.Unpaid += other.Unpaid
+}
+
+func (c *Codec) erased(e *Erased) {
+	c.Array(4)
+	c.Int(&e.SKUs)
+	c.Int(&e.Orders)
+	c.Int(&e.Entries)
+	c.Int(&e.Unpaid)
+}
+
 // Changes are the rows of a shard that changed after an index, for storage.
 type Changes struct {
 	// UpTo guarantees that every row last changed in (Since, UpTo] is included. Rows may be newer.

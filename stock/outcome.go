@@ -25,6 +25,8 @@ type Outcome struct {
 	SKU    *SKU
 	// Detail is set for the refusals whose Code mentions it.
 	Detail *Detail
+	// Erased is set by a successful EraseUser.
+	Erased *Erased
 	// Refund is set by Pay and MarkRefunded. No remembered outcome has a refund.
 	Refund *Refund `msgpack:"-"`
 	// Draw is set by GetDraw and SubmitDraw.
@@ -333,7 +335,7 @@ const (
 
 // Outcome encodes or decodes an outcome.
 func (c *Codec) Outcome(o *Outcome) {
-	c.Array(12)
+	c.Array(13)
 	Uint(c, &o.Code, MaxCode)
 	c.Check(o.Code != 0, "missing outcome code")
 	flags := bit(o.Replayed) | uint64(o.Result)<<1 | uint64(o.Current)<<3
@@ -369,6 +371,9 @@ func (c *Codec) Outcome(o *Outcome) {
 	}
 	if Present(c, &o.Draw) {
 		c.draw(o.Draw)
+	}
+	if Present(c, &o.Erased) {
+		c.erased(o.Erased)
 	}
 	c.refundAmount(&o.RefundAmount)
 }

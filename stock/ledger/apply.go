@@ -7,9 +7,6 @@ import "holdfast/stock"
 
 // Apply applies the SKU's next command in log order.
 func (l *Ledger) Apply(at stock.Position, c Command) stock.Outcome {
-	if erase, ok := c.(*EraseUser); ok {
-		return erase.apply(l) // leaves the ledger's time alone, so that Book.Apply may skip it
-	}
 	l.now = at.Now
 	l.index = at.Index
 	l.outcomes.expire(at.Now)

@@ -197,7 +197,7 @@ func (b *Book) apply(at stock.Position, c Command, noReply bool) stock.Outcome {
 	reach := b.Reach(at, c)
 	out := c.(shardCommand).applyToShard(b, at)
 	for _, s := range b.slotsIn(reach) {
-		if s.ledger != nil && s.ledger.changedBy(c) {
+		if s.ledger != nil {
 			b.markDirty(s)
 			s.ledger.Apply(at, c)
 		}

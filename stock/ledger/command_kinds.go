@@ -93,7 +93,7 @@ var kinds = [math.MaxUint8 + 1]Traits{
 	KindAdjust: forLedger[Adjust](Traits{Class: Operator, Replays: true}),
 
 	KindSubmitDraw: forLedger[SubmitDraw](Traits{Class: Operator}),
-	KindEraseUser:  forAll[EraseUser](Traits{Class: Catalogue, duplicates: byRule}),
+	KindEraseUser:  forShard[EraseUser](Traits{Class: Catalogue, NeedsLedgers: true, duplicates: byRule}),
 
 	KindExpire:       forLedger[Expire](Traits{Class: Leader, Housekeeping: true}),
 	KindAdvanceQueue: forLedger[AdvanceQueue](Traits{Class: Leader}),
@@ -140,6 +140,8 @@ type Traits struct {
 	Forecast bool
 	// DeletesShadows is set if the command may delete all shadow SKUs of its shard (R40).
 	DeletesShadows bool
+	// NeedsLedgers is set if no ledger may be detached, because the outcome depends on all of them.
+	NeedsLedgers bool
 
 	duplicates duplicates
 	// rowless is set if the rule writes to no table, so that an idle ledger stays small.

@@ -98,6 +98,8 @@ type allocation struct {
 	entries, units int64
 	// ranking has each such order, except those with Ranked < counter <= LastEntry.
 	ranking ranking.Ranking
+	// erased has each such order whose user was erased, by counter. It may hold stale items.
+	erased deadline.Queue
 }
 
 // allocationState is the part of an allocation that is in snapshots and in the state hash. A SKU
@@ -329,6 +331,9 @@ func (l *Ledger) dueStep(now stock.Time) func(*Ledger) {
 	a := l.allocation
 	if a == nil || l.broken || l.Deleted() {
 		return nil
+	}
+	if _, found := l.nextErased(); found {
+		return (*Ledger).cancelErased
 	}
 	if step := l.dueDrawStep(now); step != nil {
 		return step

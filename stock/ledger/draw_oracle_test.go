@@ -64,7 +64,8 @@ var allocationSituations = map[string]string{
 	"Upsert":     "ok sku_exists invalid_value",
 	"Create":     "invalid_value",
 	"Delete":     "timed sku_in_use",
-	"Expire":     "wins_after_closing wins_for_erased_user loses_after_extension",
+	"EraseUser":  "with_entries",
+	"Expire":     "wins_after_closing loses_after_extension",
 	"event":      "order.entered order.lost sku.drawn wave.opened",
 }
 
@@ -163,7 +164,9 @@ func (a *allocationAudit) checkEvents(at stock.Position, l *ledger.Ledger) strin
 			delete(a.secrets, e.Number)
 		case stock.EventHeld:
 			a.note("Expire wins_after_closing", e.Won && l.View().ClosesAt <= at.Now)
-			a.note("Expire wins_for_erased_user", e.Won && e.User == "")
+			if e.Won && e.User == "" {
+				return "an erased user wins"
+			}
 		case stock.EventLost:
 			a.note("Expire loses_after_extension", l.EntriesEndAt() > l.View().ClosesAt)
 			if l.View().Frozen {
@@ -217,6 +220,8 @@ func (a *allocationAudit) count(l *ledger.Ledger, c ledger.Command, out stock.Ou
 		a.note("Pay not_won", reason == stock.RefundNotWon)
 		a.note("Pay sold_out_despite_units", reason == stock.RefundSoldOut && out.Order != nil && out.Order.Entry != nil &&
 			out.Order.Qty <= l.View().Available)
+	case *ledger.EraseUser:
+		a.note("EraseUser with_entries", out.Erased != nil && out.Erased.Entries > 0)
 	case *ledger.Delete:
 		a.note("Delete timed", c.Number != 0 && out.Code == stock.OK)
 	}

@@ -189,7 +189,7 @@ type replica struct {
 func (p *replica) apply(h ledger.Header, index uint64, c ledger.Command) stock.Outcome {
 	at := p.book.Begin(h, index)
 	for number, l := range p.detached {
-		if l.Shadow() && c.Kind() == ledger.KindRaiseEpoch {
+		if ledger.TraitsOf(c).NeedsLedgers || (l.Shadow() && c.Kind() == ledger.KindRaiseEpoch) {
 			p.attach(number)
 		}
 	}

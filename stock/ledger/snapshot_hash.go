@@ -179,6 +179,9 @@ func hashDetail(d *statehash.Digest, x *stock.Detail) {
 }
 
 func hashOutcome(d *statehash.Digest, o *stock.Outcome) {
+	if e := o.Erased; e != nil {
+		d.Ints(e.SKUs, e.Orders, e.Entries, e.Unpaid)
+	}
 	d.Words(uint64(o.Code), bit(o.Replayed), uint64(o.Result))
 	d.Words(bit(o.Order != nil))
 	if o.Order != nil {

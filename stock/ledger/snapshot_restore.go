@@ -395,6 +395,9 @@ func (l *restorer) indexRow(counter uint64, r *row) {
 	if r.state == stock.StateEntered {
 		l.rankIfDue(counter, r)
 	}
+	if r.state == stock.StateEntered && l.users.hasName(r.user, nil) {
+		l.allocation.erased.Push(deadline.Item{Counter: counter})
+	}
 }
 
 func (s *rowSums) add(r *row) {

@@ -6,19 +6,22 @@
 package ledger
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/cespare/xxhash/v2"
 
 	"holdfast/stock"
+	"holdfast/stock/internal/deadline"
 )
 
 // MaxPendingErasures bounds the names that a shard keeps while its database lags. It also bounds
 // the names in one SQL statement.
 const MaxPendingErasures = 1000
 
-// EraseUser empties a user's name in all SKUs of one shard. The orders remain. A later order with
-// that name belongs to a new user.
+// EraseUser empties a user's name in all SKUs of one shard. The orders remain, but the next Expire
+// cancels those that are entries. A later order with that name belongs to a new user. A success has
+// Outcome.Erased, so all ledgers must be attached.
 type EraseUser struct {
 	Meta
 	// Partition is any partition of the shard.
@@ -61,42 +64,64 @@ func (c *EraseUser) applyToShard(b *Book, at stock.Position) stock.Outcome {
 		return out
 	}
 	b.erasures = append(b.erasures, stock.Erasure{User: strings.Clone(c.User), Index: at.Index})
-	out := stock.Outcome{Code: stock.OK}
+	out := stock.Outcome{Code: stock.OK, Erased: new(stock.Erased)}
+	for _, s := range b.slots {
+		if user, known := s.ledger.userAt(c.User); known {
+			b.markDirty(s)
+			s.ledger.eraseName(user, c.User)
+			out.Erased.Add(s.ledger.withdrawUser(user))
+			b.reschedule(s)
+		}
+	}
 	b.outcomes.remember(adminKey(&c.Meta), c.Deadline, at.Now, out)
 	return out
 }
 
-func (c *EraseUser) reach(b *Book, at stock.Position) Reach {
-	if c.check(b, at).Code != 0 {
-		return Reach{}
-	}
-	return allSKUs
-}
-
-// apply touches no order, so its cost does not depend on their number. The user keeps its number
-// and its totals, which the orders need when they end. A broken ledger erases the name too, because
-// that builds on no counter (R8).
-func (c *EraseUser) apply(l *Ledger) stock.Outcome {
-	user, known := l.userAt(c.User)
-	if !known {
-		return stock.Outcome{Code: stock.OK}
-	}
-	l.names.Remove(nameHash(xxhash.Sum64String(c.User)), user+1)
+// eraseName leaves the user's number and totals, which the orders need when they end. A broken
+// ledger erases the name too, because that builds on no counter (R8).
+func (l *Ledger) eraseName(user uint32, name string) {
+	l.names.Remove(nameHash(xxhash.Sum64String(name)), user+1)
 	l.hash -= l.users.hash(user)
 	l.users.erase(user)
 	l.hash += l.users.hash(user)
-	return stock.Outcome{Code: stock.OK}
 }
 
-// changedBy reports whether a broadcast command may change the ledger. An erasure changes few
-// ledgers, and the next Book.Hash would otherwise hash all the others again.
-func (l *Ledger) changedBy(c Command) bool {
-	erase, ok := c.(*EraseUser)
-	if !ok {
-		return true
+// withdrawUser counts an erased user's orders, and queues the entries for cancelErased. It changes
+// no row, because one user may have any number of entries (R3).
+func (l *Ledger) withdrawUser(user uint32) *stock.Erased {
+	var entries []uint64
+	found := &stock.Erased{SKUs: 1}
+	for counter := l.newestOrder(user); counter != 0; counter = l.rows.link(counter).older {
+		switch l.rows.state(uint64(counter) - 1) {
+		case stock.StatePlacing:
+			continue
+		case stock.StateEntered:
+			found.Entries++
+			entries = append(entries, uint64(counter))
+		case stock.StateOpen, stock.StateHeld:
+			found.Unpaid++
+		}
+		found.Orders++
 	}
-	_, known := l.userAt(erase.User)
-	return known
+	for _, counter := range slices.Backward(entries) { // The queue is fastest in ascending order.
+		l.allocation.erased.Push(deadline.Item{Counter: counter})
+	}
+	return found
+}
+
+// nextErased returns the counter of the oldest entry whose user was erased.
+func (l *Ledger) nextErased() (uint64, bool) {
+	e, ok := l.allocation.erased.FirstCurrent(func(e deadline.Item) bool {
+		return l.rows.state(e.Counter-1) == stock.StateEntered
+	})
+	return e.Counter, ok
+}
+
+// cancelErased comes before all other steps of an allocation, so an erased user never wins.
+func (l *Ledger) cancelErased() {
+	counter, _ := l.nextErased()
+	r := l.find(counter)
+	l.cancelOrder(counter, &r, l.now)
 }
 
 // erasuresUpTo returns how many pending erasures have at most the given index.

@@ -152,6 +152,54 @@ func TestCatalogueErasureReachesDeletedSKUs(t *testing.T) {
 	}
 }
 
+func TestCatalogueErasureReportsItsMatches(t *testing.T) {
+	t.Parallel()
+	s := newErasingShard(t, 3)
+	s.must(stock.OK, &ledger.Cancel{Order: s.must(stock.OK, orderBy("ada", "first", 0)).Order.ID})
+	s.must(stock.OK, orderBy("ada", "second", 0))
+	s.must(stock.OK, orderBy("ada", "third", 1))
+	s.must(stock.OK, orderBy("bob", "other", 2))
+	all := stock.Erased{SKUs: 2, Orders: 3, Unpaid: 2}
+	for _, c := range []struct {
+		name    string
+		command *ledger.EraseUser
+		want    stock.Erased
+	}{
+		{"another spelling", erasureOf("Ada", "a"), stock.Erased{}},
+		{"the name", erasureOf("ada", "b"), all},
+		{"a copy after a leader change", erasureOf("ada", "b"), all},
+		{"a second erasure", erasureOf("ada", "c"), stock.Erased{}},
+	} {
+		if got := *s.must(stock.OK, c.command).Erased; got != c.want {
+			t.Errorf("%s: %+v, want %+v", c.name, got, c.want)
+		}
+	}
+}
+
+func TestCatalogueErasureCancelsEntriesAfterASnapshot(t *testing.T) {
+	t.Parallel()
+	s := newErasingShard(t, 1)
+	s.must(stock.OK, &ledger.Adjust{Meta: ledger.Meta{Key: "none"}, SKU: "0", Delta: -stock.MaxStock})
+	s.must(stock.OK, &ledger.Update{SKU: "0", Patch: stock.Patch{ClosesAt: new(stocktest.Start.Add(1000))}})
+	for _, user := range []string{"ada", "bob"} {
+		c := orderBy(user, user, 0)
+		c.Options = &ledger.PlaceOptions{Waitlist: true}
+		s.must(stock.OK, c)
+	}
+	s.must(stock.OK, &ledger.Adjust{Meta: ledger.Meta{Key: "one"}, SKU: "0", Delta: 1})
+	s.must(stock.OK, erasureOf("ada", "erase"))
+	loaded, err := copyOf(s.Book)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, s := range []erasingShard{s, {loaded, t}} {
+		s.must(stock.OK, &ledger.Expire{SKU: "0"})
+		if got := s.Ledger(1).Orders(); got[0].State != stock.StateCancelled || got[1].State != stock.StateHeld {
+			t.Errorf("%+v", got)
+		}
+	}
+}
+
 func TestCatalogueErasuresAreBounded(t *testing.T) {
 	t.Parallel()
 	s := newErasingShard(t, 1)

@@ -39,7 +39,7 @@ func (s *sku) observeFreeze(now stock.Time) {
 	case p.frozen && s.losing(now) && s.row.Entries > 0:
 		p.delay = now + p.left - s.row.ClosesAt
 	}
-	s.pause.frozen = s.row.Frozen
+	s.pause.frozen = s.row.Frozen && s.row.Entries > 0
 }
 
 // entering reports whether every order becomes an entry of the draw.
@@ -284,6 +284,11 @@ func (s *sku) unannounced(now stock.Time) string {
 func (s *sku) nextStep(at stock.Position) func() {
 	if s.deleted() || s.row.Broken {
 		return nil
+	}
+	for _, r := range s.rows {
+		if r.entered() && r.order.User == "" {
+			return func() { s.markCancelled(r, at, at.Now) }
+		}
 	}
 	if step := s.drawStep(at); step != nil {
 		return step

@@ -25,17 +25,39 @@ func (o *Oracle) erase(at stock.Position, c *ledger.EraseUser) stock.Outcome {
 		return refuseWith(stock.Overloaded, stock.Detail{Bound: "max_pending_erasures"})
 	}
 	o.erased++
+	out := stock.Outcome{Code: stock.OK, Erased: new(stock.Erased)}
 	for _, s := range o.skus {
+		s.countOrdersOf(c.User, out.Erased)
 		s.erase(c.User, erasedPrefix+strconv.Itoa(o.erased))
 	}
 	o.erasures = append(o.erasures, stock.Erasure{User: c.User, Index: at.Index})
-	o.done[scopeOf(&c.Meta)] = remember(stock.Outcome{Code: stock.OK}, c.Deadline)
-	return stock.Outcome{Code: stock.OK}
+	o.done[scopeOf(&c.Meta)] = remember(out, c.Deadline)
+	return out
+}
+
+func (s *sku) countOrdersOf(user string, sum *stock.Erased) {
+	emptied := s.deleted() && len(s.rows) == 0
+	if slices.Contains(s.users, user) && !emptied {
+		sum.SKUs++
+	}
+	for _, r := range s.rows {
+		if !r.isOrder() || r.buyer != user {
+			continue
+		}
+		sum.Orders++
+		switch r.order.State {
+		case stock.StateEntered:
+			sum.Entries++
+		case stock.StateHeld, stock.StateOpen:
+			sum.Unpaid++
+		}
+	}
 }
 
 // erase moves a user's orders and totals to an alias that no client can send. So a late payment of
 // such an order still counts the units of the others.
 func (s *sku) erase(user, alias string) {
+	s.users = slices.DeleteFunc(s.users, func(name string) bool { return name == user })
 	for _, r := range s.rows {
 		if r.fence || r.buyer != user {
 			continue

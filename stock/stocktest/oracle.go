@@ -70,6 +70,7 @@ func (m remembered) replay() stock.Outcome { return cloneOutcome(m.outcome) }
 func cloneOutcome(outcome stock.Outcome) stock.Outcome {
 	outcome.Order = clonePointer(outcome.Order)
 	outcome.SKU = clonePointer(outcome.SKU)
+	outcome.Erased = clonePointer(outcome.Erased)
 	outcome.Detail = clonePointer(outcome.Detail)
 	if outcome.Detail != nil {
 		outcome.Detail.Differs = slices.Clone(outcome.Detail.Differs)
@@ -410,6 +411,7 @@ func Compare(want, got stock.Outcome) string {
 		comparePointers("Refund", want.Refund, got.Refund),
 		comparePointers("Transaction", want.Transaction, got.Transaction),
 		comparePointers("Decision", want.Decision, got.Decision),
+		comparePointers("Erased", want.Erased, got.Erased),
 		comparePointers("Draw", want.Draw, got.Draw),
 		comparePointers("Detail", cmp.Or(want.Detail, &none), cmp.Or(got.Detail, &none)))
 }

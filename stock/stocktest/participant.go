@@ -169,6 +169,7 @@ func (o *Oracle) prepare(s *sku, at stock.Position, c *ledger.Prepare) stock.Out
 func (s *sku) reserve(at stock.Position, d demand, seq uint64, until stock.Time) {
 	v := s.takeRecord(d.order)
 	s.hadOrders = true
+	s.users = append(s.users, d.buyer)
 	s.records = append(s.records, record{
 		order: d.order, seq: seq, until: until, at: at.Now, voted: true, caller: d.caller, buyer: d.buyer,
 		units: v.units + d.units, unpaid: v.unpaid || (d.units > 0 && !d.rise),

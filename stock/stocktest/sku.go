@@ -36,6 +36,8 @@ type sku struct {
 	// lastReturn is the time of the last return to the stock.
 	lastReturn stock.Time
 	hadOrders  bool
+	// users has the name in each order or vote that the SKU has ever had, until its erasure.
+	users []string
 	// deletion is the command that deleted the SKU, or zero.
 	deletion ledger.Delete
 	draw     draw
@@ -78,6 +80,7 @@ type adjustment struct {
 func (s *sku) add(issuer stock.Issuer, o stock.Order, fence bool) *row {
 	s.last++
 	s.hadOrders = s.hadOrders || !fence
+	s.users = append(s.users, o.User)
 	o.ID = stock.OrderID{Issuer: issuer, Partition: stock.PartitionOf(s.row.SKU), SKU: s.row.Number, Counter: s.last}
 	r := &row{fence: fence, first: o, order: o, buyer: o.User}
 	r.lines = singleLine(o.SKU, o.Qty, o.Amount)

@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"regexp"
@@ -399,14 +400,21 @@ func (a *app) userCommand() *cobra.Command {
 	cmd := groupCommand("user", "Erase users", example, &cobra.Command{
 		Use: "erase NAME", Short: "Remove a user's name from all orders", Args: exactly("NAME"), Example: example,
 		Long: "Remove a user's name from all orders, in memory and in the database. The orders remain, and\n" +
-			"the user's limits start again. This cannot be undone. After an error, repeat the command.",
+			"the user's limits start again. The user's entries in raffles and waitlists are cancelled.\n" +
+			"This cannot be undone. The exit code is 1 if no SKU has the name. After any other error,\n" +
+			"repeat the command.",
 		RunE: r.run(func(ctx context.Context, c *client.Client, args []string) error {
-			if err := c.EraseUser(ctx, args[0]); err != nil {
+			e, err := c.EraseUser(ctx, args[0])
+			if err != nil {
 				return err
 			}
-			result := newTable("RESULT")
-			result.add("erased")
-			return a.print(struct{}{}, result)
+			result := newTable("RESULT", "SKUS", "ORDERS", "CANCELLED ENTRIES", "UNPAID ORDERS")
+			result.add(e.Result, e.SKUs, e.Orders, e.CancelledEntries, e.UnpaidOrders)
+			if err := a.print(e, result); err != nil || e.SKUs > 0 {
+				return err
+			}
+			return errors.New("no SKU has this name; check its spelling and its capital letters. If it is right, " +
+				"it was removed earlier, or only the database has it, where the next flush removes it")
 		}),
 	})
 	r.admin(cmd)

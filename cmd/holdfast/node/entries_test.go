@@ -265,6 +265,7 @@ func (o *boxOffice) freeze() {
 	o.await("GET "+first, `"state":"held"`)
 	o.want("POST admin/v1/skus/paused/freeze", "", 200)
 	o.closeSale("paused")
+	o.want("POST admin/v1/skus/paused/unfreeze", "", 200, "entries=1")
 	o.await("GET "+second, `"state":"lost"`)
 
 	o.create("paused-draw", 1, `"allocation":"raffle","limit_per_user":1,"window_ms":1,"public_source":"dice",`+farClose)

@@ -53,7 +53,7 @@ func TestForgetErasedUser(t *testing.T) {
 	}
 	awaitStored(map[string]int{erased: 8, other: 8})
 
-	if _, err := acrossElections(t, func() (any, error) { return nil, c.EraseUser(ctx, erased) }); err != nil {
+	if _, err := acrossElections(t, func() (any, error) { return c.EraseUser(ctx, erased) }); err != nil {
 		t.Fatal(err)
 	}
 	for i, id := range ids {

@@ -124,7 +124,7 @@ func (h hall) erase(rows int) {
 		})
 	}
 	awaitRows("ada")
-	h.ok(nil, h.EraseUser(h.t.Context(), "ada"))
+	h.ok(h.EraseUser(h.t.Context(), "ada"))
 	awaitRows("")
 }
 

@@ -31,7 +31,7 @@ var domain = []mutant{
 		"stock/ledger", "if l.balance.Check() != nil ||", "if",
 		"stock/ledger", "BrokenInvariantFreezes"},
 	{"erased-twice", "a delayed copy of an erasure erases the user's later orders",
-		"stock/ledger", "if c.check(b, at).Code != 0 {", "if c.check(b, at).Code > stock.OK {",
+		"stock/ledger", "c.check(b, at); out.Code != 0 {", "c.check(b, at); out.Code > stock.OK {",
 		"stock/ledger", "ErasureSparesLaterOrders"},
 	{"erased-in-place", "an erasure changes the names in a snapshot that is being written",
 		"stock/ledger", "p.pages[i/pageUsers] = pg", "*old = *pg",

@@ -10,6 +10,7 @@ import type {
   CountSku,
   CreateSku,
   DeletedSku,
+  Erasure,
   IfId,
   KeyOptions,
   Problem,
@@ -143,15 +144,18 @@ export class Skus {
     return batch.results;
   }
 
-  /** Erases a user's name from the orders of all SKUs. After any error, repeat the call. */
-  async eraseUser(user: string, options: WriteOptions = {}): Promise<void> {
-    const call: Call = { admin: true, method: 'POST', path: '/v1/users:erase', body: json({ user }) };
+  /**
+   * Erases a user's name from the orders of all SKUs, and cancels the user's entries. The name must
+   * match exactly, so check `result`. After any error, repeat the call.
+   */
+  async eraseUser(user: string, options: WriteOptions = {}): Promise<Erasure> {
+    const call: Call = { admin: true, method: 'POST', path: '/v1/users:erase', body: json({ user }), expect: 'result' };
     // Each shard erases separately, so a 503 does not mean that none has.
     call.send = (attempt, done) =>
       this.#retrier.transport.send(call, attempt, (reply) =>
         done(!reply.ok && reply.problem?.status === 503 ? { ...reply, maybeExecuted: true } : reply),
       );
-    await this.#retrier.write(call, {}, options);
+    return this.#retrier.write(call, {}, options);
   }
 }
 

@@ -16,6 +16,7 @@ export type ConfirmOrder = Schemas['ConfirmOrder'];
 export type CountSku = Schemas['CountSku'];
 export type CreateSku = Schemas['CreateSku'];
 export type DeletedSku = Schemas['DeletedSku'];
+export type Erasure = Schemas['Erasure'];
 export type Draw = Schemas['Draw'];
 export type DrawEntry = Schemas['DrawEntry'];
 export type DueRefund = Schemas['DueRefund'];

@@ -170,6 +170,9 @@ func (c *client) awaitOffers() {
 		<-time.After(time.Until(offer.ClosesAt.Std().Add(maxClockLead)))
 		c.sim.await(offer.SKU+" has ended", time.Minute, func() bool {
 			out := c.decide(offer.SKU, &ledger.GetSKU{SKU: offer.SKU})
+			if out.SKU != nil && out.SKU.Frozen { // The organizer's unfreeze was lost.
+				c.decide(offer.SKU, &ledger.Freeze{SKU: offer.SKU})
+			}
 			if isJob(offer.SKU) {
 				return out.Code == stock.SKUNotFound
 			}

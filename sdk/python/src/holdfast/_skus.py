@@ -17,6 +17,7 @@ from .types import (
     CountSku,
     CreateSku,
     DeletedSku,
+    Erasure,
     Shortfall,
     Sku,
     SkuItem,
@@ -189,8 +190,11 @@ class AsyncSkus:
 
     async def erase_user(
         self, user: str, *, retry: bool = False, timeout: float | None = None
-    ) -> None:
-        """Erases a user's name from the orders of all SKUs. After any error, repeat the call."""
+    ) -> Erasure:
+        """Erases a user's name from the orders of all SKUs, and cancels the user's entries.
+
+        The name must match exactly, so check `result`. After any error, repeat the call.
+        """
 
         async def send(request: Request, attempt: Attempt) -> Reply:
             reply = await self._retrier.sender.send(request, attempt)
@@ -198,8 +202,10 @@ class AsyncSkus:
                 reply.maybe_executed = True  # The other shards may have erased the name.
             return reply
 
-        request = Request("POST", "/v1/users:erase", (), encode({"user": user}), admin=True)
-        await self._retrier.succeed(Call(request, retry, send=send), timeout)
+        body = encode({"user": user})
+        request = Request("POST", "/v1/users:erase", ("result",), body, admin=True)
+        call = Call(request, retry, send=send)
+        return cast(Erasure, (await self._retrier.succeed(call, timeout)).body)
 
     async def _write(self, request: Request, retry: bool, timeout: float | None) -> Sku:
         return cast(Sku, await self._retrier.write(request, retry, timeout))
