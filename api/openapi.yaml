@@ -4465,7 +4465,7 @@ components:
         - type: object
           required: [changed]
           properties:
-            changed: {type: array, items: {type: string}, description: The settings that changed.}
+            changed: {type: array, items: {type: string}, description: 'The settings that changed, or commitment after a restore.'}
     SkuAdjustedData:
       type: object
       required: [delta]

@@ -123,7 +123,7 @@ func TestContentsOmitTheSeed(t *testing.T) {
 	}})
 	w.states[1] = snapshotOf(t, book)
 	c, err := Verify(bytes.NewReader(w.archive()))
-	if err != nil || c.Shards[0].SKUs != 3 {
+	if err != nil || c.Shards[0].SKUs != 3 || !slices.Equal(c.NewSeeds, []string{skuOf(1, 3)}) {
 		t.Fatalf("%+v, %v", c, err)
 	}
 	text := fmt.Appendf(nil, "%+v", c)

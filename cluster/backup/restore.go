@@ -2,6 +2,7 @@ package backup
 
 import (
 	"cmp"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -37,6 +38,8 @@ type Contents struct {
 	// Partitions maps each partition to its shard.
 	Partitions []uint32
 	Shards     []ShardSummary
+	// NewSeeds names the ranked SKUs that get a new seed and commitment in a restore.
+	NewSeeds []string `json:"-"`
 
 	skus []string // the real SKUs that are not deleted
 }
@@ -143,6 +146,9 @@ func (c *Contents) verifyShard(id uint32, owned []stock.Partition, from io.Reade
 		v := l.View()
 		c.skus = append(c.skus, v.SKU)
 		s.SKUs++
+		if l.SeedAtRisk() {
+			c.NewSeeds = append(c.NewSeeds, l.Name())
+		}
 		s.Available = saturatingAdd(s.Available, v.Available)
 		s.Held = saturatingAdd(s.Held, v.Held)
 		s.Sold = saturatingAdd(s.Sold, v.Sold)
@@ -259,7 +265,9 @@ func seed(from io.Reader, c *Contents, to *Destination) error {
 		s := c.Shards[group-1]
 		first := ledger.NewProposalWriter(0)
 		first.Reset(ledger.Header{Term: s.Term})
-		if err := first.Add(&ledger.RaiseEpoch{Epoch: epoch, Issuer: stock.IssuerOf(to.ClusterID)}); err != nil {
+		raise := &ledger.RaiseEpoch{Epoch: epoch, Issuer: stock.IssuerOf(to.ClusterID)}
+		_, _ = rand.Read(raise.Secret[:]) // never fails
+		if err := first.Add(raise); err != nil {
 			return err
 		}
 		return raftgroup.Seed(&raftgroup.SeedConfig{

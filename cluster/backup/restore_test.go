@@ -152,6 +152,9 @@ func checkRestored(t *testing.T, id uint32, k *bookMachine, issuer stock.Issuer)
 	if out := run(k.book, 89, 7_000, place(skuOf(id, 1), "early", 1), &ledger.Freeze{SKU: skuOf(id, 1), Recovery: true}); out[0].Code != stock.Frozen {
 		t.Errorf("shard %d: an order before the SKU is reopened: %+v", id, out[0])
 	}
+	if raised && first.Secret == (stock.Hash{}) {
+		t.Errorf("shard %d has no secret for new seeds", id)
+	}
 	lost := bookOf(t, id, 3)
 	of := run(lost, 90, 7_000, place(skuOf(id, 1), "lost", 1))
 	out := run(k.book, 90, 7_000, place(skuOf(id, 1), "k1", 3), place(skuOf(id, 1), "new", 1), &ledger.Cancel{

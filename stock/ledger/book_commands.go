@@ -139,6 +139,8 @@ const MaxEpoch = 1<<15 - 1
 type RaiseEpoch struct {
 	Epoch  uint16
 	Issuer stock.Issuer
+	// Secret comes from crypto/rand, and replaces the seeds that may be public; see renewSeed.
+	Secret stock.Hash
 }
 
 // Kind implements [Request].
@@ -177,6 +179,7 @@ func (c *RaiseEpoch) apply(l *Ledger) stock.Outcome {
 		if l.Shadow() && !l.Deleted() {
 			l.dropShadow()
 		}
+		l.renewSeed(c.Secret)
 	}
 	return stock.Outcome{Code: stock.OK}
 }

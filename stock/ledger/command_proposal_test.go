@@ -363,7 +363,7 @@ func restoredCommands() Proposal {
 	return Proposal{
 		Header: Header{Term: 9, Clock: 1_700_000_000_124},
 		Commands: []Command{
-			&RaiseEpoch{Epoch: 2, Issuer: 2}, &RaiseEpoch{Epoch: MaxEpoch},
+			&RaiseEpoch{Epoch: 2, Issuer: 2, Secret: stock.Hash{7}}, &RaiseEpoch{Epoch: MaxEpoch},
 			&Repair{
 				Status: stock.Status{Order: stock.OrderID{Issuer: 1, Partition: 9, SKU: 3, Counter: 7}, Seq: 4, State: stock.StateCancelled, Revision: 2, Rows: 3},
 				Part:   stock.Part{Address: stock.Address{SKU: "cap", Number: 70_000}, Qty: 2},

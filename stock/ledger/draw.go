@@ -37,6 +37,28 @@ func checkNewDraw(s *stock.Spec, seed stock.Hash) stock.Outcome {
 
 func hashOf(b []byte) stock.Hash { return sha256.Sum256(b) }
 
+// SeedAtRisk reports whether a restored SKU could accept entries after the old cluster has revealed
+// its seed. That is so if its window has not started. Any other entry period ends at the same time
+// in both clusters, so it keeps the commitment that its entrants have seen.
+func (l *Ledger) SeedAtRisk() bool {
+	a := l.allocation
+	return a != nil && a.Draw == stock.DrawEntering && a.DrawAt == 0 && !l.Deleted() && !l.broken
+}
+
+// renewSeed replaces a seed that is at risk. The draw has no entries, so it can start again. The
+// hash keeps one SKU's draw from revealing the seeds of the others.
+func (l *Ledger) renewSeed(secret stock.Hash) {
+	if !l.SeedAtRisk() {
+		return
+	}
+	a := l.allocation
+	a.Seed = hashOf(slices.Concat(secret[:], a.Seed[:]))
+	a.commitment = hashOf(a.Seed[:])
+	a.Digest = a.commitment
+	l.touch()
+	l.recordSKU(stock.EventUpdated, skuChange{changed: []string{"commitment"}})
+}
+
 // entering reports whether a new order is an entry of the draw. A clock that is behind log time
 // does not reopen the period.
 func (l *Ledger) entering(now stock.Time) bool {

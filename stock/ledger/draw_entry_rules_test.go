@@ -383,3 +383,37 @@ func TestAllocationStepsWaitForACommand(t *testing.T) {
 		})
 	}
 }
+
+// The old cluster may have held the whole raffle after the backup.
+func TestRestoreAcceptsNoEntryForAPublicSeed(t *testing.T) {
+	t.Parallel()
+	window := byScore(1)
+	window.DrawAt, window.WindowMS = 0, int32(drawing-entering)
+	for name, c := range map[string]struct {
+		spec             stock.Spec
+		started, renewed bool
+	}{
+		"draw_at":             {spec: byScore(1)},
+		"a started window":    {spec: window, started: true},
+		"an unstarted window": {spec: window, renewed: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			b := newBallot(t, c.spec)
+			if c.started {
+				b.enter(entering, "ann", 1, PlaceOptions{})
+			}
+			published := b.View().Commitment
+			b.want(entering, &RaiseEpoch{Epoch: 1, Issuer: 1, Secret: stock.Hash{9}}, stock.OK)
+			b.want(entering, &Update{SKU: "tea", Patch: stock.Patch{ClosesAt: new(2 * closing)}}, stock.OK)
+			current := b.View().Commitment
+			accepted := b.apply(drawing, bid("bob", 1, PlaceOptions{})).Code == stock.OK
+			if renewed := current != published; renewed != c.renewed || accepted != c.renewed {
+				t.Errorf("new commitment: %t, entry accepted: %t", renewed, accepted)
+			}
+			b.lead(2 * drawing)
+			if d := b.viewDraw(); hashOf(d.Seed[:]) != current {
+				t.Errorf("the draw %+v does not match the commitment %v", d, current)
+			}
+		})
+	}
+}

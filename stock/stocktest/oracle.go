@@ -127,6 +127,7 @@ func (o *Oracle) apply(at stock.Position, c ledger.Command) (stock.Outcome, bool
 			o.skipLostRevisions(c)
 			o.forgetSales()
 			o.dropShadows(at)
+			o.renewSeeds(at, c.Secret)
 		}
 		o.epoch = max(o.epoch, c.Epoch)
 	case *ledger.SetSettings:

@@ -74,6 +74,18 @@ func (r *row) drawEntry() stock.DrawEntry {
 	return e
 }
 
+// renewSeeds gives each draw whose window has not started a new seed.
+func (o *Oracle) renewSeeds(at stock.Position, secret stock.Hash) {
+	for _, s := range o.skus {
+		unstarted := s.row.WindowMS != 0 && len(s.draw.entrants) == 0 && s.draw.state != stock.DrawCalledOff
+		if unstarted && !s.deleted() && !s.row.Broken {
+			s.draw.seed = stock.Hash(hashOf(secret[:], s.draw.seed[:]))
+			s.row.Commitment = stock.Hash(hashOf(s.draw.seed[:]))
+			s.touch(at)
+		}
+	}
+}
+
 func (s *sku) moveDraw(at stock.Position, state stock.DrawState) {
 	s.draw.state = state
 	if state == stock.DrawDrawn {

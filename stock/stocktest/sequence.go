@@ -225,7 +225,7 @@ func (g *generator) internal() ledger.Command {
 	switch g.roll(4) {
 	case 3:
 		epoch := g.oracle.epoch + uint16(g.roll(2))
-		return &ledger.RaiseEpoch{Epoch: epoch, Issuer: issuerIn(epoch)}
+		return &ledger.RaiseEpoch{Epoch: epoch, Issuer: issuerIn(epoch), Secret: stock.Hash{1, byte(epoch)}}
 	case 1:
 		return &ledger.RaiseLevel{Level: stock.Level}
 	case 2:

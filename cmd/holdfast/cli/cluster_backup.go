@@ -248,6 +248,7 @@ func (a *app) restore(ctx context.Context, path string, cfg node.Config) error {
 		"data_dir": cfg.DataDir, "node_id": cfg.NodeID, "cluster_id": r.ClusterID, "epoch": r.Epoch, "from": from,
 		"cancelled_orders": cancelled,
 	}, append([]table{t}, more...)...)
+	a.noteNewSeeds(r.Contents.NewSeeds)
 	a.noteCancelled(r.Cancelled)
 	a.note("Restored into %s: cluster %s, epoch %d. Start it: holdfast serve --data-dir %s --node-id %s",
 		cfg.DataDir, r.ClusterID, r.Epoch, cfg.DataDir, cfg.NodeID)

@@ -180,6 +180,7 @@ func (a *app) printShardEnds(result jsonObject, sources []backup.Source, more ..
 }
 
 func (a *app) notePromoted(o *promoteOptions, site *node.StandbySite, r node.Restored) {
+	a.noteNewSeeds(r.Contents.NewSeeds)
 	a.noteCancelled(r.Cancelled)
 	first := site.First
 	a.note("Promoted site %s: cluster %s, epoch %d.", first.Site, r.ClusterID, r.Epoch)

@@ -188,3 +188,10 @@ Repeating the command with that value has no effect.`,
 	r.admin(cmd)
 	return cmd
 }
+
+// noteNewSeeds follows a restore or a site promotion.
+func (a *app) noteNewSeeds(skus []string) {
+	for _, sku := range skus {
+		a.note("The old cluster may have revealed the seed of %q, so it has a new one. Publish its commitment: holdfast sku get %s", sku, shellWord(sku))
+	}
+}

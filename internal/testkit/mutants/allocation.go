@@ -46,6 +46,8 @@ var allocation = []mutant{
 		"stock/ledger", "l.balance.Takeable() <= a.units", "l.balance.Takeable() == 0", "stock/ledger", "TestAllocation$"},
 	{"seed-shown-before-draw", "the seed is public while the draw awaits its public value",
 		"stock/ledger", "if a.Draw == stock.DrawDrawn { d.Seed", "if a.Draw != stock.DrawEntering { d.Seed", "stock/ledger", "TestAllocation$"},
+	{"restore-reuses-public-seed", "a restored raffle accepts entries although its seed was published",
+		"stock/ledger", "l.renewSeed(c.Secret)", "", "stock/ledger", "TestRestoreAcceptsNoEntry"},
 	{"ranks-ignore-public-value", "an insider who has the seed can compute the winners",
 		"stock/ledger", "a.Digest[:], []byte(a.PublicValue))", "a.Digest[:])", "stock/ledger", "TestAllocation$"},
 	{"second-value-redraws", "an operator submits values until a favourite wins",
