@@ -279,6 +279,9 @@ func TestErasureCancelsEntriesAtOnce(t *testing.T) {
 		if got := *n.must(&ledger.EraseUser{User: "ada"}).Erased; got != (stock.Erased{SKUs: 1, Orders: 1, Entries: 1}) {
 			t.Errorf("the erasure has matched %+v", got)
 		}
+		if actors := n.hotActors(); (actors == 1) != hot {
+			t.Errorf("%d hot actors after the erasure", actors)
+		}
 		advance(time.Second)
 		if a := n.available("shoe"); a.Entries != 1 {
 			t.Errorf("before the draw: %+v", a)

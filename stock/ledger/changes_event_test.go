@@ -269,6 +269,11 @@ func TestFeedEventsAreTheSameOnEveryReplica(t *testing.T) {
 			index++
 			header := ledger.Header{Clock: entry[0].At.Now}
 			at := plain.Begin(header, index)
+			if slices.ContainsFunc(entry, func(s stocktest.Step) bool { return ledger.TraitsOf(s.Command).NeedsLedgers }) {
+				for number := range moving.detached { // The shard actor does this before the entry too.
+					moving.attach(number)
+				}
+			}
 			for _, s := range entry {
 				plain.Apply(at, s.Command)
 				moving.apply(header, index, s.Command)

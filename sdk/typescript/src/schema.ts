@@ -665,7 +665,7 @@ export interface paths {
         put?: never;
         /**
          * Erase a user's name from all orders
-         * @description The orders remain, with an empty `user`, and the user's limits start again. The database follows with its next flush. After any error, some shards may have erased the name and others not, so repeat the call. The audit log records the call without the name.
+         * @description The orders remain, with an empty `user`, and the user's limits start again. The user's entries in raffles and waitlists are cancelled. The name must match exactly. The database follows with its next flush. After any error, some shards may have erased the name and others not, so repeat the call. The audit log records the call without the name.
          */
         post: operations["eraseUser"];
         delete?: never;
@@ -1908,6 +1908,34 @@ export interface components {
             max_open_orders_per_sku?: number | null;
             /** Format: int64 */
             max_nodes?: number | null;
+        };
+        /** @description What this call has matched in memory. Orders that only the database has are erased too, but are not counted. Nor is what an earlier attempt has erased. */
+        Erasure: {
+            /**
+             * @description no_match means that no SKU had the name.
+             * @enum {string}
+             */
+            result: "erased" | "no_match";
+            /**
+             * Format: int64
+             * @description The SKUs that had the name.
+             */
+            skus: number;
+            /**
+             * Format: int64
+             * @description The user's orders. A cart counts once for each of its SKUs.
+             */
+            orders: number;
+            /**
+             * Format: int64
+             * @description The orders that were entries and can no longer win.
+             */
+            cancelled_entries: number;
+            /**
+             * Format: int64
+             * @description The orders that stay open or held and can still be paid.
+             */
+            unpaid_orders: number;
         };
         EmptyObject: Record<string, never>;
         /** @description Has sku, qty, amount and returned_qty only if it has exactly one line. */
@@ -3292,7 +3320,7 @@ export interface components {
             qty: components["schemas"]["Count"];
         };
         SkuUpdatedData: components["schemas"]["SkuSettings"] & {
-            /** @description The settings that changed. */
+            /** @description The settings that changed, or commitment after a restore. */
             changed: string[];
         };
         SkuAdjustedData: {
@@ -5234,15 +5262,23 @@ export interface operations {
             };
         };
         responses: {
-            /** @description Every shard has applied the erasure, whether or not it knew the name. */
+            /** @description Every shard has applied the erasure. Check `result`. */
             200: {
                 headers: {
                     "X-Request-Id": components["headers"]["X-Request-Id"];
                     [name: string]: unknown;
                 };
                 content: {
-                    /** @example {} */
-                    "application/json": components["schemas"]["EmptyObject"];
+                    /**
+                     * @example {
+                     *       "result": "no_match",
+                     *       "skus": 0,
+                     *       "orders": 0,
+                     *       "cancelled_entries": 0,
+                     *       "unpaid_orders": 0
+                     *     }
+                     */
+                    "application/json": components["schemas"]["Erasure"];
                 };
             };
             default: components["responses"]["Problem"];
