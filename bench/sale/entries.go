@@ -20,8 +20,8 @@ type replayedSKU struct {
 	frozen, drawn bool
 	// drawAt is zero until the first entry starts a window.
 	drawAt stock.Time
-	// frozenAt is the last freeze or change of closes_at. extendedTo is the end of the entries after
-	// a freeze has moved it.
+	// frozenAt is the last freeze or change of closes_at. extendedTo is the end of the entries
+	// after a freeze has moved it.
 	frozenAt, extendedTo stock.Time
 	// now is the time of the current event. available and held are the balances before it.
 	now             stock.Time

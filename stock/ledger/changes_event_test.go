@@ -270,7 +270,7 @@ func TestFeedEventsAreTheSameOnEveryReplica(t *testing.T) {
 			header := ledger.Header{Clock: entry[0].At.Now}
 			at := plain.Begin(header, index)
 			if slices.ContainsFunc(entry, func(s stocktest.Step) bool { return ledger.TraitsOf(s.Command).NeedsLedgers }) {
-				for number := range moving.detached { // The shard actor does this before the entry too.
+				for number := range moving.detached { // as the shard actor does
 					moving.attach(number)
 				}
 			}

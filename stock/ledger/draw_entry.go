@@ -121,8 +121,8 @@ type allocationState struct {
 	// Taken has the held and sold units of each wave. Announced has a bit for each wave.
 	Taken     [stock.MaxWaves]int64
 	Announced uint8
-	// FrozenAt is the start of a freeze in which entries wait, or 0. ExtendedTo is 0 unless a freeze
-	// has moved the end of the entries; see draw_freeze.go.
+	// FrozenAt is the start of a freeze in which entries wait, or 0. ExtendedTo is 0 unless a
+	// freeze has moved the end of the entries; see draw_freeze.go.
 	FrozenAt, ExtendedTo stock.Time
 }
 

@@ -37,6 +37,16 @@ func (l *Ledger) followFreeze() {
 	}
 }
 
+// awaitExtendedHold keeps the entries waiting for a hold that would have ended within the sale, had
+// a recovery not moved its deadline.
+func (l *Ledger) awaitExtendedHold(from, to stock.Time) {
+	if l.Entries() == 0 || l.frozen || from > l.spec.ClosesAt {
+		return
+	}
+	l.followFreeze() // It needs the end from before the freeze.
+	l.allocation.ExtendedTo = max(l.allocation.ExtendedTo, to)
+}
+
 // switchClosing follows a change of the spec. With a new closes_at, the operator has decided how
 // much time the entries have left.
 func (l *Ledger) switchClosing(before *stock.Spec) {

@@ -25,62 +25,65 @@ func threeEntrants(t *testing.T, spec stock.Spec) ballot {
 
 func TestFreezeLetsNoEntryLose(t *testing.T) {
 	t.Parallel()
-	const entered, held, lost, expired = stock.StateEntered, stock.StateHeld, stock.StateLost, stock.StateExpired
 	t.Run("over the draw and the end", func(t *testing.T) {
 		spec := byScore(2)
 		spec.DrawAt = closing
 		b := threeEntrants(t, spec)
 		b.setFrozen(entering, true)
-		b.wantStates(longAfter, entered, entered, entered)
+		b.wantStates(longAfter, stock.StateEntered, stock.StateEntered, stock.StateEntered)
 		if d := b.viewDraw(); d.Seed != (stock.Hash{}) {
 			t.Errorf("a frozen SKU has drawn: %+v", d)
 		}
 		b.setFrozen(longAfter, false)
-		b.wantStates(longAfter, held, held, lost)
+		b.wantStates(longAfter, stock.StateHeld, stock.StateHeld, stock.StateLost)
 	})
 	t.Run("the next entries get their time back", func(t *testing.T) {
 		b := threeEntrants(t, byScore(0))
 		b.lead(drawing)
 		b.setFrozen(closing-1500, true)
 		b.want(closing-1500, &Adjust{SKU: "tea", Delta: 1}, stock.OK)
-		b.wantStates(longAfter, entered, entered, entered)
+		b.wantStates(longAfter, stock.StateEntered, stock.StateEntered, stock.StateEntered)
 		b.setFrozen(longAfter, false)
-		b.wantStates(longAfter, held, entered, entered)
+		b.wantStates(longAfter, stock.StateHeld, stock.StateEntered, stock.StateEntered)
 		b.want(longAfter, bid("dan", 1, PlaceOptions{Waitlist: true}), stock.Ended)
-		b.wantStates(longAfter+1499, expired, held, entered)
-		b.wantStates(longAfter+1500, expired, held, lost)
+		b.wantStates(longAfter+1499, stock.StateExpired, stock.StateHeld, stock.StateEntered)
+		b.wantStates(longAfter+1500, stock.StateExpired, stock.StateHeld, stock.StateLost)
 	})
 	t.Run("a freeze within the sale moves nothing", func(t *testing.T) {
 		b := threeEntrants(t, byScore(0))
 		b.setFrozen(drawing, true)
 		b.setFrozen(closing-1, false)
-		b.wantStates(closing, lost, lost, lost)
+		b.wantStates(closing, stock.StateLost, stock.StateLost, stock.StateLost)
 	})
 	t.Run("the operator ends the frozen sale", func(t *testing.T) {
 		b := threeEntrants(t, byScore(1))
 		b.setFrozen(drawing, true)
 		b.want(5000, &Update{SKU: "tea", Patch: stock.Patch{ClosesAt: new(stock.Time(5000))}}, stock.OK)
-		b.wantStates(5000, entered, entered, entered)
+		b.wantStates(5000, stock.StateEntered, stock.StateEntered, stock.StateEntered)
 		b.setFrozen(6000, false)
-		b.wantStates(6000, held, lost, lost)
+		b.wantStates(6000, stock.StateHeld, stock.StateLost, stock.StateLost)
 	})
 	t.Run("auto_freeze between two wins", func(t *testing.T) {
 		spec := byScore(3)
 		spec.AutoFreeze.MaxUnitsPerMinute = 1
 		b := threeEntrants(t, spec)
-		b.wantStates(closing, held, held, entered)
+		b.wantStates(closing, stock.StateHeld, stock.StateHeld, stock.StateEntered)
 		b.setFrozen(closing+1, false)
-		b.wantStates(closing+1, held, held, held)
+		b.wantStates(closing+1, stock.StateHeld, stock.StateHeld, stock.StateHeld)
 	})
 	t.Run("a waitlist", func(t *testing.T) {
 		b := newBallot(t, firstCome(1))
 		b.place(entering, "holder", 1)
 		b.enter(entering, "ann", 1, PlaceOptions{Waitlist: true})
 		b.setFrozen(entering, true)
-		b.wantStates(longAfter, expired, entered)
+		b.wantStates(longAfter, stock.StateExpired, stock.StateEntered)
 		b.setFrozen(longAfter, false)
-		b.wantStates(longAfter, expired, held)
+		b.wantStates(longAfter, stock.StateExpired, stock.StateHeld)
 	})
+}
+
+func TestFreezeCallsNoDrawOff(t *testing.T) {
+	t.Parallel()
 	for name, frozen := range map[string]bool{"a public value in the freeze": true, "a public value after it": false} {
 		t.Run(name, func(t *testing.T) {
 			spec := byScore(1)
@@ -92,8 +95,22 @@ func TestFreezeLetsNoEntryLose(t *testing.T) {
 			b.lead(longAfter)
 			b.want(longAfter, &SubmitDraw{SKU: "tea", PublicValue: "6"}, stock.OK)
 			b.setFrozen(longAfter, false)
-			b.wantStates(longAfter, held, entered, entered)
+			b.wantStates(longAfter, stock.StateHeld, stock.StateEntered, stock.StateEntered)
 		})
+	}
+}
+
+func TestEntriesOutlastTheHoldsThatARecoveryExtends(t *testing.T) {
+	t.Parallel()
+	for _, reopened := range []stock.Time{closing - 1, longAfter} {
+		b := newBallot(t, firstCome(1))
+		b.place(closing-1100, "holder", 1)
+		b.enter(closing-1100, "ann", 1, PlaceOptions{Waitlist: true})
+		b.want(closing-200, &Freeze{SKU: "tea", Frozen: true, Recovery: true}, stock.OK)
+		b.wantStates(reopened, stock.StateHeld, stock.StateEntered)
+		b.want(reopened, &Freeze{SKU: "tea", Recovery: true}, stock.OK)
+		b.wantStates(reopened+999, stock.StateHeld, stock.StateEntered)
+		b.wantStates(reopened+1000, stock.StateExpired, stock.StateHeld)
 	}
 }
 

@@ -93,6 +93,7 @@ func (l *Ledger) extendHolds() {
 		if left == 0 {
 			break
 		}
+		l.awaitExtendedHold(r.expires, l.recovery.PayUntil)
 		l.extend(e.Counter, &r, l.recovery.PayUntil)
 		left--
 	}

@@ -20,7 +20,7 @@ import (
 const MaxPendingErasures = 1000
 
 // EraseUser empties a user's name in all SKUs of one shard. The orders remain, but the next Expire
-// cancels those that are entries. A later order with that name belongs to a new user. A success has
+// cancels the user's entries. A later order with that name belongs to a new user. A success has
 // Outcome.Erased, so all ledgers must be attached.
 type EraseUser struct {
 	Meta

@@ -62,6 +62,10 @@ func (o *Oracle) extendHolds(s *sku, at stock.Position) {
 	slices.SortStableFunc(short, func(a, b *row) int { return cmp.Compare(a.order.ExpiresAt, b.order.ExpiresAt) })
 	batch := min(len(short), int(o.settings.ExpiryBatch))
 	for _, r := range short[:batch] {
+		if s.row.Entries > 0 && !s.row.Frozen && r.order.ExpiresAt <= s.row.ClosesAt {
+			s.observeFreeze(at.Now)
+			s.pause.delay = max(s.pause.delay, s.recovery.payUntil-s.row.ClosesAt)
+		}
 		s.addDecision(r, at)
 		r.order.ExpiresAt = s.recovery.payUntil
 		r.touch(at)

@@ -919,8 +919,20 @@ class EraseUser(TypedDict):
     user: str
 
 
-class EmptyObject(TypedDict):
-    pass
+class Erasure(TypedDict):
+    """What this call has matched in memory. Orders that only the database has are erased too, but
+    are not counted. Nor is what an earlier attempt has erased."""
+
+    result: Literal["erased", "no_match"]
+    """no_match means that no SKU had the name."""
+    skus: int
+    """The SKUs that had the name."""
+    orders: int
+    """The user's orders. A cart counts once for each of its SKUs."""
+    cancelled_entries: int
+    """The orders that were entries and can no longer win."""
+    unpaid_orders: int
+    """The orders that stay open or held and can still be paid."""
 
 
 class Balances(TypedDict):
@@ -1117,6 +1129,10 @@ class PaymentRefundedEvent(EventBase):
     data: RefundData
 
 
+class EmptyObject(TypedDict):
+    pass
+
+
 class StockDepletedEvent(EventBase):
     """The available units reached 0."""
 
@@ -1151,7 +1167,7 @@ class SkuCreatedEvent(EventBase):
 
 class SkuUpdatedData(SkuSettings):
     changed: list[str]
-    """The settings that changed."""
+    """The settings that changed, or commitment after a restore."""
 
 
 class SkuUpdatedEvent(EventBase):
