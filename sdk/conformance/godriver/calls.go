@@ -127,8 +127,8 @@ func (k *call) runAdmin(ctx context.Context, c *client.Client) (any, error) {
 	case "get_sku":
 		return c.SKU(ctx, k.SKU)
 	case "delete_sku":
-		if k.ID != "" {
-			c = c.IfID(k.ID)
+		if k.IfID != "" {
+			c = c.IfID(k.IfID)
 		}
 		return c.DeleteSKU(ctx, k.SKU, false)
 	case "list_skus":

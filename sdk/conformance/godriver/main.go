@@ -40,6 +40,7 @@ type call struct {
 	Cursor, Until, Secret, Payload string
 	Commitment                     string
 	Headers                        map[string]string
+	IfID                           string `json:"if_id"`
 }
 
 var (

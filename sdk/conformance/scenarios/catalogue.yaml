@@ -29,8 +29,8 @@ steps:
     requests: 1
   - {call: delete_sku, client: ops, with: {sku: "${prefix}mug"}, want: {value: {deleted_at: "*"}}}
   - {call: create_sku, client: ops, with: {sku: "${prefix}mug", body: {stock: 1}}, as: mug}
-  - {call: delete_sku, client: ops, with: {sku: "${prefix}mug"}, want: {outcome: refused, code: sku_id_required}}
-  - {call: delete_sku, client: ops, with: {sku: "${prefix}mug", id: $mug.value.id}, want: {value: {id: $mug.value.id}}}
+  - {call: delete_sku, client: ops, with: {sku: "${prefix}mug"}, want: {outcome: not_executed, code: sku_id_required}}
+  - {call: delete_sku, client: ops, with: {sku: "${prefix}mug", if_id: $mug.value.id}, want: {value: {id: $mug.value.id}}}
   - {call: list_skus, client: ops, with: {prefix: $prefix}, repeat: true, want: {value: [{sku: $lamp}]}}
 
   - {call: place, with: {body: {sku: $lamp, user: ada}}, as: ada}

@@ -53,7 +53,7 @@ REQUESTS = {
     "create_sku": lambda h, c: (h.skus.create, [c["sku"], c["body"]], {}),
     "update_sku": lambda h, c: (h.skus.update, [c["sku"], c["body"]], {}),
     "get_sku": lambda h, c: (h.skus.get, [c["sku"]], {}),
-    "delete_sku": lambda h, c: (h.skus.delete, [c["sku"]], {"if_id": c.get("id")}),
+    "delete_sku": lambda h, c: (h.skus.delete, [c["sku"]], {"if_id": c.get("if_id")}),
     "upsert_skus": lambda h, c: (h.skus.upsert, [c["body"]["skus"]], {}),
     "adjust": lambda h, c: (h.skus.adjust, [c["sku"], c["body"]], {"key": c["key"]}),
     "count": lambda h, c: (h.skus.count, [c["sku"], c["body"]], {}),
