@@ -105,6 +105,7 @@ func (l *Loss) compareViews(old, promoted *stock.SKU) {
 		return
 	}
 	l.compareValue(old.SKU, "frozen", old.Frozen, promoted.Frozen)
+	l.compareValue(old.SKU, "recovering", old.Recovering, promoted.Recovering)
 	l.compareValue(old.SKU, "counted_at", old.CountedAt, promoted.CountedAt)
 	l.compareValue(old.SKU, "shortfall", old.Shortfall, promoted.Shortfall)
 	l.compareValue(old.SKU, "commitment", old.Commitment, promoted.Commitment)
