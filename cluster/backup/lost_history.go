@@ -24,7 +24,7 @@ type history struct {
 	// These three are by SKU number.
 	orders  map[uint32]map[stock.OrderID]stock.Order
 	refunds map[uint32]map[refundKey]stock.Refund
-	deleted map[uint32]*ledger.Ledger
+	seen    map[uint32]*ledger.Ledger // includes every ledger that the replay removes
 	// erased has the index of each user's last erasure.
 	erased map[string]uint64
 }
@@ -41,7 +41,7 @@ func newHistory(promoted *ledger.Book) *history {
 		collected: promoted.Flushed(),
 		orders:    make(map[uint32]map[stock.OrderID]stock.Order),
 		refunds:   make(map[uint32]map[refundKey]stock.Refund),
-		deleted:   make(map[uint32]*ledger.Ledger),
+		seen:      make(map[uint32]*ledger.Ledger),
 		erased:    make(map[string]uint64),
 	}
 }
@@ -52,23 +52,23 @@ func (h *history) startAt(snapshot *ledger.Book) {
 	}
 	snapshot.EachReal(func(l *ledger.Ledger) {
 		if l.Deleted() {
-			h.deleted[l.Number()] = l
+			h.seen[l.Number()] = l
 		}
 	})
 }
 
 // before is called before the book applies a command.
 func (h *history) before(b *ledger.Book, command ledger.Command) {
-	switch c := command.(type) {
-	case *ledger.Delete:
-		if l := b.Owner(c).Ledger; l != nil && !l.Shadow() {
-			h.deleted[l.Number()] = l
-		}
-	case *ledger.FlushSpan:
-		if c.Index > h.collected {
-			h.collect(b)
-			h.collected = b.Index() - 1 // The entry may have further commands.
-		}
+	if l := b.Owner(command).Ledger; l != nil && !l.Shadow() {
+		h.seen[l.Number()] = l
+	}
+	c, isMark := command.(*ledger.FlushSpan)
+	if !isMark {
+		return
+	}
+	if c.Index > h.collected {
+		h.collect(b)
+		h.collected = b.Index() - 1 // The entry may have further commands.
 	}
 }
 
@@ -95,12 +95,12 @@ func rowsOf[K comparable, V any](all map[uint32]map[K]V, number uint32) map[K]V 
 
 // ledgers returns the real ledgers of the final state and the removed ones, by number.
 func (h *history) ledgers(final *ledger.Book) []*ledger.Ledger {
-	all := maps.Clone(h.deleted)
+	all := maps.Clone(h.seen)
 	final.EachReal(func(l *ledger.Ledger) { all[l.Number()] = l })
 	return slices.SortedFunc(maps.Values(all), func(a, b *ledger.Ledger) int { return cmp.Compare(a.Number(), b.Number()) })
 }
 
-// ordersOf returns the orders in a ledger and those that it has evicted, by counter.
+// ordersOf returns the orders in a ledger and its evicted orders, by counter.
 func (h *history) ordersOf(l *ledger.Ledger) []stock.Order {
 	all := l.Orders()
 	gone := h.orders[l.Number()]
@@ -117,7 +117,7 @@ func (h *history) ordersOf(l *ledger.Ledger) []stock.Order {
 	return all
 }
 
-// refundsOf returns the refunds in a ledger, and then those that it has evicted.
+// refundsOf returns the refunds in a ledger, and then its evicted refunds.
 func (h *history) refundsOf(l *ledger.Ledger) []stock.Refund {
 	live := l.Refunds()
 	gone := h.refunds[l.Number()]

@@ -204,7 +204,8 @@ func stateOf(log *raftObserver) *replay {
 }
 
 func (d *disaster) promote() {
-	t, ctx, first := d.t, d.t.Context(), d.standbys[0]
+	t, ctx := d.t, d.t.Context()
+	first := d.standbys[0]
 	oldDirs, standbyDirs := exportDisks(t, d.primaries...), exportDisks(t, d.standbys...)
 	majority := slices.Delete(oldDirs, int(d.seed%3), int(d.seed%3)+1)
 	d.old = stateOf(d.logOn(majority))
@@ -315,7 +316,7 @@ func (d *disaster) recoverOrders() {
 		}
 	}
 	for _, o := range d.loss.Orders {
-		// This SKU has no returns or adjustments, so it has units unless uncommitted orders took them.
+		// This SKU has no returns or adjustments, so only uncommitted orders can have its units.
 		if o.Promoted == 0 && o.SKU == "sold-0" && !d.keptUncommitted(o.SKU) {
 			again := &ledger.Place{Meta: ledger.Meta{Key: o.Key}, SKU: o.SKU, User: o.User, Qty: o.Qty, Ticket: stock.RecoveryTicket()}
 			c.must(again)
