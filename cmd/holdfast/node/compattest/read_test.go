@@ -107,13 +107,22 @@ func TestBackupOfEveryReleaseIsRestored(t *testing.T) {
 		_, err := node.Restore(t.Context(), bytes.NewReader(readFile(t, dir, "backup.tar")), cfg)
 		check(t, err)
 		s := start(t, cfg)
+		var quotes, others []answer
 		for _, a := range rec.Answers {
 			if a.Request.Method == "GET" {
 				expectRecovery(a.Body)
 			}
+			if a.Request.Path == "/v1/quotes" {
+				quotes = append(quotes, a)
+			} else {
+				others = append(others, a)
+			}
 		}
-		s.checkAnswers(rec)
+		s.checkAnswers(record{Answers: others})
 		s.do(asOperator("POST", "cluster/reopen", ""))
+		for _, want := range quotes { // A quote offers no frozen coupon.
+			waittest.Until(t, "the quote is as recorded", func() bool { return contains("body", s.ask(want.Request).Body, want.Body) == nil })
+		}
 		s.sell(rec)
 	})
 }
