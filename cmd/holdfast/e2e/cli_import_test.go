@@ -361,7 +361,7 @@ func numberedSKUs(prefix string) string {
 	return file.String()
 }
 
-// afterPlan responds to the requests of a plan like an empty cluster, and passes the others to apply.
+// afterPlan responds to a plan's requests like an empty cluster, and passes the others to apply.
 func afterPlan(apply http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		switch {

@@ -133,7 +133,7 @@ func (l *layout) recognize() string {
 		return shopify
 	case all("Handle", "SKU", "Location"), all("Handle", "SKU", "COO"):
 		return shopifyInventory
-	case all("SKU") && slices.Contains(l.header, "Stock"): // "stock" is rather a mistake in our format
+	case all("SKU") && slices.Contains(l.header, "Stock"): // "stock" may be meant as our format
 		return wooCommerce
 	}
 	return custom

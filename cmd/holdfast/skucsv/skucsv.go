@@ -152,7 +152,7 @@ func Parse(in io.Reader, opts Options) (*File, error) {
 		return nil, err
 	}
 	file := &File{Format: t.format, Columns: t.renamedColumns()}
-	file.CountedAt = opts.CountedAt.UTC().Truncate(time.Millisecond) // the API rejects more decimals
+	file.CountedAt = opts.CountedAt.UTC().Truncate(time.Millisecond) // the API's precision
 	if file.IsCount() && opts.Before == nil && !t.has(soldSeenColumn) {
 		return nil, fmt.Errorf("%w, and the file has no such column", ErrNoSoldSeen)
 	}

@@ -21,7 +21,7 @@ import (
 	"golang.org/x/text/transform"
 )
 
-// separators include those that spreadsheets use in many countries, and that of some ERPs.
+// separators include the semicolon and the tab of spreadsheets, and the bar of some ERPs.
 const separators = ",;\t|"
 
 // limits bound the memory of an import, which keeps the used cells of all rows.
@@ -144,7 +144,7 @@ func findSeparator(start []byte) rune {
 
 func (t *table) readHeader() (header []string, err error) {
 	err = t.next()
-	if err == nil && slices.Equal(t.cells, []string{"sep=", ""}) { // a line that Excel obeys and hides
+	if err == nil && slices.Equal(t.cells, []string{"sep=", ""}) { // a hint for Excel
 		t.row = 0
 		err = t.next()
 	}
@@ -152,7 +152,8 @@ func (t *table) readHeader() (header []string, err error) {
 		return nil, cmp.Or(err, errEmpty)
 	}
 	for _, cell := range t.cells {
-		header = append(header, strings.TrimPrefix(strings.TrimSpace(cell), "\ufeff")) // a misplaced mark
+		// A byte order mark remains if the shop has printed a blank line before it.
+		header = append(header, strings.TrimPrefix(strings.TrimSpace(cell), "\ufeff"))
 	}
 	return header, nil
 }

@@ -42,7 +42,7 @@ type Options struct {
 	Progress   Progress
 }
 
-// Plan is what an import would do. The sale goes on, so a row can still fail in Apply.
+// Plan is what an import would do. The sale continues, so a row can still fail in Apply.
 type Plan struct {
 	Report
 	// Obstacles are the reasons that stop a count. One faulty row puts the others in doubt too, for

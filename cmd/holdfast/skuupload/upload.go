@@ -1,4 +1,4 @@
-// Package skuupload imports the rows that package skucsv has parsed, in two steps. NewPlan tries all
+// Package skuupload imports the rows from package skucsv, in two steps. NewPlan tries all
 // rows in a dry run, and compares their names with the catalogue. Plan.Apply sends the rows that
 // have passed. Start reading at NewPlan.
 //
