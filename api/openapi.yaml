@@ -2604,6 +2604,7 @@ components:
         returned_seen:
           type: integer
           format: int64
+          nullable: true
           minimum: 0
           maximum: 9007199254740991
           description: >

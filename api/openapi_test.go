@@ -300,7 +300,6 @@ DELETE /v1/cluster/changes/c2
 POST /v1/cluster/balance?dry_run=true
 POST /v1/cluster/balance
 DELETE /v1/cluster/changes/c3
-POST /v1/cluster/reopen
 POST /v1/cluster/switch?dry_run=true
 POST /v1/cluster/switch
 DELETE /v1/cluster/changes/c4
@@ -388,6 +387,8 @@ func runScenario(t *testing.T) (all []exchange) {
 	do("GET /v1/explain?sku=sneaker&key=cart", "")
 	s.runDispatch(do)
 	s.runQuotes(do)
+	do("POST /v1/skus/sneaker/freeze", "", recovering)
+	do("POST /v1/cluster/reopen", "")
 	s.core.Before = fixedOutcome(everyRefusedLine())
 	do(postOrder, `{"sku":"cap","user":"joe"}`, "Idempotency-Key: refused")
 	s.core.Before = fixedOutcome(stock.Outcome{Code: stock.SKUNotFound})

@@ -136,7 +136,7 @@ func checkDelete(b *browser, node consoleNode, axe string) {
 
 	b.Open(node.url + "#skus/shoe-29")
 	b.Await("#range", "1 to 1 of 1")
-	b.Eval("(%s)('?purge=true')", loseResponse)
+	b.Eval("(%s)('&purge=true')", loseResponse)
 	b.Press(".delete-sku")
 	b.TypeInto("[name=purge]", "")
 	browsertest.Run(b.Browser, chromedp.KeyEvent(" "))
