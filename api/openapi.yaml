@@ -3367,7 +3367,7 @@ components:
             With cluster_restored.
           type: [object, 'null']
           additionalProperties: {$ref: '#/components/schemas/Count'}
-        bound: {type: string, description: The limit that was reached. With overloaded.}
+        bound: {type: string, description: 'The limit that was reached. With overloaded, no_leader.'}
         redirect_url: {type: string, description: A page for the rejected user. With overloaded.}
         degradation: {$ref: '#/components/schemas/Degradation', description: With degraded.}
         ahead:

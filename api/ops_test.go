@@ -277,7 +277,7 @@ func fullProblem(code stock.Code) (p *problem, fields []string) {
 		code: code, limits: &meta.Limits{RedirectURL: "u"}, challenge: &waitingroom.Challenge{Question: "q"},
 		detail: &stock.Detail{
 			Field: "f", OpensAt: 1, ClosesAt: 1, ExpiredAt: 1, CountedAt: 1, NextReleaseAt: 1, State: 1, Returnable: 1, Revision: 1,
-			Order: stock.OrderID{Counter: 1},
+			Order: stock.OrderID{Counter: 1}, Bound: "b",
 		},
 	}
 	if code == stock.InvalidValue {

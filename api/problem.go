@@ -233,7 +233,7 @@ var problemTypes = [numCodes]problemType{
 		"Retry after `Retry-After`; `bound` names the limit."},
 	stock.NoLeader: {503, "no_leader", "No leader",
 		"No leader is available. Nothing was executed. If retries fail too, check that most nodes are up.",
-		"Retry after `Retry-After`."},
+		"Retry after `Retry-After`. If `bound` is `circuit_breaker`, try each other node once, and then give up."},
 	stock.Draining: {503, "draining", "Draining", "This node is shutting down. Nothing was executed. Retry on another node.",
 		"Retry on another node."},
 	stock.DeadlineExceeded: {503, "deadline_exceeded", "Deadline exceeded", "The request timed out. Nothing was executed.",
@@ -445,6 +445,10 @@ func appendProblemFields(b []byte, p *problem) []byte {
 		b = stringField(b, "bound", truncate(d.Bound, maxFieldBytes))
 		if p.limits != nil && p.limits.RedirectURL != "" {
 			b = stringField(b, "redirect_url", p.limits.RedirectURL)
+		}
+	case stock.NoLeader:
+		if d.Bound != "" {
+			b = stringField(b, "bound", truncate(d.Bound, maxFieldBytes))
 		}
 	case degraded:
 		return constField(b, "degradation", cmp.Or(p.limits, &meta.Limits{}).Degradation.String())

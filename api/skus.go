@@ -184,7 +184,7 @@ func (req *request) listingProblem(ctx context.Context, err error) *problem {
 	case ctx.Err() != nil:
 		return &problem{code: stock.DeadlineExceeded}
 	case errors.Is(err, stock.ErrNotExecuted):
-		return &problem{code: stock.NoLeader}
+		return &problem{code: stock.NoLeader, detail: clusterProblem(err).detail}
 	}
 	req.log(slog.LevelError, "cannot list SKUs", slog.Any("error", err))
 	return &problem{code: stock.Internal}

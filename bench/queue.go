@@ -51,7 +51,7 @@ func runQueue(ctx context.Context, w *workload, r *Result) (err error) {
 			return err
 		}
 		defer c.Close()
-		s.nodes = append(s.nodes, c.Retrying(client.RetryPolicy{}))
+		s.nodes = append(s.nodes, c.Retrying(client.RetryPolicy{WaitForLeader: true}))
 	}
 	ttl := cmp.Or(cfg.holdTTL, queueHoldTTL)
 	w.log.AddSKUs(sale.SKU{Name: w.skus[0], Stock: cfg.Units, LimitPerUser: 1, HoldTTL: ttl})

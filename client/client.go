@@ -196,6 +196,7 @@ type call struct {
 	attempts int
 	inDoubt  bool      // an earlier attempt may have been executed
 	retryAt  time.Time // the latest end of a Retry-After
+	outage   outage
 
 	// Of the latest attempt:
 	node           *node // replaces endpoint

@@ -90,7 +90,7 @@ func (c *Client) placeOnce(ctx context.Context, k *call, o *NewOrder, p *Placed)
 	if !o.validUTF8() {
 		return &NoResponseError{Err: ErrNotUTF8, permanent: true}
 	}
-	if c.grouper == nil || k.inDoubt || k.priority || !fitsGroup(k.key, o) || ctx.Err() != nil {
+	if c.grouper == nil || k.inDoubt || k.outage.cause != nil || k.priority || !fitsGroup(k.key, o) || ctx.Err() != nil {
 		return c.placeAlone(ctx, k, o, p)
 	}
 	key := laneKey{shard: c.routes.shard(o.SKU), refusing: k.refusing}

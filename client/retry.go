@@ -4,7 +4,8 @@
 //     marked with Idempotency-Retry. Only a decision ends the doubt.
 //   - A marked retry gives the server as much time as the first attempt did, even if the caller
 //     waits less, because the server remembers a refusal only for that time (R4).
-//   - A call sends nothing to a node before the end of that node's Retry-After.
+//   - A call sends nothing to a node before the end of that node's Retry-After, except for its last
+//     round of the nodes in an outage (outage.go).
 
 package client
 
@@ -28,6 +29,9 @@ type RetryPolicy struct {
 	AttemptTimeout time.Duration
 	// The pause between attempts doubles from Backoff (default 20ms) to MaxBackoff (default 1s).
 	Backoff, MaxBackoff time.Duration
+	// WaitForLeader keeps retrying while a shard is down, which suits a background job. By default
+	// a call ends once a node reports an open circuit breaker and no other node can serve it.
+	WaitForLeader bool
 	// Random returns jitter in [0, 1). The default is rand.Float64.
 	Random func() float64
 }
@@ -85,6 +89,12 @@ func (c *Client) attemptUntilKnown(ctx context.Context, k *call, attempt func(co
 			return err
 		}
 		k.inDoubt = k.inDoubt || IsUnknown(err)
+		if !c.retry.WaitForLeader {
+			k.outage.record(k.node, err)
+		}
+		if k.outage.cause != nil && c.routesOf(k).exhausted(k.outage.tried) {
+			return k.keepDoubt(k.outage.cause)
+		}
 		if !k.mayRetry(err) || k.attempts == c.retry.Attempts || !sleep(ctx, c.pause(k, err), end) {
 			return k.keepDoubt(err)
 		}
@@ -119,6 +129,9 @@ func (k *call) keepDoubt(err error) error {
 
 // pause returns the time between an attempt that has returned err and the next attempt.
 func (c *Client) pause(k *call, err error) time.Duration {
+	if k.outage.cause != nil {
+		return 0
+	}
 	routes := c.routesOf(k)
 	wait := retryAfter(err)
 	code := CodeOf(err)
@@ -145,7 +158,7 @@ func (p *RetryPolicy) backoff(attempts int) time.Duration {
 
 // sleep waits for d. It returns false as soon as ctx ends, and at once if d reaches the deadline.
 func sleep(ctx context.Context, d time.Duration, deadline time.Time) bool {
-	if d >= time.Until(deadline) {
+	if d >= time.Until(deadline) || ctx.Err() != nil {
 		return false
 	}
 	select {

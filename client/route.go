@@ -35,9 +35,11 @@ type routes struct {
 	// slot to another one is sent to the leader.
 	refusing [Partitions]atomic.Pointer[string]
 
-	mu      sync.Mutex // guards leaders, voters and the nodes' failures
+	mu      sync.Mutex // guards the fields below and the nodes' failures
 	leaders map[uint32]*node
 	voters  map[uint32]*rotation
+	// outageUntil is probeInterval after the latest response of an open circuit breaker.
+	outageUntil time.Time
 }
 
 // node is one listener of a node.
@@ -47,6 +49,7 @@ type node struct {
 	failedAt    time.Time
 	retryAt     time.Time // the end of a Retry-After that concerns only this node
 	spreadAfter time.Time // the end of voterCooldown
+	probeAt     time.Time // zero unless the node is silent; see probeInterval
 }
 
 func (n *node) available(now time.Time) bool {
@@ -76,17 +79,30 @@ func newRoutes(addrs []string) (*routes, error) {
 // shard returns 0 if the SKU's shard is unknown.
 func (r *routes) shard(sku string) uint32 { return r.shards[PartitionOf(sku)].Load() }
 
-// pick prefers the leader of the SKU, if there is a SKU, and then the first available node. If all
-// nodes have failed, it returns the node whose failure is oldest.
-func (r *routes) pick(sku string) *node {
+// pick selects the node for an attempt. tried is outage.tried.
+func (r *routes) pick(sku string, tried []*node) *node {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := time.Now()
-	oldest := r.nodes[0]
-	if leader := r.leaders[r.shard(sku)]; sku != "" && leader != nil && leader.available(now) {
+	nodes := r.candidates(tried, now)
+	if len(nodes) == 0 {
+		nodes = r.nodes
+	}
+	n := r.best(sku, nodes, now)
+	if !n.probeAt.IsZero() {
+		n.probeAt = now.Add(probeInterval)
+	}
+	return n
+}
+
+// best prefers the leader of the SKU, if there is a SKU, and then the first available node. If all
+// nodes have failed, it returns the node whose failure is oldest. It requires r.mu.
+func (r *routes) best(sku string, nodes []*node, now time.Time) *node {
+	oldest := nodes[0]
+	if leader := r.leaders[r.shard(sku)]; sku != "" && slices.Contains(nodes, leader) && leader.available(now) {
 		return leader
 	}
-	for _, n := range r.nodes {
+	for _, n := range nodes {
 		if n.available(now) {
 			return n
 		}
@@ -139,6 +155,7 @@ func (r *routes) nodeAt(addr string) (found *node) {
 func (r *routes) report(n *node, sent time.Time, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	r.noteOutage(n, sent, err)
 	switch now := time.Now(); {
 	case err == nil || IsRefused(err):
 		n.failures = 0
@@ -175,7 +192,7 @@ func (c *Client) routesOf(k *call) *routes {
 func (c *Client) attempt(ctx context.Context, k *call) ([]byte, error) {
 	ctx, cancel := context.WithDeadline(ctx, k.deadline)
 	defer cancel()
-	if k.refusing && !k.inDoubt {
+	if k.refusing && !k.inDoubt && k.outage.cause == nil {
 		return c.attemptSpread(ctx, k)
 	}
 	return c.attemptAtLeader(ctx, k)
@@ -185,12 +202,12 @@ func (c *Client) attempt(ctx context.Context, k *call) ([]byte, error) {
 func (c *Client) attemptAtLeader(ctx context.Context, k *call) (body []byte, err error) {
 	r := c.routesOf(k)
 	for range r.nodes {
-		k.node = r.pick(k.sku)
+		k.node = r.pick(k.sku, k.outage.tried)
 		k.sent = time.Now()
 		body, err = c.exchange(ctx, k)
 		r.learn(k.sku, k.header)
 		r.report(k.node, k.sent, err)
-		if !IsUnreachable(err) || ctx.Err() != nil {
+		if !IsUnreachable(err) || ctx.Err() != nil || k.outage.cause != nil {
 			break
 		}
 		if time.Now().Before(k.retryAt) && !r.anyAvailable() {

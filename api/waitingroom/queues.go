@@ -252,14 +252,17 @@ func (qs *Queues) sync(sku string, q *queue) exchange {
 	ctx, cancel := context.WithTimeout(qs.ctx, MaxJoinAge)
 	defer cancel()
 	sentAt := time.Now()
+	failure := stock.Outcome{Code: stock.NoLeader}
 	switch out := qs.do(ctx, r); {
 	case out.Code == stock.OK && out.Queue != nil:
 		return exchange{state: out.Queue, sentAt: sentAt}
 	case out.Code == stock.SKUNotFound || out.Code == stock.InvalidValue:
 		return exchange{failure: out}
+	case out.Code == stock.NoLeader && out.Detail != nil: // Its reason is not meant for browsers.
+		failure.Detail = &stock.Detail{Bound: out.Detail.Bound}
 	}
 	last := q.latest.Load()
-	return exchange{state: last.state, sentAt: last.sentAt, failure: stock.Outcome{Code: stock.NoLeader}}
+	return exchange{state: last.state, sentAt: last.sentAt, failure: failure}
 }
 
 // openCohort starts a new sketch if the open cohort has changed. It reports whether the sketch has

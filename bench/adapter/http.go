@@ -58,7 +58,7 @@ func OpenHTTP(ctx context.Context, addrs []string, opts Options) (*HTTP, error) 
 		t.about, err = describeCluster(ctx, c)
 		if err == nil {
 			t.client = c
-			t.retrying = c.Retrying(client.RetryPolicy{})
+			t.retrying = c.Retrying(client.RetryPolicy{WaitForLeader: true})
 			return t, nil
 		}
 		c.Close()
@@ -332,7 +332,7 @@ func ReplyOfCall(id string, err error) sale.Reply {
 }
 
 // fenceRetries has short pauses, because they add to the measured gap of a failover.
-var fenceRetries = client.RetryPolicy{Backoff: 5 * time.Millisecond, MaxBackoff: pollInterval}
+var fenceRetries = client.RetryPolicy{Backoff: 5 * time.Millisecond, MaxBackoff: pollInterval, WaitForLeader: true}
 
 // Resolve implements Target.
 func (t *HTTP) Resolve(ctx context.Context, o sale.Order) (sale.Reply, error) {

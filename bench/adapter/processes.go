@@ -233,7 +233,7 @@ func (t *Processes) CatchUp(ctx context.Context) (time.Duration, error) {
 	start := time.Now()
 	committed := make(map[uint32]uint64)
 	for _, p := range t.running() {
-		shards, err := operator.Shards(ctx, p.Client.Retrying(client.RetryPolicy{}))
+		shards, err := operator.Shards(ctx, p.Client.Retrying(client.RetryPolicy{WaitForLeader: true}))
 		if err != nil {
 			return 0, err
 		}

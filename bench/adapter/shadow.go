@@ -72,8 +72,8 @@ func OpenShadow(ctx context.Context, addrs []string, shadowKey string, opts Opti
 	if err != nil {
 		return nil, err
 	}
-	t.retrying = t.client.Retrying(client.RetryPolicy{})
-	t.Real = reader.Retrying(client.RetryPolicy{})
+	t.retrying = t.client.Retrying(client.RetryPolicy{WaitForLeader: true})
+	t.Real = reader.Retrying(client.RetryPolicy{WaitForLeader: true})
 	t.Admin = admins[0]
 	t.about, err = describeCluster(ctx, t.Real)
 	if err != nil {

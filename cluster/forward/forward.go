@@ -211,7 +211,7 @@ func (f *Forwarder) DoAll(ctx context.Context, rs []ledger.Request) (outs []stoc
 	if reason := f.cfg.Routes.Forming(); reason != "" {
 		outs = make([]stock.Outcome, len(rs))
 		for i := range outs {
-			outs[i] = unavailable(reason)
+			outs[i] = unavailable(reason, "")
 		}
 		return outs
 	}
@@ -240,8 +240,8 @@ func (f *Forwarder) DoAll(ctx context.Context, rs []ledger.Request) (outs []stoc
 }
 
 // unavailable returns the outcome of a request that is rejected without waiting for a leader.
-func unavailable(reason string) stock.Outcome {
-	return stock.Outcome{Code: stock.NoLeader, Detail: &stock.Detail{Reason: reason}}
+func unavailable(reason, bound string) stock.Outcome {
+	return stock.Outcome{Code: stock.NoLeader, Detail: &stock.Detail{Reason: reason, Bound: bound}}
 }
 
 // timedOut returns the outcome of a request that has no time for a retry. Callers never see Busy.

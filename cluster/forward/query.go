@@ -67,7 +67,7 @@ func (f *Forwarder) SKUs(ctx context.Context, after string, limit int, filter st
 		changed := f.cfg.Routes.Changed()
 		for _, shard := range missing {
 			if reason := f.cfg.Routes.Leaderless(shard); reason != "" {
-				return nil, false, fmt.Errorf("%w: forward: %s", stock.ErrNotExecuted, reason)
+				return nil, false, membership.BreakerError(reason)
 			}
 		}
 		var part []stock.SKU

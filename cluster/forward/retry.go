@@ -15,6 +15,7 @@ import (
 	"strconv"
 	"time"
 
+	"holdfast/cluster/membership"
 	"holdfast/cluster/peer"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
@@ -370,7 +371,7 @@ func (c *shardCall) failFast(reason string) {
 	for _, r := range c.requests {
 		if !r.done {
 			c.f.metricsOf(r.req).failedFast.Inc()
-			c.giveUp(r, unavailable(reason))
+			c.giveUp(r, unavailable(reason, membership.BoundBreaker))
 		}
 	}
 }

@@ -154,7 +154,7 @@ func (m *Manager) atLeader(ctx context.Context, shard uint32, try func(context.C
 	defer cancel()
 	_ = m.await(ctx, func() bool {
 		if reason := m.Leaderless(shard); reason != "" {
-			err = unavailable(reason)
+			err = BreakerError(reason)
 			return true
 		}
 		leader, _, term := m.Leader(shard)

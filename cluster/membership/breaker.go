@@ -22,6 +22,9 @@ const (
 	openWithMajority = 10 * time.Second
 )
 
+// BoundBreaker marks the rejections of an open breaker, so that clients do not wait either.
+const BoundBreaker = "circuit_breaker"
+
 // breaker is the state of a group since the last sign of a leader. Manager.mu guards it.
 type breaker struct {
 	leaderless time.Duration
@@ -48,14 +51,21 @@ func (m *Manager) Leaderless(shard uint32) string {
 func (m *Manager) CheckBreakers() error {
 	for _, p := range m.Table().Shards {
 		if reason := m.Leaderless(p.ID); reason != "" {
-			return unavailable(reason)
+			return BreakerError(reason)
 		}
 	}
 	return nil
 }
 
+// BreakerError returns the *meta.Refusal for a result of Leaderless.
+func BreakerError(reason string) error {
+	refusal := unavailable(reason)
+	refusal.Bound = BoundBreaker
+	return refusal
+}
+
 // unavailable is the error of a request that is rejected without waiting for a leader.
-func unavailable(reason string) error {
+func unavailable(reason string) *meta.Refusal {
 	refusal := meta.NewRefusal(meta.NoLeader, meta.Detail{Reason: reason})
 	refusal.Text = reason
 	return refusal
@@ -73,7 +83,7 @@ func (m *Manager) advanceBreakers(elapsed time.Duration, local map[uint32]leader
 		var next breaker
 		if local[p.ID].node == "" {
 			next.leaderless = old.leaderless + elapsed
-			next.open = next.leaderless >= m.patienceLocked(&p)
+			next.open = next.leaderless >= m.patienceLocked(&p)+m.cfg.BreakerDelay
 		}
 		m.breakers[p.ID] = next
 		changed = changed || next.open != old.open

@@ -77,7 +77,7 @@ func (m *Manager) submit(ctx context.Context, cmd meta.Command) (meta.Outcome, e
 		case reason != "" && verdict == stock.ErrUnknown:
 			return meta.Outcome{}, unknownOutcome(errors.New(reason))
 		case reason != "":
-			return meta.Outcome{}, unavailable(reason)
+			return meta.Outcome{}, BreakerError(reason)
 		}
 		out, err := m.attempt(ctx, cmd, peer.Request{Kind: peer.KindMetaCommand, Attempt: attempt, Body: entry})
 		switch {

@@ -84,6 +84,8 @@ type Config struct {
 	// MaxClockSkew is how far the clock of the meta group's leader may differ from a majority (R2).
 	// Default: 500 ms.
 	MaxClockSkew time.Duration
+	// BreakerDelay makes the circuit breakers open later. Optional.
+	BreakerDelay time.Duration
 	// Now is the wall clock. Default: time.Now.
 	Now        func() time.Time
 	Logger     *slog.Logger

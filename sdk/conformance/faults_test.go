@@ -45,6 +45,7 @@ var faults = map[string]fault{
 	"overloaded":      {discarded, problem(http.StatusServiceUnavailable, "overloaded", 1)},
 	"overloaded-2s":   {discarded, problem(http.StatusServiceUnavailable, "overloaded", 2)},
 	"overloaded-1h":   {discarded, problem(http.StatusServiceUnavailable, "overloaded", 3600)},
+	"breaker-open":    {discarded, openBreaker},
 	"rate-limited":    {discarded, problem(http.StatusTooManyRequests, "rate_limited", 1)},
 	"unauthenticated": {discarded, problem(http.StatusUnauthorized, "unauthenticated", 0)},
 	"malformed":       {discarded, problem(http.StatusBadRequest, "malformed_json", 0)},
@@ -111,6 +112,13 @@ func problem(status int, code string, retryAfter int) func(*proxy, *exchange, *r
 		}
 		return r
 	}
+}
+
+// openBreaker has a Retry-After beyond every deadline, so a client that would wait fails instead.
+func openBreaker(p *proxy, x *exchange, _ *response) *response {
+	r := problem(http.StatusServiceUnavailable, "no_leader", 3600)(p, x, nil)
+	r.body = bytes.Replace(r.body, []byte("{"), []byte(`{"bound":"circuit_breaker",`), 1)
+	return r
 }
 
 // addFields imitates a later release: every object has a new field, and one event type is new.

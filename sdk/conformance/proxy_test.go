@@ -236,7 +236,7 @@ func (p *proxy) conclude(x *exchange, fault string, r *response) {
 		if !unknown && decided && x.marked {
 			k.blockedUntil = time.Now().Add(x.timeout)
 		}
-		if faults[fault].fate == discarded {
+		if faults[fault].fate == discarded && fault != "breaker-open" {
 			k.notBefore = time.Now().Add(time.Duration(seconds) * time.Second)
 		}
 	}

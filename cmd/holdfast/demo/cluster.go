@@ -192,7 +192,7 @@ func newBalancer(nodes []*fleet.Node, conns int) *balancer {
 
 // retryPolicy retries with the same idempotency key until the outcome is known. An attempt outlasts
 // an election, so a surviving node can resolve the outcome itself (R18).
-var retryPolicy = client.RetryPolicy{AttemptTimeout: time.Minute, MaxBackoff: 100 * time.Millisecond}
+var retryPolicy = client.RetryPolicy{AttemptTimeout: time.Minute, MaxBackoff: 100 * time.Millisecond, WaitForLeader: true}
 
 func (b *balancer) client() (*client.Client, error) {
 	// The balancer counts unknown outcomes by HTTP status, so orders must not share a request.

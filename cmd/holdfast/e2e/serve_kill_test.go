@@ -116,7 +116,7 @@ func newKillRun(t *testing.T, postgres string) *killRun {
 	}
 	r.start()
 	r.once = clientOf(t, r.node)
-	r.retrying = r.once.Retrying(client.RetryPolicy{AttemptTimeout: time.Minute, MaxBackoff: 50 * time.Millisecond})
+	r.retrying = r.once.Retrying(client.RetryPolicy{AttemptTimeout: time.Minute, MaxBackoff: 50 * time.Millisecond, WaitForLeader: true})
 	for _, spec := range []client.SKUSpec{
 		{SKU: plenty, Stock: 10_000_000, HoldTTLMS: 3_600_000, Hot: true},
 		{SKU: scarce, Stock: scarceStock, Mode: "on_order"},

@@ -119,7 +119,7 @@ func (f *Fleet) wrap(node *fleet.Node) (err error) {
 	if err != nil {
 		return err
 	}
-	n.Retrying = n.Client.Retrying(client.RetryPolicy{Backoff: 5 * time.Millisecond, MaxBackoff: 100 * time.Millisecond})
+	n.Retrying = n.Client.Retrying(client.RetryPolicy{Backoff: 5 * time.Millisecond, MaxBackoff: 100 * time.Millisecond, WaitForLeader: true})
 	f.t.Cleanup(n.close)
 	f.Nodes = append(f.Nodes, n)
 	return nil

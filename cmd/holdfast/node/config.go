@@ -147,6 +147,8 @@ type World struct {
 	Entries func(shard uint32, number uint64) func(raftgroup.LogEntry) raftgroup.LogEntry
 	// PresenceTimeout limits each call of the check for duplicate processes.
 	PresenceTimeout time.Duration
+	// BreakerDelay makes the circuit breakers open later.
+	BreakerDelay time.Duration
 	// ExpiryBatch replaces stock.Settings.ExpiryBatch in new shards.
 	ExpiryBatch int64
 	// Level lowers the supported feature level, to simulate an older binary.

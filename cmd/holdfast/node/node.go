@@ -240,7 +240,7 @@ func (n *Node) openShards() (err error) {
 		NodeID: c.NodeID, Incarnation: n.id.incarnation(), ClusterID: n.id.clusterID(), Process: n.duplicates.self.Process,
 		Addresses: n.advertised(), Binary: n.binary(), Zone: c.Zone, Seeds: slices.Concat(c.Join, n.id.Seeds),
 		Create: n.createCommand(), Table: cmp.Or(n.joined, n.readTable()),
-		Replicas: n, Report: n.report, Memory: n.memory, Duplicate: n.duplicates.recentRejection,
+		Replicas: n, Report: n.report, Memory: n.memory, Duplicate: n.duplicates.recentRejection, BreakerDelay: c.World.BreakerDelay,
 		MaxClockSkew: c.MaxClockSkew, Now: c.World.Now, Logger: c.Logger, Registerer: n.registry,
 	})
 	n.port, err = peer.Open(peer.Config{

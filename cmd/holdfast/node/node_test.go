@@ -50,6 +50,7 @@ func config(dir string) Config {
 	cfg.WALSegmentBytes = 4 << 20
 	cfg.DiskStallExit = time.Minute // disk speed is not under test
 	cfg.JoinTimeout = waittest.Patience
+	cfg.World.BreakerDelay = waittest.Patience // requests outwait the elections of a busy machine
 	cfg.DrainGrace = 0
 	cfg.MaxFlushDelay = 0 // the load of the machine must not decide when rows are written
 	cfg.HotRPS = 0        // cold SKUs stay cold

@@ -187,7 +187,7 @@ func (c *cluster) connect() {
 		plain, err := client.New(cfg)
 		c.must(err)
 		c.t.Cleanup(plain.Close)
-		return plain.Retrying(client.RetryPolicy{Attempts: attempts, Backoff: 200 * time.Millisecond})
+		return plain.Retrying(client.RetryPolicy{Attempts: attempts, Backoff: 200 * time.Millisecond, WaitForLeader: true})
 	}
 	c.client = open(client.Config{Addr: c.public[1], Nodes: c.public, AdminAddr: c.admin[1], AdminNodes: c.admin}, 0)
 	for i := range c.public {

@@ -2,6 +2,7 @@
 
 import { invalidArgument, OutcomeUnknownError } from './errors.js';
 import { CALL_OPTIONS, checkOptions, json, KEY_OPTIONS, query, WRITE_OPTIONS } from './input.js';
+import { trackOutage, type Outage } from './outage.js';
 import { describe, isRefusal, noAnswer, notExecuted, type Failure, type Reply, type Success } from './reply.js';
 import type { Attempt, Done, Request, Transport, Withdraw } from './transport.js';
 import type { CallOptions, Problem, WriteOptions } from './types.js';
@@ -116,20 +117,24 @@ export class Retrier {
     const send = call.send ?? ((attempt, done) => this.transport.send(call, attempt, done));
     let inDoubt = Boolean(options.retry);
     let avoid: Attempt['avoid'];
+    let outage: Outage | undefined;
     if (this.#waits.size >= MAX_CALLS) {
       return { reply: noAnswer('too_many_calls', false, `${MAX_CALLS} calls of this client are running.`), inDoubt };
     }
     for (let backoffMs = MIN_BACKOFF_MS; ; backoffMs = Math.min(2 * backoffMs, MAX_BACKOFF_MS)) {
       const now = performance.now();
       const attemptMs = Math.min(deadline - now, this.#attemptTimeoutMs + waitMs);
-      const attempt: Attempt = { inDoubt, deadline: now + attemptMs, avoid };
+      const attempt: Attempt = { inDoubt, deadline: now + attemptMs, avoid, tried: outage?.tried };
       const reply = await this.#wait(attemptMs, signal, (done) => send(attempt, done));
       if (reply.ok) return { reply, inDoubt: false };
       if (isRefusal(reply.problem) && call.covers?.(reply.problem) !== false) return { reply, inDoubt: false };
 
       inDoubt ||= reply.maybeExecuted && !call.readOnly;
       avoid = reply.code === 'overloaded' ? undefined : attempt.node;
-      const pauseMs = reply.retryAfterMs + (backoffMs * (1 + Math.random())) / 2;
+      const routes = this.transport.routes(call.admin);
+      outage = trackOutage(routes, reply, attempt.node, outage);
+      if (outage && routes.candidates(outage.tried).length === 0) return { reply: outage.cause, inDoubt };
+      const pauseMs = outage ? 0 : reply.retryAfterMs + (backoffMs * (1 + Math.random())) / 2;
       const hasTime = performance.now() + pauseMs + MIN_ATTEMPT_MS <= deadline;
       if (!reply.transient || !hasTime || call.mayRetry?.(reply) === false) return { reply, inDoubt };
       const pause = await this.#wait(pauseMs, signal, () => () => false);

@@ -15,6 +15,12 @@ const MAX_COOLDOWN_MS = 60_000;
 /** A timeout counts as a failure only after this time, so an impatient caller diverts no others. */
 const SILENCE_MS = 1000;
 
+/**
+ * During an outage, one call tries a silent node this often. The other calls skip it, because a
+ * machine without power does not even refuse connections.
+ */
+const PROBE_INTERVAL_MS = 10_000;
+
 /** The number of SKUs whose shard is remembered. A forgotten SKU costs one forwarding hop. */
 const MAX_SKUS = 65_536;
 
@@ -24,6 +30,8 @@ export class Node {
   /** A proxy's path prefix, without a final slash. */
   readonly prefix: string;
   failedAt = -Infinity;
+  /** Is 0 unless the last request ended late and without a response. */
+  probeAt = 0;
   #failures = 0;
   #silentSince: number | undefined;
 
@@ -64,6 +72,12 @@ export class Node {
     this.failedAt = performance.now();
   }
 
+  /** Records a request that got no response, although one was due from the given time on. */
+  unanswered(since: number): void {
+    const now = performance.now();
+    this.probeAt = now - since >= SILENCE_MS ? now + PROBE_INTERVAL_MS : 0;
+  }
+
   /** Records a request that got no decision, although one was due from the given time on. */
   timedOut(since: number): void {
     this.#silentSince ??= since;
@@ -77,6 +91,7 @@ export class Routes {
   readonly #byHint: Map<string, Node>;
   readonly #shards = new Map<string, number>();
   readonly #leaders = new Map<number, Node | undefined>();
+  #outageUntil = 0;
 
   constructor(option: string, addresses: string | readonly string[] = []) {
     const list: unknown = typeof addresses === 'string' ? addresses.split(',') : addresses;
@@ -95,14 +110,32 @@ export class Routes {
     return this.#shards.get(sku);
   }
 
+  noteOpenBreaker(): void {
+    this.#outageUntil = performance.now() + PROBE_INTERVAL_MS;
+  }
+
+  /** Returns the nodes that a call can still try. */
+  candidates(tried: readonly Node[]): readonly Node[] {
+    const now = performance.now();
+    if (tried.length === 0 && now >= this.#outageUntil) return this.#nodes;
+    return this.#nodes.filter((node) => now >= node.probeAt && !tried.includes(node));
+  }
+
+  pick(sku: string | undefined, avoid: Node | undefined, tried: readonly Node[] = []): Node {
+    const candidates = this.candidates(tried);
+    const node = this.#best(sku, avoid, candidates.length > 0 ? candidates : this.#nodes);
+    if (node.probeAt > 0) node.probeAt = performance.now() + PROBE_INTERVAL_MS;
+    return node;
+  }
+
   /**
    * Prefers the SKU's leader, and then the node whose last failure is oldest. It returns `avoid`
    * only if there is no other node. The list must not be empty.
    */
-  pick(sku: string | undefined, avoid: Node | undefined): Node {
+  #best(sku: string | undefined, avoid: Node | undefined, nodes: readonly Node[]): Node {
     const leader = this.#leaders.get(this.#shards.get(sku ?? '') ?? 0);
-    if (leader?.available && leader !== avoid) return leader;
-    return this.#nodes.reduce((best, node) =>
+    if (leader?.available && leader !== avoid && nodes.includes(leader)) return leader;
+    return nodes.reduce((best, node) =>
       best === avoid || (node !== avoid && node.failedAt < best.failedAt) ? node : best,
     );
   }

@@ -2329,7 +2329,7 @@ export interface components {
             lost_after?: {
                 [key: string]: components["schemas"]["Count"];
             } | null;
-            /** @description The limit that was reached. With overloaded. */
+            /** @description The limit that was reached. With overloaded, no_leader. */
             bound?: string;
             /** @description A page for the rejected user. With overloaded. */
             redirect_url?: string;

@@ -36,6 +36,8 @@ export interface Attempt {
   deadline: number;
   /** The node of the previous attempt. */
   avoid?: Node | undefined;
+  /** The nodes that have failed since the call met an open circuit breaker. */
+  tried?: readonly Node[] | undefined;
   /** Is set when the attempt is sent. */
   node?: Node | undefined;
 }
@@ -81,7 +83,7 @@ export class Transport {
   /** Starts an attempt. It calls `done` at most once, and not after the attempt was withdrawn. */
   send(request: Request, attempt: Attempt, done: Done): Withdraw {
     const routes = this.routes(request.admin);
-    const node = routes.pick(request.sku, attempt.avoid);
+    const node = routes.pick(request.sku, attempt.avoid, attempt.tried);
     attempt.node = node;
     const due = performance.now() + (request.waitMs ?? 0);
     const outgoing = this.#open(node, request, attempt);
@@ -120,6 +122,7 @@ export class Transport {
       if (!ended) {
         ended = true;
         node.timedOut(due);
+        node.unanswered(due);
         outgoing.destroy();
       }
       return sent;
@@ -223,6 +226,8 @@ function connectionFailure(node: Node, sent: boolean, error: NodeJS.ErrnoExcepti
 function recordHealth(node: Node, reply: Reply, due: number): void {
   const item = reply.ok && (reply.body['results'] as { problem?: unknown }[] | undefined)?.[0]?.problem;
   const result = item ? itemFailure(item) : reply;
+  if (result.ok || result.problem) node.probeAt = 0;
+  else node.unanswered(due);
   if (result.ok || !result.transient || ['overloaded', 'degraded', 'rate_limited'].includes(result.code)) {
     node.succeeded();
   } else if (result.code === 'deadline_exceeded' || result.code === 'outcome_unknown') {

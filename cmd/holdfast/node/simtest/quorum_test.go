@@ -186,7 +186,8 @@ func TestCircuitBreaker(t *testing.T) {
 		<-time.After(2 * time.Second)
 		for _, m := range cutOff {
 			m.expectUnavailable("longer than an election", changeCalls...)
-			m.expectUnavailable("",
+			m.expectUnavailable(`"bound":"circuit_breaker"`, changeCalls...)
+			m.expectUnavailable(`"bound":"circuit_breaker"`,
 				httpCall{false, "POST /v1/orders/" + id + "/payments", `{"payment_id":"p"}`},
 				httpCall{false, "GET /v1/orders/" + id, ""},
 				httpCall{false, "GET /v1/refunds", ""},

@@ -37,6 +37,8 @@ class Attempt:
     avoid: Node | None = None
     server_deadline: float | None = None
     """For a group, the deadline of its most impatient caller."""
+    tried: tuple[Node, ...] = ()
+    """See Outage.tried."""
 
     # The sender and the network set these:
     node: Node | None = None

@@ -15,6 +15,7 @@ from ._errors import (
 from ._input import check_seconds, query
 from ._network import Attempt
 from ._reply import Failure, Reply, Success, item_replies, timed_out
+from ._routes import Outage
 from ._sender import Request, Sender
 from .types import Problem
 
@@ -126,10 +127,11 @@ class Retrier:
 
     async def _repeat(self, call: Call, deadline: float) -> Reply:
         backoff, avoid = _MIN_BACKOFF, None
+        outage = Outage(self.sender.listeners(call.request).routes)
         reply: Reply = timed_out(False)
         while self.network.now() < deadline:
             limit = self.network.now() + self.sender.attempt_timeout + call.request.wait
-            attempt = Attempt(min(deadline, limit), call.in_doubt, avoid)
+            attempt = Attempt(min(deadline, limit), call.in_doubt, avoid, tried=outage.tried)
             try:
                 reply = await (call.send or self.sender.send)(call.request, attempt)
             except BaseException:
@@ -138,7 +140,10 @@ class Retrier:
             call.record(reply)
             if isinstance(reply, Success) or not reply.transient:
                 break
-            pause = reply.retry_after + backoff * random.uniform(0.5, 1)
+            outage.record(attempt.node, reply, self.network.now())
+            if outage.cause and outage.is_exhausted(self.network.now()):
+                return outage.cause
+            pause = 0 if outage.cause else reply.retry_after + backoff * random.uniform(0.5, 1)
             if self.network.now() + pause + _MIN_ATTEMPT > deadline:
                 break
             if call.may_retry and not call.may_retry(reply):

@@ -19,6 +19,9 @@ from ._reply import Failure, Reply
 _MIN_COOLDOWN, _MAX_COOLDOWN = 1.0, 60.0
 # A timeout counts as a failure only after this time, so an impatient caller diverts no others.
 _SILENCE = 1.0
+# During an outage, one call tries a silent node this often. The other calls skip it, because a
+# machine without power does not even refuse connections.
+_PROBE_INTERVAL = 10.0
 # The number of SKUs whose shard is remembered. A forgotten SKU costs one forwarding hop.
 MAX_SKUS = 65_536
 
@@ -44,6 +47,8 @@ class Node:
         self.hint = f"{host}:{url.port or (443 if url.scheme == 'https' else 80)}{prefix}"
         """The address as in Holdfast-Leader. A node behind a prefix matches no hint."""
         self.failed_at = -math.inf
+        self.probe_at = -math.inf
+        """Is finite if the last request ended late and without a response."""
         self._cooldown = 0.0
         self._silent_since: float | None = None
 
@@ -52,6 +57,8 @@ class Node:
 
     def record(self, reply: Reply, due: float, now: float) -> None:
         """Counts a failure if another node may do better. A response was due from `due` on."""
+        silent = isinstance(reply, Failure) and not reply.problem and now - due >= _SILENCE
+        self.probe_at = now + _PROBE_INTERVAL if silent else -math.inf
         busy = ("overloaded", "degraded", "rate_limited")
         if not isinstance(reply, Failure) or not reply.transient or reply.code in busy:
             self._cooldown, self._silent_since = 0.0, None
@@ -88,20 +95,32 @@ class Routes:
         self._by_hint = {node.hint: node for node in self.nodes}
         self._shards: dict[str, int] = {}
         self._leaders: dict[int, Node | None] = {}
+        self.outage_until = -math.inf
 
     def shard_of(self, sku: str) -> int:
         """Returns 0 if the shard is unknown."""
         return self._shards.get(sku, 0)
 
-    def pick(self, sku: str, avoid: Node | None, now: float) -> Node:
+    def candidates(self, tried: Sequence[Node], now: float) -> list[Node]:
+        """Returns the nodes that a call can still try."""
+        if not tried and now >= self.outage_until:
+            return self.nodes
+        return [node for node in self.nodes if now >= node.probe_at and node not in tried]
+
+    def pick(self, sku: str, avoid: Node | None, now: float, tried: Sequence[Node] = ()) -> Node:
         """Prefers the SKU's leader, and then the node whose last failure is oldest.
 
         It returns `avoid` only if there is no other node.
         """
         leader = self._leaders.get(self.shard_of(sku))
-        if leader and leader is not avoid and leader.is_available(now):
-            return leader
-        return min(self.nodes, key=lambda node: (node is avoid, node.failed_at))
+        nodes = self.candidates(tried, now) or self.nodes
+        if leader and leader in nodes and leader is not avoid and leader.is_available(now):
+            best = leader
+        else:
+            best = min(nodes, key=lambda node: (node is avoid, node.failed_at))
+        if math.isfinite(best.probe_at):
+            best.probe_at = now + _PROBE_INTERVAL
+        return best
 
     def learn(self, sku: str, headers: httpx.Headers) -> None:
         """Records the hints in the response to an order."""
@@ -113,3 +132,31 @@ class Routes:
             self._shards.clear()
         self._shards[sku] = shard
         self._leaders[shard] = self._by_hint.get(headers.get("Holdfast-Leader", "").lower())
+
+
+class Outage:
+    """Ends a call early while its shard is down.
+
+    An open circuit breaker may only mean that its node is cut off, so the call first tries each
+    other node once, without a pause.
+    """
+
+    def __init__(self, routes: Routes) -> None:
+        self._routes = routes
+        self.cause: Failure | None = None
+        self.tried: tuple[Node, ...] = ()
+        """The nodes that have an open breaker or did not respond."""
+
+    def record(self, node: Node | None, failure: Failure, now: float) -> None:
+        """Notes a failed attempt. Any other problem comes from a node that may still serve."""
+        if failure.problem and failure.problem.get("bound") == "circuit_breaker":
+            self.cause = failure
+            self._routes.outage_until = now + _PROBE_INTERVAL
+        elif failure.problem:
+            self.cause = None
+            self.tried = ()
+        if self.cause and node:
+            self.tried += (node,)
+
+    def is_exhausted(self, now: float) -> bool:
+        return not self._routes.candidates(self.tried, now)

@@ -63,7 +63,7 @@ class Sender:
         if self.network.is_closed:
             return closed(False)
         routes, began = self.listeners(request).routes, self.network.now()
-        node = attempt.node = routes.pick(request.sku, attempt.avoid, began)
+        node = attempt.node = routes.pick(request.sku, attempt.avoid, began, attempt.tried)
         reply: Reply = timed_out(True)  # A withdrawn attempt counts against a silent node too.
         try:
             build = functools.partial(self._build, node, request, attempt)

@@ -250,7 +250,7 @@ class Problem(TypedDict):
     """The last log index that survived the restore, by shard. Null if unknown. With
     cluster_restored."""
     bound: NotRequired[str]
-    """The limit that was reached. With overloaded."""
+    """The limit that was reached. With overloaded, no_leader."""
     redirect_url: NotRequired[str]
     """A page for the rejected user. With overloaded."""
     degradation: NotRequired[Degradation]
