@@ -15,5 +15,9 @@ steps:
     faults: [breaker-open, drop-request, breaker-open]
     want: {outcome: unknown}
     requests: 3
+    as: lost
+  - call: resolve
+    with: {call: $lost.id}
+    want: {outcome: accepted, key: $lost.key}
 ledger:
-  lamp: {held: 1}
+  lamp: {held: 2}
