@@ -244,6 +244,10 @@ func (l *Ledger) checkEntrants(next *stock.Spec, now stock.Time) stock.Outcome {
 	if !l.spec.Ranked() && l.Entries() == 0 {
 		return stock.Outcome{}
 	}
+	// A lost change may have moved closes_at in time.
+	if l.recovering() && l.allocation.Draw != stock.DrawCalledOff {
+		now = l.recovery.Since
+	}
 	moved := next.ClosesAt != 0 && next.ClosesAt != l.spec.ClosesAt
 	if moved && l.closed(now) {
 		return invalid("closes_at", "has passed by the cluster's clock, and is final on a SKU that is ranked or has entries")
@@ -260,7 +264,15 @@ func (l *Ledger) wouldEnter(d *demand) bool {
 	if l.entering(l.now) {
 		return true
 	}
-	return d.options != nil && d.options.Waitlist && l.checkUnits(d, 0) != 0
+	return l.usesWaitlist(d) && l.checkUnits(d, 0) != 0
+}
+
+// usesWaitlist reports whether a refusal for stock turns a demand into an entry.
+func (l *Ledger) usesWaitlist(d *demand) bool {
+	if d.options.orZero().Waitlist {
+		return true
+	}
+	return d.ticket != nil && l.mayBeLostEntry(d)
 }
 
 // entryOf returns the fields of a new row.
@@ -380,11 +392,14 @@ func (l *Ledger) NextStep() (stock.Time, bool) {
 	return next, true
 }
 
-// grant starts the hold of the winner (R7).
 func (l *Ledger) grant() {
 	c, best, _ := l.winner(l.now)
 	l.allocation.ranking.Remove(c, best)
-	counter := uint64(best.Counter)
+	l.win(uint64(best.Counter))
+}
+
+// win starts the hold of an entry that has left the ranking (R7).
+func (l *Ledger) win(counter uint64) {
 	r := l.find(counter)
 	l.edit(counter, &r)
 	r.state = stock.StateHeld

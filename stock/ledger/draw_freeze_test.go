@@ -136,3 +136,51 @@ func TestFreezeKeepsTheDraw(t *testing.T) {
 		t.Error("the SKU was not deleted")
 	}
 }
+
+func TestRecoveryOfADraw(t *testing.T) {
+	t.Parallel()
+	const late = drawing + 1
+	reopen := &Freeze{SKU: "tea", Recovery: true}
+	recovering := func(t *testing.T) ballot {
+		b := threeEntrants(t, byScore(1))
+		b.want(entering, &Freeze{SKU: "tea", Frozen: true, Recovery: true}, stock.OK)
+		return b
+	}
+	placeLost := func(b ballot, holdTTLMS int64) stock.OrderID {
+		c := buy("dan", "dan", 1)
+		c.Ticket = stock.RecoveryTicket()
+		c.HoldTTLMS = holdTTLMS
+		return b.want(late, c, stock.OK).Order.ID
+	}
+	t.Run("a lost entry does not pass the draw", func(t *testing.T) {
+		b := recovering(t)
+		placeLost(b, 0)
+		b.want(late, reopen, stock.OK)
+		b.wantStates(late, stock.StateHeld, stock.StateEntered, stock.StateEntered, stock.StateEntered)
+	})
+	t.Run("an order with its own hold is no entry", func(t *testing.T) {
+		b := recovering(t)
+		placeLost(b, 1000)
+		b.want(late, reopen, stock.OK)
+		b.wantStates(late, stock.StateEntered, stock.StateEntered, stock.StateEntered, stock.StateHeld)
+	})
+	t.Run("a lost payment repeats the win", func(t *testing.T) {
+		b := recovering(t)
+		cy := b.Orders()[2].ID
+		b.want(late, &Pay{Order: cy, PaymentID: "p"}, stock.Frozen)
+		b.want(late, &Pay{Order: cy, PaymentID: "p", Recovery: true}, stock.OK)
+		b.want(late, &Pay{Order: placeLost(b, 0), PaymentID: "q", Recovery: true}, stock.Frozen)
+		b.want(late, reopen, stock.OK)
+		b.wantStates(closing, stock.StateLost, stock.StateLost, stock.StateConfirmed, stock.StateLost)
+	})
+	t.Run("a lost entry was paid", func(t *testing.T) {
+		b := recovering(t)
+		b.want(late, &Pay{Order: placeLost(b, 0), PaymentID: "p", Recovery: true}, stock.OK)
+		b.want(late, reopen, stock.OK)
+		b.wantStates(closing, stock.StateLost, stock.StateLost, stock.StateLost, stock.StateConfirmed)
+	})
+	t.Run("a lost extension of the sale", func(t *testing.T) {
+		extend := &Update{SKU: "tea", Patch: stock.Patch{ClosesAt: new(stock.Time(longAfter))}}
+		recovering(t).want(closing+1, extend, stock.OK)
+	})
+}

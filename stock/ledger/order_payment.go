@@ -55,6 +55,10 @@ func (c *Pay) apply(l *Ledger) stock.Outcome {
 	case l.overdue(&p.row, l.now):
 		l.expireOrder(c.Order.Counter)
 		p.row = l.find(c.Order.Counter)
+	case l.repeatsWin(c, &p.row):
+		l.unrank(c.Order.Counter, &p.row)
+		l.win(c.Order.Counter)
+		p.row = l.find(c.Order.Counter)
 	}
 	recovers := c.Recovery && l.recovering()
 	if l.frozen && !recovers && l.paymentTakesStock(&p.row, l.now) {
@@ -100,6 +104,9 @@ func (c *Pay) claim(l *Ledger, clock stock.Time) claim {
 		return need
 	case r.changedFrom(c.Revision):
 	case r.state == stock.StateHeld, r.state == stock.StateConfirmed && len(r.paymentID) == 0:
+		return need
+	case l.repeatsWin(c, r):
+		need.units = r.qty
 		return need
 	case l.paymentTakesStock(r, clock):
 		need.units = r.qty

@@ -73,7 +73,7 @@ func (c *Place) apply(l *Ledger) stock.Outcome {
 		d.user, d.known = l.userAt(c.User)
 		d.entry = l.entering(l.now)
 		out = l.checkStockAndLimits(&d)
-		if out.Code.ForStock() && c.Options.orZero().Waitlist {
+		if out.Code.ForStock() && l.usesWaitlist(&d) {
 			d.entry = true
 			out = l.checkStockAndLimits(&d)
 		}
@@ -273,7 +273,7 @@ func (l *Ledger) checkUnits(d *demand, inFlight int64) stock.Code {
 		return code
 	case !l.allocation.fitsWave(l.entryOf(d).wave, d.units+inFlight):
 		return stock.WaveSoldOut
-	case l.recovers(d) && !d.options.orZero().Waitlist: // The lost order has had these units.
+	case l.recovers(d) && !l.usesWaitlist(d): // The lost order has had these units.
 	case l.entriesGoFirst():
 		return stock.EntriesWaiting
 	}

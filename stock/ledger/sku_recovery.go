@@ -42,6 +42,24 @@ func (l *Ledger) overdue(r *row, now stock.Time) bool {
 // of the sale and the queue before, so it needs only its units and its user's limits.
 func (l *Ledger) recovers(d *demand) bool { return l.recovering() && d.ticket.IsRecovery() }
 
+// mayBeLostEntry reports whether a lost order must wait behind an unfinished draw. With a hold, it
+// would win without a lot. It cannot join the draw after draw_at, because the seed may be public.
+func (l *Ledger) mayBeLostEntry(d *demand) bool {
+	if !l.recovers(d) || !l.spec.Ranked() || l.allocation.Draw.Decided() {
+		return false
+	}
+	return !d.line && d.holdTTLMS == 0 && d.qty <= stock.MaxEntryQty
+}
+
+// repeatsWin reports whether a payment shows that its entry has won in the old cluster, and the
+// units are available. The new ranking may differ, and would then sell those units again.
+func (l *Ledger) repeatsWin(c *Pay, r *row) bool {
+	if !c.Recovery || !l.recovering() || r.state != stock.StateEntered || r.changedFrom(c.Revision) {
+		return false
+	}
+	return r.qty <= l.balance.Takeable() && l.allocation.fitsWave(r.entry.wave, r.qty)
+}
+
 func (l *Ledger) refuseFrozen() stock.Outcome {
 	if l.recovering() && !l.broken {
 		return refuseWith(stock.Frozen, stock.Detail{Reason: stock.ReasonRecovery})

@@ -44,7 +44,7 @@ func (s *sku) observeFreeze(now stock.Time) {
 
 // entering reports whether every order becomes an entry of the draw.
 func (s *sku) entering(now stock.Time) bool {
-	return s.ranked() && (s.row.DrawsAt == 0 || now < s.row.DrawsAt)
+	return s.ranked() && s.draw.state != stock.DrawCalledOff && (s.row.DrawsAt == 0 || now < s.row.DrawsAt)
 }
 
 func (r *row) entered() bool { return r.order.State == stock.StateEntered }

@@ -25,6 +25,10 @@ func (o *Oracle) place(s *sku, at stock.Position, c *ledger.Place) stock.Outcome
 			caller: c.Caller, buyer: c.User, qty: c.Qty, units: c.Qty, holdTTLMS: c.HoldTTLMS, ticket: c.Ticket,
 			PlaceOptions: optionsOf(c), single: true,
 		}
+		undrawn := s.draw.state == stock.DrawEntering || s.draw.state == stock.DrawSealed
+		if s.recovers(d) && s.ranked() && undrawn && d.holdTTLMS == 0 && d.qty <= stock.MaxEntryQty {
+			d.Waitlist = true
+		}
 		switch no := o.refusal(s, at, d); {
 		case no.Code == 0 && s.entering(at.Now), forStock(no.Code) && d.Waitlist:
 			return s.enter(o.issuer, at, c)

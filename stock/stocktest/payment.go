@@ -156,6 +156,10 @@ func (o *Oracle) payOrder(s *sku, r *row, at stock.Position, c *ledger.Pay) (_ s
 	if s.due(r, at.Now) {
 		s.release(r, at)
 	}
+	lostWin := c.Recovery && s.row.Recovering && r.entered() && !r.changedFrom(c.Revision)
+	if lostWin && r.order.Qty <= s.row.Available && s.fitsWave(r.entry().Wave, r.order.Qty) {
+		s.win(r, at)
+	}
 	window := stock.Time(min(s.row.LatePaymentMS, o.settings.RetentionMS))
 	switch state := r.order.State; {
 	case r.order.PaymentID != "":

@@ -98,7 +98,8 @@ func (g *generator) recoveryCommand() ledger.Command {
 		c.Ticket = stock.RecoveryTicket()
 		return c
 	case 1:
-		order := g.order(oneOf(g, pending, expired))
+		unpaid := func(o *stock.Order) bool { return o.State.Unpaid() }
+		order := g.order(oneOf(g, unpaid, expired))
 		return &ledger.Pay{Meta: g.nodeMeta(), Order: order, PaymentID: g.numbered("p", g.roll(3)), Recovery: true}
 	}
 	return &ledger.Freeze{Meta: g.nodeMeta(), SKU: g.sku(), Frozen: g.roll(3) != 0, Recovery: true}

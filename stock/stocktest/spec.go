@@ -117,6 +117,9 @@ func checkCreation(spec *stock.Spec, seed stock.Hash) stock.Outcome {
 // patched adds the rules that protect entrants to the function patched.
 func (s *sku) patched(now stock.Time, p *stock.Patch, retention int64) (stock.Spec, stock.Outcome) {
 	spec, no := patched(s.row.Spec, p, retention)
+	if s.row.Recovering && s.draw.state != stock.DrawCalledOff {
+		now = s.recovery.since
+	}
 	switch {
 	case !s.ranked() && s.row.Entries == 0:
 	case spec.ClosesAt == 0:

@@ -20,6 +20,8 @@ var allocation = []mutant{
 		"stock/ledger", "return !l.frozen && l.closed(now) &&", "return l.closed(now) &&", "stock/ledger", "TestFreezeLetsNoEntryLose"},
 	{"freeze-uses-up-entries-time", "after a freeze, the next entries lose before a winner's hold has ended",
 		"stock/ledger", "l.now + max(left, 0)", "l.now + 0*left", "stock/ledger", "TestFreezeLetsNoEntryLose"},
+	{"lost-entry-wins", "an entry that is placed again after a restore wins without a lot",
+		"stock/ledger", "d.ticket != nil && l.mayBeLostEntry(d)", "false", "stock/ledger", "TestRecoveryOfADraw"},
 	{"recovery-outlasts-waitlist", "an entry loses because a restore has extended the hold before it",
 		"stock/ledger", "l.awaitExtendedHold(r.expires, l.recovery.PayUntil)", "", "stock/ledger", "TestEntriesOutlast"},
 	{"frozen-draw-evicted", "a draw cannot be exported after a long freeze",
