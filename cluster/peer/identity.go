@@ -72,13 +72,30 @@ func newIdentity(node, path string, load func() (*credentials, error)) (*Identit
 func (id *Identity) Reload() error {
 	c, err := id.load()
 	if old := id.current.Load(); err == nil && old != nil {
-		err = secrets.CheckRenewal(old.pair.Leaf, c.pair.Leaf, time.Now())
+		err = old.checkRenewal(c)
 	}
 	if err != nil {
 		return fmt.Errorf("%w %s: %w", ErrCertFiles, id.path, err)
 	}
 	id.current.Store(c)
 	return nil
+}
+
+// checkRenewal rejects next if other nodes accept c now, but would not accept next. It checks the
+// whole chain, because a CA can also be expired or not valid yet.
+func (c *credentials) checkRenewal(next *credentials) error {
+	if c.verifyOwn(x509.ExtKeyUsageServerAuth) == nil {
+		return next.verifyOwn(x509.ExtKeyUsageServerAuth)
+	}
+	return nil
+}
+
+func (c *credentials) verifyOwn(usage x509.ExtKeyUsage) error {
+	chain, err := x509.ParseCertificates(slices.Concat(c.pair.Certificate...))
+	if err != nil {
+		return err
+	}
+	return verify(chain, c.roots, usage)
 }
 
 // Path returns the path of the certificate or the join token.
@@ -107,9 +124,8 @@ func loadCerts(node, certFile, keyFile, caFile string) (*credentials, error) {
 	if err != nil {
 		return nil, fmt.Errorf("with key %s: %w", keyFile, err)
 	}
-	roots, readErr := secrets.ReadCAs(caFile)
-	chain, parseErr := x509.ParseCertificates(slices.Concat(pair.Certificate...))
-	if err := cmp.Or(readErr, parseErr); err != nil {
+	roots, err := secrets.ReadCAs(caFile)
+	if err != nil {
 		return nil, err
 	}
 	c := &credentials{pair, roots, exposed}
@@ -117,7 +133,7 @@ func loadCerts(node, certFile, keyFile, caFile string) (*credentials, error) {
 		return nil, fmt.Errorf("%w: node %s has a certificate %s", ErrWrongNode, node, describeCert(pair.Leaf))
 	}
 	for _, usage := range []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth} {
-		if err := verify(chain, c.roots, usage); err != nil && !secrets.IsExpired(err) {
+		if err := c.verifyOwn(usage); err != nil && !secrets.IsExpired(err) {
 			return nil, fmt.Errorf("with CA %s: %w", caFile, err)
 		}
 	}

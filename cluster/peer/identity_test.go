@@ -332,3 +332,28 @@ func TestBadTokenFiles(t *testing.T) {
 		t.Errorf("a directory: %v", err)
 	}
 }
+
+func TestReloadRejectsAnExpiredCA(t *testing.T) {
+	t.Parallel()
+	from := time.Now().AddDate(-1, 0, 0)
+	until := from.AddDate(2, 0, 0)
+	caUntil := until
+	id, err := newIdentity("a", "a.crt", func() (*credentials, error) {
+		ca, err := issue(caTemplate("ca", from, caUntil), nil, nil)
+		if err != nil {
+			return nil, err
+		}
+		c := &credentials{roots: x509.NewCertPool()}
+		c.roots.AddCert(ca.Leaf)
+		c.pair, err = issue(nodeTemplate("a", from, until), nil, &ca)
+		return c, err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	old := id.current.Load()
+	caUntil = from.Add(time.Hour)
+	if err := id.Reload(); err == nil || !strings.Contains(err.Error(), "clock") || id.current.Load() != old {
+		t.Errorf("got %v, want the old certificate and an error that names the clock", err)
+	}
+}
