@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"regexp"
 	"strings"
 	"sync/atomic"
 
@@ -74,11 +75,18 @@ func (c *relayClients) reloadCAs() (err error) {
 	return c.replaceNodes(cfg)
 }
 
+// isGeneratedKey matches the output of "keys new".
+var isGeneratedKey = regexp.MustCompile(`^hf_(shadow_)?[\w-]{43}$`).MatchString
+
+// reloadKey keeps a generated key if its file is truncated, or has a text such as "null".
 func (c *relayClients) reloadKey() (err error) {
 	cfg := c.nodeConfig
 	cfg.APIKey, err = c.options.key()
 	if err != nil {
 		return err
+	}
+	if isGeneratedKey(c.nodeConfig.APIKey) && !isGeneratedKey(cfg.APIKey) {
+		return fmt.Errorf("%s does not contain a complete key from 'holdfast keys new'", c.options.keyFile)
 	}
 	return c.replaceNodes(cfg)
 }

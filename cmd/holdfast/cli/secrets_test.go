@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"crypto/rand"
 	"encoding/pem"
 	"log/slog"
 	"maps"
@@ -18,6 +19,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"holdfast/api/access"
 	"holdfast/client"
 	"holdfast/cluster/peer"
 	"holdfast/internal/secrets"
@@ -57,6 +59,7 @@ func TestEveryFileFlagIsReloaded(t *testing.T) {
 	}
 	cert, key := read(made.Nodes[0].Cert), read(made.Nodes[0].Key)
 	ca := read(made.CA)
+	apiKey, _ := access.NewKey(rand.Reader)                  // never fails
 	covered := []string{"audit-log", "state-file", "cursor"} // no files of secrets
 	for _, c := range []struct {
 		command fileReader
@@ -68,7 +71,7 @@ func TestEveryFileFlagIsReloaded(t *testing.T) {
 			"questions": "- {question: Colour, answer: red}",
 		}},
 		{nodeFiles, map[string]string{"join-token-file": peer.NewToken()}},
-		{relayFiles, map[string]string{"secret-file": "whsec_" + strings.Repeat("A", 32), "api-key-file": "hf_a", "ca": ca, "receiver-ca": ca}},
+		{relayFiles, map[string]string{"secret-file": "whsec_" + strings.Repeat("A", 32), "api-key-file": apiKey, "ca": ca, "receiver-ca": ca}},
 	} {
 		covered = slices.AppendSeq(covered, maps.Keys(c.files))
 		synctest.Test(t, func(t *testing.T) { breakAndRepairEachFile(t, c.command, c.files) })
@@ -115,6 +118,7 @@ func breakAndRepairEachFile(t *testing.T, command fileReader, files map[string]s
 	}
 	for flag, text := range files {
 		expect(flag, "", "reload failed.*"+flag)
+		expect(flag, text[:len(text)/2], "reload failed.*"+flag)
 		if strings.Contains(text, "CERTIFICATE") {
 			expect(flag, text+text[:len(text)/2], flag+" has a truncated")
 		}
