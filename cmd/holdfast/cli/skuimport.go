@@ -13,6 +13,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -140,6 +141,8 @@ func (o *importOptions) parseCount(stdin io.Reader, path string) error {
 		}
 		return totals, nil
 	}
+	o.parse.BeforeAt = writtenAt(o.soldSeen)
+	o.parse.AfterAt = writtenAt(o.returnedSeen)
 	o.parse.Before, err = read("--sold-seen", o.soldSeen)
 	if err != nil {
 		return err
@@ -151,6 +154,15 @@ func (o *importOptions) parseCount(stdin io.Reader, path string) error {
 		}
 	}
 	return err
+}
+
+// writtenAt returns the modification time of a regular file, or else zero.
+func writtenAt(path string) time.Time {
+	stat, err := os.Stat(path)
+	if err != nil || !stat.Mode().IsRegular() {
+		return time.Time{}
+	}
+	return stat.ModTime()
 }
 
 // readImport parses the flags and files of an import. All its errors are usage errors.

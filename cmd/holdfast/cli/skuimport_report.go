@@ -29,6 +29,9 @@ func (a *app) notePlan(file *skucsv.File, plan *skuupload.Plan, dryRun bool) {
 		}
 		a.note("  %s: from %d to %d available", showName(change.SKU), change.From, change.To)
 	}
+	if file.IgnoresSettings {
+		a.note("A count ignores the settings in an export. To apply them, import the file without --counted-at.")
+	}
 	if file.Merged > 0 {
 		a.note("Rows that are combined with an earlier row of the same name: %d.", file.Merged)
 	}
@@ -83,6 +86,7 @@ func (a *app) adviseImport(file *skucsv.File, plan *skuupload.Plan, o *importOpt
 	advise(skucsv.Duplicate, "For rows with the same name, pass --duplicates sum (warehouses), min (one stock, repeated) or rename (variants).")
 	advise(skuupload.Lookalike, "Open the column of names as text in a spreadsheet. If the names are right, pass --exact-names.")
 	if file.IsCount() {
+		advise(skuupload.NotExported, "Check the clock and time zone of --counted-at. Copy an export with 'cp -p', which keeps its time.")
 		advise(stock.SKUNotFound.String(), "A count creates no SKU. To create new ones, import the file without --counted-at.")
 	} else {
 		advise(skucsv.Untracked, "To create the untracked SKUs too, pass --untracked-stock N.")

@@ -110,6 +110,8 @@ func (p *parser) combine(rows []entry) (units *int64, conflict string) {
 			return nil, fmt.Sprintf("of the rows with this name, row %d is invalid or has no quantity", e.Row)
 		case e.settings != first.settings, e.SoldSeen != first.SoldSeen, !reflect.DeepEqual(e.ReturnedSeen, first.ReturnedSeen):
 			return nil, fmt.Sprintf("rows %d and %d have the same name, and differ in more than the quantity", first.Row, e.Row)
+		case (e.location == "") != (first.location == "") && p.Duplicates != "sum":
+			return nil, fmt.Sprintf("of rows %d and %d, one has no location, and may be a subtotal", first.Row, e.Row)
 		case duplicate && p.Duplicates != "sum" && p.Duplicates != "min":
 			return nil, fmt.Sprintf("rows %d and %d have the same name", first.Row, e.Row)
 		case repeated && p.Duplicates == "min":

@@ -12,6 +12,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	"holdfast/stock"
 )
@@ -23,6 +24,8 @@ type entry struct {
 	variant, location string
 	// derived is set if variant has become the name.
 	derived bool
+	// needsSoldSeen is set if SoldSeen must come from Options.Before.
+	needsSoldSeen bool
 	// invalid is the cause if a cell is invalid. No row with that name is imported then.
 	invalid error
 }
@@ -49,7 +52,7 @@ func (p *parser) addRow() error {
 	case p.untracked() && p.UntrackedStock == nil:
 		p.remark(&e, Untracked, "the shop does not track this SKU's stock")
 	default:
-		e.invalid = p.readCells(&e.Item)
+		e.invalid = p.readCells(&e)
 		p.entries = append(p.entries, e)
 	}
 	if errors.Is(e.invalid, ErrNoSoldSeen) {
@@ -115,7 +118,8 @@ func (t *table) variantName() string {
 }
 
 // readCells checks what JSON could not carry, and leaves the settings' ranges to the server.
-func (p *parser) readCells(item *Item) (err error) {
+func (p *parser) readCells(e *entry) (err error) {
+	item := &e.Item
 	if reason := stock.CheckSKU(item.SKU); reason != "" {
 		return errors.New("the name " + reason)
 	}
@@ -126,14 +130,14 @@ func (p *parser) readCells(item *Item) (err error) {
 	if err != nil || item.Units == nil || p.CountedAt.IsZero() {
 		return err
 	}
-	return p.readSeen(item)
+	return p.readSeen(e)
 }
 
 func (p *parser) readSettings(item *Item) (err error) {
 	settings := make(map[string]any)
 	maps.Copy(settings, p.Settings)
 	for _, setting := range stock.SKUSettings() {
-		if cell := p.rawCell(setting.Name); hasText(cell) {
+		if cell := p.rawCell(setting.Name); hasText(cell) && !p.file.IgnoresSettings {
 			settings[setting.Name], err = parseSetting(setting, cell)
 		}
 		if err != nil {
@@ -147,26 +151,47 @@ func (p *parser) readSettings(item *Item) (err error) {
 	return err
 }
 
-// readSeen takes the totals of a count from the row, or else from the exports.
-func (p *parser) readSeen(item *Item) (err error) {
-	before, exported := p.Before[item.SKU]
+// readSeen takes the totals of a count from the row.
+func (p *parser) readSeen(e *entry) (err error) {
 	switch text := p.cell(soldSeenColumn); {
 	case text != "":
-		item.SoldSeen, err = parseUnits(soldSeenColumn, p.plainNumber(text))
+		e.SoldSeen, err = parseUnits(soldSeenColumn, p.plainNumber(text))
 	case p.Before == nil:
 		err = fmt.Errorf("%w, and the cell is empty", ErrNoSoldSeen)
 	default:
-		item.SoldSeen = before.Sold
-		item.NotExported = !exported
-	}
-	if after, ok := p.After[item.SKU]; ok {
-		item.ReturnedSeen = &after.Returned
+		e.needsSoldSeen = true
 	}
 	if text := p.cell(returnedSeenColumn); text != "" && err == nil {
-		item.ReturnedSeen = new(int64)
-		*item.ReturnedSeen, err = parseUnits(returnedSeenColumn, p.plainNumber(text))
+		e.ReturnedSeen = new(int64)
+		*e.ReturnedSeen, err = parseUnits(returnedSeenColumn, p.plainNumber(text))
 	}
 	return err
+}
+
+// exportTolerance allows for a time of the count that is rounded, or comes from another clock.
+const exportTolerance = time.Minute
+
+// lookUpTotals takes the totals that a row lacks from the exports, so its name must be final. An
+// export from the wrong side of the count would put units on sale that do not exist.
+func (p *parser) lookUpTotals(e *entry) {
+	before, exported := p.Before[e.SKU]
+	switch {
+	case !e.needsSoldSeen:
+	case !exported:
+		e.NotExported = "the export of --sold-seen lacks this SKU; check its --prefix"
+	case before.Sold > 0 && p.BeforeAt.After(p.CountedAt.Add(exportTolerance)):
+		e.NotExported = "the file of --sold-seen is newer than the count, and would hide later sales; export first, then count"
+	default:
+		e.SoldSeen = before.Sold
+	}
+	after, exported := p.After[e.SKU]
+	if !exported || e.ReturnedSeen != nil {
+		return
+	}
+	e.ReturnedSeen = &after.Returned
+	if !p.AfterAt.IsZero() && p.AfterAt.Before(p.CountedAt.Add(-exportTolerance)) {
+		e.NotExported = "the file of --returned-seen is older than the count, and would add returns twice; export again"
+	}
 }
 
 // quantity returns the units of the current row, which may be negative, or nil for an empty cell.

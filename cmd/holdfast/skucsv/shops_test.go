@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"holdfast/stock"
 )
@@ -53,6 +54,7 @@ var shopCases = map[string]struct {
 	"columns need a choice":   {text: wideInventory, err: "pass --location"},
 	"all columns":             {text: wideInventory, opts: Options{Locations: []string{"South", "North"}}, want: "L=12 B=1"},
 	"one column":              {text: wideInventory, opts: Options{Locations: []string{"North"}}, want: "L=5 B=0"},
+	"a subtotal":              {text: "sku,on_hand,location\na,5,N\na,5,\n", opts: Options{Locations: []string{"all"}}, want: "2:duplicate 3:duplicate"},
 	"a recount":               {text: "Handle,SKU,Location,Available (not editable),On hand (current),On hand (new)\na,A,N,5,7,3\nb,B,N,5,7,\n", want: "A=1 B=5"},
 	"one edited column":       {text: edited, want: "2:invalid_value"},
 	"the edited column":       {text: edited, opts: Options{Columns: map[string]string{"on_hand": "On hand"}}, want: "L=2"},
@@ -117,5 +119,27 @@ func TestLongDerivedNamesStayDistinct(t *testing.T) {
 	text := fmt.Sprintf("Handle,Option1 Value,Variant Inventory Qty\n%s,S,1\n%[1]s,M,1\n", strings.Repeat("ü", stock.MaxNameBytes))
 	if f, err := Parse(strings.NewReader(text), Options{}); err != nil || len(f.Items) != 2 {
 		t.Errorf("%+v, %v", f, err)
+	}
+}
+
+func TestCountOfRenamedVariants(t *testing.T) {
+	t.Parallel()
+	totals := map[string]Totals{"C": {9, 9}, "cap:M": {2, 1}}
+	f, err := Parse(strings.NewReader(products), Options{Duplicates: "rename", CountedAt: countedAt, Before: totals, After: totals})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := f.Items[3]; got.SoldSeen != 2 || *got.ReturnedSeen != 1 || got.NotExported != "" {
+		t.Errorf("got %+v, want the totals of cap:M", got)
+	}
+}
+
+func TestCountIgnoresTheSettingsOfAnExport(t *testing.T) {
+	t.Parallel()
+	const export = "sku,on_hand,sold_seen,returned_total,limit_per_user\na,5,0,0,0\n"
+	for at, want := range map[time.Time]bool{{}: true, countedAt: false} {
+		if got := parse(t, export, Options{CountedAt: at})[1]; strings.Contains(got, "limit_per_user") != want {
+			t.Errorf("counted at %v: %s", at, got)
+		}
 	}
 }

@@ -60,6 +60,8 @@ type Options struct {
 	// Before and After are optional exports around the count. Before fills the empty cells of
 	// sold_seen, and After those of returned_seen.
 	Before, After map[string]Totals
+	// BeforeAt and AfterAt are the times of these exports, or zero if they are unknown.
+	BeforeAt, AfterAt time.Time
 }
 
 // File is a parsed file. Items and Remarks are sorted by row.
@@ -75,6 +77,9 @@ type File struct {
 	Remarks []Remark
 	// Merged is the number of rows that are part of an earlier row's item.
 	Merged int
+	// IgnoresSettings is set for an export that is used as a count. Its columns of settings would
+	// undo every change since the export.
+	IgnoresSettings bool
 }
 
 // IsCount reports whether the quantities are for existing SKUs instead of new ones.
@@ -89,8 +94,9 @@ type Item struct {
 	Units        *int64
 	SoldSeen     int64
 	ReturnedSeen *int64
-	// NotExported means that SoldSeen is unknown, so the item may only be sent in a dry run.
-	NotExported bool
+	// NotExported, unless it is empty, explains why the exports lack the totals of the count. The
+	// item may then only be sent in a dry run.
+	NotExported string
 	HasMaxQty   bool
 	// Pools must exist before the item is sent.
 	Pools []string
@@ -156,6 +162,7 @@ func Parse(in io.Reader, opts Options) (*File, error) {
 	if file.IsCount() && opts.Before == nil && !t.has(soldSeenColumn) {
 		return nil, fmt.Errorf("%w, and the file has no such column", ErrNoSoldSeen)
 	}
+	file.IgnoresSettings = file.IsCount() && t.has(returnedTotalColumn)
 	p := parser{Options: opts, table: t, file: file, stocked: make(map[string]bool)}
 	if err := t.eachRow(p.addRow); err != nil {
 		return nil, err
@@ -165,6 +172,9 @@ func Parse(in io.Reader, opts Options) (*File, error) {
 	}
 	if opts.Duplicates == "rename" {
 		p.eachName(renameVariants)
+	}
+	for i := range p.entries {
+		p.lookUpTotals(&p.entries[i])
 	}
 	file.Items = make([]Item, 0, len(p.entries))
 	p.eachName(p.merge)

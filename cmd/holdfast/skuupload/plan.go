@@ -10,6 +10,7 @@ import (
 	"time"
 	"unicode"
 
+	"golang.org/x/text/encoding/charmap"
 	"golang.org/x/text/unicode/norm"
 
 	"holdfast/client"
@@ -116,7 +117,7 @@ func (p *Plan) apply(ctx context.Context, send sendBatch) (Report, error) {
 type catalogue iter.Seq2[[]client.SKU, error]
 
 func listSKUs(ctx context.Context, c *client.Client) catalogue {
-	c = c.Retrying(client.RetryPolicy{AttemptTimeout: time.Minute}) // within the client's timeout
+	c = c.Retrying(client.RetryPolicy{AttemptTimeout: time.Minute, WaitForLeader: true}) // within the client's timeout
 	return func(yield func([]client.SKU, error) bool) {
 		for cursor := ""; ; {
 			page, err := c.SKUs(ctx, cursor, client.MaxBatchSKUs)
@@ -148,9 +149,10 @@ func (p *Plan) compare(skus catalogue) (similar map[string]string, err error) {
 			switch item, inFile := named[s.SKU]; {
 			case !inFile:
 				p.Absent++
-				key := skeleton(s.SKU)
-				if _, wanted := similar[key]; wanted {
-					similar[key] = s.SKU
+				for _, key := range damagedForms(s.SKU) {
+					if _, wanted := similar[key]; wanted {
+						similar[key] = s.SKU
+					}
 				}
 			case item != nil && file.IsCount() && p.trial.results[item.Row] == client.Updated:
 				p.addChange(item, &s)
@@ -160,7 +162,18 @@ func (p *Plan) compare(skus catalogue) (similar map[string]string, err error) {
 	return similar, nil
 }
 
+// A count that raises an ordinary stock to the size of a UPC or an EAN has a barcode in the wrong
+// cell. A larger stock stands for "unlimited", and may have any count.
+const (
+	maxOrdinaryStock = 1_000_000
+	minBarcode       = 10_000_000_000
+)
+
 func (p *Plan) addChange(item *skucsv.Item, s *client.SKU) {
+	if s.Stock <= maxOrdinaryStock && *item.Units >= minBarcode {
+		p.trial.fail(*item, stock.InvalidValue.String(), "the quantity looks like a barcode; if it is right, use 'holdfast sku count'")
+		return
+	}
 	b := balance.Restore(balance.Counters{
 		Available: s.Available, Held: s.Held,
 		Counts: balance.Counts{SoldTotal: s.SoldTotal, ReturnedTotal: s.ReturnedTotal, Shortfall: s.Shortfall},
@@ -183,8 +196,8 @@ func (p *Plan) checkItem(item skucsv.Item, suspicion string, exactNames bool) {
 	case suspicion != "" && setsStock && !exactNames && !otherFailure:
 		u.fail(item, Lookalike, suspicion)
 	case failed:
-	case item.NotExported:
-		u.fail(item, NotExported, "the export of --sold-seen lacks this SKU; check its --prefix")
+	case item.NotExported != "":
+		u.fail(item, NotExported, item.NotExported)
 	case isNew && !item.HasMaxQty:
 		p.DefaultMaxQty++
 	}
@@ -193,7 +206,21 @@ func (p *Plan) checkItem(item skucsv.Item, suspicion string, exactNames bool) {
 var (
 	scientific = regexp.MustCompile(`^\d([.,]\d+)?[Ee]\+\d+$`)
 	decimal    = regexp.MustCompile(`^\d+[.,]\d+$`)
+	longNumber = regexp.MustCompile(`^(\d{15})(\d+)$`)
 )
+
+// damagedForms returns the skeletons that a name can have after a spreadsheet, which may read UTF-8
+// as Windows-1252, and keeps only 15 digits of a number.
+func damagedForms(name string) []string {
+	forms := []string{skeleton(name)}
+	if misread, err := charmap.Windows1252.NewDecoder().String(name); err == nil && misread != name {
+		forms = append(forms, skeleton(misread))
+	}
+	if parts := longNumber.FindStringSubmatch(forms[0]); parts != nil {
+		forms = append(forms, parts[1]+strings.Repeat("0", len(parts[2])))
+	}
+	return forms
+}
 
 // suspicion describes how a spreadsheet seems to have changed a name, or returns "".
 func suspicion(name string, similar map[string]string) string {
