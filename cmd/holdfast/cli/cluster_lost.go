@@ -102,8 +102,12 @@ func describeLostOrders(orders []backup.LostOrder) ([]jsonObject, table) {
 		list = append(list, jsonObject{
 			"id": o.ID.String(), "sku": o.SKU, "user": o.User, "qty": o.Qty, "state": o.State.String(), "key": o.Key,
 			"client_ref": o.ClientRef, "payment_id": o.PaymentID, "promoted_state": promoted,
-			"id_reused": o.Reused, "lines": lines,
+			"id_reused": o.Reused, "lines": lines, "owner": o.Caller,
 		})
+		if o.Entry != nil {
+			list[len(list)-1]["score"] = o.Entry.Score
+			list[len(list)-1]["wave"] = o.Entry.Wave
+		}
 		if o.ExpiresAt != 0 {
 			list[len(list)-1]["expires_at"] = apiTime(o.ExpiresAt.Std())
 		}
