@@ -382,18 +382,21 @@ func runScenario(t *testing.T) (all []exchange) {
 	do(getPosition, "", "Queue-Ticket: "+ticketIn("shoe", "eve", 2))
 	do("POST /v1/users:erase", "")
 	s.sku("cap", `{"stock":1}`)
-	const cart = `{"user":"joe","lines":[{"sku":"cap"},{"sku":"sneaker"},{"sku":"socks","optional":true}]}`
-	do(postOrder, cart, "Idempotency-Key: cart")
+	do(postOrder, `{"user":"joe","lines":[{"sku":"cap"},{"sku":"sneaker"},{"sku":"socks","optional":true}]}`, "Idempotency-Key: cart")
 	do("GET /v1/explain?sku=sneaker&key=cart", "")
 	s.runDispatch(do)
 	s.runQuotes(do)
-	do("POST /v1/skus/sneaker/freeze", "", recovering)
-	do("POST /v1/cluster/reopen", "")
+	runRecovery(do)
 	s.core.Before = fixedOutcome(everyRefusedLine())
 	do(postOrder, `{"sku":"cap","user":"joe"}`, "Idempotency-Key: refused")
 	s.core.Before = fixedOutcome(stock.Outcome{Code: stock.SKUNotFound})
 	do("GET /v1/explain?sku=sneaker&user=ada", "")
 	return all
+}
+
+func runRecovery(do func(call, body string, headers ...string)) {
+	do("POST /v1/skus/sneaker/freeze", "", recovering)
+	do("POST /v1/cluster/reopen", "")
 }
 
 // runQuotes is the part of the scenario with a coupon and a gift.

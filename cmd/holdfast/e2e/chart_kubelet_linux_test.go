@@ -158,7 +158,7 @@ func (p *fakePod) command(args ...string) *exec.Cmd {
 }
 
 // runJob runs all containers in order, until one fails. The host provides the shell.
-func (p *fakePod) runJob() error {
+func (p *fakePod) runJob() (log string, err error) {
 	for _, container := range append(p.spec.at("initContainers").items(), p.spec.at("containers").items()...) {
 		var words []string
 		for _, word := range append(container.at("command").items(), container.at("args").items()...) {
@@ -169,11 +169,13 @@ func (p *fakePod) runJob() error {
 			line := append(p.asUser("--wd="+p.root+container.text("workingDir")), words...)
 			cmd = exec.Command(line[0], line[1:]...)
 		}
-		if _, err := stdoutOf(cmd); err != nil {
-			return err
+		out, err := cmd.CombinedOutput()
+		log += string(out)
+		if err != nil {
+			return log, fmt.Errorf("%w: %s", err, out)
 		}
 	}
-	return nil
+	return log, nil
 }
 
 func (p *fakePod) start() {

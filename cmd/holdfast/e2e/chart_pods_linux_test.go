@@ -79,16 +79,22 @@ func (k *fakeKubelet) promoteStandby(order string) {
 	job := k.prepare(stopped, owner, strings.TrimPrefix(claim, "data-"), "d")
 	database := job.root + "/var/lib/holdfast/generation-1/orders.db"
 	fatalIf(k.t, os.Chmod(database, 0))
-	if err := job.runJob(); err == nil {
+	if _, err := job.runJob(); err == nil {
 		k.t.Fatal("the Job succeeded with an unreadable database")
 	}
 	fatalIf(k.t, os.Chmod(database, 0o600))
-	fatalIf(k.t, job.runJob())
-	_, err := os.Stat(job.root + "/var/lib/holdfast/generation-2/orders.db")
+	log, err := job.runJob()
+	fatalIf(k.t, err)
+	oldID := regexp.MustCompile(`--adopt-sink (\w+)`).FindStringSubmatch(log)
+	if oldID == nil {
+		k.t.Fatalf("the Job's log lacks the old cluster's ID:\n%s", log)
+	}
+	_, err = os.Stat(job.root + "/var/lib/holdfast/generation-2/orders.db")
 	fatalIf(k.t, err)
 
 	k.shell("holdfast cluster certs secrets/certificates --node holdfast-west-0 --node holdfast-west-1")
-	promoted := renderChart(k.t, "holdfast-west", chartGuide(k.t, "generation: 2"),
+	values := strings.Replace(chartGuide(k.t, "generation: 2"), "OLD_CLUSTER_ID", oldID[1], 1)
+	promoted := renderChart(k.t, "holdfast-west", values,
 		"--set=site.domain=holdfast-peer.shop.svc,peers.authentication=certificates,peers.secretName=certificates")
 	first := k.prepare(promoted, "StatefulSet/holdfast-west", "holdfast-west-0", "d")
 	second := k.prepare(promoted, "StatefulSet/holdfast-west", "holdfast-west-1", "e")

@@ -117,7 +117,7 @@ func (p *Plan) apply(ctx context.Context, send sendBatch) (Report, error) {
 type catalogue iter.Seq2[[]client.SKU, error]
 
 func listSKUs(ctx context.Context, c *client.Client) catalogue {
-	c = c.Retrying(client.RetryPolicy{AttemptTimeout: time.Minute, WaitForLeader: true}) // within the client's timeout
+	c = c.Retrying(client.RetryPolicy{AttemptTimeout: time.Minute, WaitForLeader: true})
 	return func(yield func([]client.SKU, error) bool) {
 		for cursor := ""; ; {
 			page, err := c.SKUs(ctx, cursor, client.MaxBatchSKUs)
@@ -163,7 +163,7 @@ func (p *Plan) compare(skus catalogue) (similar map[string]string, err error) {
 }
 
 // A count that raises an ordinary stock to the size of a UPC or an EAN has a barcode in the wrong
-// cell. A larger stock stands for "unlimited", and may have any count.
+// cell. A larger stock means "unlimited", and may have any count.
 const (
 	maxOrdinaryStock = 1_000_000
 	minBarcode       = 10_000_000_000

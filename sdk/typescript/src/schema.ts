@@ -1732,7 +1732,7 @@ export interface components {
              * Format: int64
              * @description The part of returned_total that on_hand includes. Without it, the count includes all returns until counted_at, and gets stale_count if there was a later one.
              */
-            returned_seen?: number;
+            returned_seen?: number | null;
             /**
              * Format: date-time
              * @description When the sender counted. At most 60 s in the future.
