@@ -49,6 +49,8 @@ func (req *request) checkAccess(role access.Role) *problem {
 		}
 		req.selectScope(req.caller)
 	}
+	// The checks for browsers pass without these headers, so a server's order skips their cost.
+	fromBrowser := len(req.r.Header["Origin"]) > 0 || len(req.r.Header["Sec-Fetch-Site"]) > 0
 	switch {
 	case keys == nil && access.HasKey(req.r.Header["Authorization"]):
 		// Ignoring the key would drop its limits: its role, its name and its shadow mark.
@@ -56,9 +58,9 @@ func (req *request) checkAccess(role access.Role) *problem {
 			"Start it with that file. Requests without a key act on real stock.")
 	case keys != nil && !req.caller.Role.Includes(role):
 		return wrongRole(req.caller.Role, role)
-	case crossOrigin.Check(req.r) != nil:
+	case fromBrowser && crossOrigin.Check(req.r) != nil:
 		return crossSiteProblem(req.r)
-	case keys == nil && hasRebindableOrigin(req.r):
+	case fromBrowser && keys == nil && hasRebindableOrigin(req.r):
 		return fieldProblem(forbidden, "", "Without API keys, Origin must be an IP address or localhost. "+useKeys)
 	case keys == nil && req.router.loopback.Load() && isRebindable(req.r.Host):
 		// Browsers send no Origin with a same-origin GET, so only Host reveals DNS rebinding.
