@@ -39,7 +39,7 @@ var restore = []mutant{
 	{"lost-trusts-snapshot", "a list without the evicted orders counts as complete",
 		"cluster/backup", "if snapshot.Flushed() > h.collected {", "if false {", "cluster/backup", "TestLost"},
 	{"lost-omits-evicted", "the paid order of a purged SKU is not listed as lost",
-		"cluster/backup", "if c.Index > h.collected {", "if false {", "cluster/backup", "TestLost"},
+		"cluster/backup", "if c.Index > h.collected {", "if false && c.Index > h.collected {", "cluster/backup", "TestLost"},
 	{"adopt-any-cluster", "two sites take the database from each other",
 		"storage", "id == s.cfg.AdoptSink &&", `s.cfg.AdoptSink != "" &&`, "storage", "TestAdoptionNamesTheOwner"},
 	{"repair-takes-units", "a repair gives a row units that the SKU has not reserved",
