@@ -51,7 +51,6 @@ type directory struct {
 	short  sync.Map    // *directoryRecord -> string, for SKUs with a shortfall
 	sealed sync.Map    // *directoryRecord -> string, for SKUs whose draw is sealed
 	sorted sortedNames // the keys of byName
-	pools  poolIndex
 	shadow shadowSet
 
 	autoFrozen sync.Map // *directoryRecord -> string, for SKUs that have frozen themselves
@@ -113,7 +112,6 @@ func (d *directory) add(l *ledger.Ledger) *directoryRecord {
 	if !l.Deleted() {
 		d.byName.Store(l.Name(), e)
 		d.sorted.note(l.Name())
-		d.pools.add(l)
 	}
 	return e
 }
@@ -122,7 +120,6 @@ func (d *directory) add(l *ledger.Ledger) *directoryRecord {
 func (d *directory) removeName(l *ledger.Ledger) {
 	d.byName.Delete(l.Name())
 	d.sorted.note(l.Name())
-	d.pools.remove(l)
 }
 
 // remove drops the record of a deleted SKU whose ledger has left memory.
@@ -146,7 +143,6 @@ func (d *directory) shrink() {
 func (d *directory) clear() {
 	d.byName.Clear()
 	d.sorted.clear()
-	d.pools.clear()
 	d.hot.Clear()
 	d.shadow.clear()
 	d.refunds = nil
@@ -201,9 +197,6 @@ func (d *directory) namesIn(set *sync.Map) (names []string) {
 
 // candidates returns the names that may be on the page of a listing, in any order.
 func (d *directory) candidates(after string, limit int, filter stock.SKUFilter) []string {
-	if filter.Pool != "" {
-		return d.pools.page(filter.Pool, after, limit)
-	}
 	if filter.Shortfall {
 		return slices.DeleteFunc(d.shortfalls(), func(name string) bool { return name <= after })
 	}

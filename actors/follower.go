@@ -77,7 +77,7 @@ func (g *Gateway) Refuse(ctx context.Context, reqs []ledger.Request) []stock.Out
 	// A Check that passes here ignores the orders in flight, so it only accompanies a refusal.
 	refused := slices.ContainsFunc(outs, func(out stock.Outcome) bool { return out.Code.Refused() })
 	for i := range outs {
-		if code := outs[i].Code; !code.Refused() && code != stock.HasPools && !(refused && code == stock.OK) {
+		if code := outs[i].Code; !code.Refused() && !(refused && code == stock.OK) {
 			outs[i] = stock.Outcome{}
 		}
 	}

@@ -95,7 +95,7 @@ func (req *request) doAll(items []orderBody, orders []ledger.Request) (outcomes 
 	}
 	req.coreStart = s.cfg.Now()
 	switch {
-	case anyNeedsPlacement(items):
+	case anyCart(items):
 		outcomes = req.placeAll(ctx, items, len(orders))
 	case len(orders) > 0:
 		outcomes = req.scope.core.DoAll(ctx, orders)
@@ -114,9 +114,9 @@ func anyCannotSell(outcomes []stock.Outcome) bool {
 	return false
 }
 
-func anyNeedsPlacement(items []orderBody) bool {
+func anyCart(items []orderBody) bool {
 	for i := range items {
-		if items[i].needsPlacement() && items[i].rejection == nil {
+		if items[i].isCart() && items[i].rejection == nil {
 			return true
 		}
 	}

@@ -98,30 +98,19 @@ func hasTicket(lines []cart.Line) bool {
 // hasTicket reports whether the body has a ticket, valid or not.
 func (o *orderBody) hasTicket() bool { return o.ticket != "" || hasTicket(o.lines) }
 
-// needsPlacement reports whether o needs Core.Place after verifyTicket. A ticket that is not for
-// the order's SKU may be for one of its pools, which only the SKU's leader can name. A SKU with
-// pools takes no options, and a placement would lose them.
-func (o *orderBody) needsPlacement() bool {
-	if o.lines != nil {
-		return true
-	}
-	return o.ticket != "" && o.Ticket == nil && o.Options == nil
-}
+// isCart reports whether the order has lines, and so needs Core.Place.
+func (o *orderBody) isCart() bool { return o.lines != nil }
 
-// place executes an order that needsPlacement.
+// place executes an order with lines.
 func (req *request) place(ctx context.Context, o *orderBody) stock.Outcome {
 	p := &cart.Placement{
 		Meta: o.Meta, User: o.User, ClientRef: o.ClientRef, HoldTTLMS: o.HoldTTLMS, Lines: o.lines, Verify: req.server.verify,
 		ChosenCoordinator: o.SKU, Recovery: o.Ticket.IsRecovery(),
 	}
-	if o.lines == nil {
-		p.Lines = []cart.Line{{SKU: o.SKU, Qty: o.Qty, Amount: o.Amount, Ticket: o.ticket}}
-		p.Single = true
-	}
 	return req.scope.core.Place(ctx, p)
 }
 
-// placeAll is Core.DoAll for the admitted items of a batch, some of which need a placement.
+// placeAll is Core.DoAll for the admitted items of a batch, some of which are carts.
 func (req *request) placeAll(ctx context.Context, items []orderBody, admitted int) []stock.Outcome {
 	outcomes := make([]stock.Outcome, admitted)
 	var plain []ledger.Request
@@ -132,7 +121,7 @@ func (req *request) placeAll(ctx context.Context, items []orderBody, admitted in
 		at := len(plain) + len(placements)
 		switch {
 		case o.rejection != nil:
-		case o.needsPlacement():
+		case o.isCart():
 			placements = append(placements, func() error {
 				outcomes[at] = req.place(ctx, o)
 				return nil
@@ -240,7 +229,7 @@ func (req *request) limitChange(l *limiter, c *cart.Change) *problem {
 	case order.State.Settled() || order.Link().Revision > c.Revision: // It can take no units.
 		return nil
 	}
-	held := slices.DeleteFunc(slices.Clone(order.Parts()), func(p stock.Part) bool { return p.Pool })
+	held := order.Parts()
 	wanted := c.Lines
 	if c.Qty > 0 && len(held) > 0 {
 		wanted = []cart.Line{{SKU: held[0].SKU, Qty: c.Qty}}

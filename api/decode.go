@@ -141,8 +141,6 @@ func (f *field) scanSetting(s *scanner) (p *problem) {
 		*dst, p = f.scanMode(s)
 	case *stock.Allocation:
 		*dst, p = f.scanAllocation(s)
-	case *stock.Pools:
-		*dst, p = f.scanPools(s)
 	case *stock.Waves:
 		*dst, p = f.scanWaves(s)
 	case *stock.AutoFreeze:
@@ -152,8 +150,6 @@ func (f *field) scanSetting(s *scanner) (p *problem) {
 	case **stock.Mode:
 		p = scanNew(*f, s, dst)
 	case **stock.Allocation:
-		p = scanNew(*f, s, dst)
-	case **stock.Pools:
 		p = scanNew(*f, s, dst)
 	case **stock.Waves:
 		p = scanNew(*f, s, dst)
@@ -233,24 +229,6 @@ func (f *field) scanAllocation(s *scanner) (stock.Allocation, *problem) {
 		p = invalid(f.name, "must be first_come, raffle or score")
 	}
 	return allocation, p
-}
-
-// scanPools reads the whole array even if a name is invalid, so that a batch can continue with its
-// next item.
-func (f *field) scanPools(s *scanner) (stock.Pools, *problem) {
-	var names []string
-	p := s.array(f.name, func() *problem {
-		s.skipSpace()
-		name, p := s.text(f.name)
-		if len(names) <= stock.MaxPools {
-			names = append(names, name)
-		}
-		return p
-	})
-	if p := cmp.Or(p, invalidIf(f.name, stock.CheckPools(names))); p != nil {
-		return "", p
-	}
-	return stock.PoolsOf(names...), nil
 }
 
 // scanTime returns the zero time for null, unless the field is nonzero.

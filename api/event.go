@@ -121,8 +121,6 @@ func appendEventField(b []byte, f stock.EventField, e *stock.Event) []byte {
 		return optionalStringField(b, name, e.Link.CartID())
 	case stock.FieldCartRows:
 		return intField(b, name, int64(e.Link.Rows))
-	case stock.FieldPool:
-		return boolField(b, name, e.Link.Pool)
 	case stock.FieldRevision:
 		return intField(b, name, e.Link.Revision)
 	case stock.FieldScore:

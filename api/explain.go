@@ -5,6 +5,7 @@ import (
 	"context"
 	"net/http"
 	"net/url"
+	"slices"
 
 	"holdfast/api/monitor/explain"
 	"holdfast/stock"
@@ -70,4 +71,23 @@ func parseExplainQuery(params url.Values) (q explain.Query, p *problem) {
 		return q, cmp.Or(invalidIf("sku", stock.CheckSKU(q.SKU)), invalidIf("key", stock.CheckKey(q.Key)))
 	}
 	return q, nil
+}
+
+// readSKUs returns the outcome of a GetSKU for each name. It takes at most a quarter of the
+// request's time, so that an unavailable shard does not fail the request.
+func (req *request) readSKUs(ctx context.Context, names []string) map[string]*stock.Outcome {
+	ctx, cancel := context.WithTimeout(ctx, req.timeout/4)
+	defer cancel()
+	found := make(map[string]*stock.Outcome, len(names))
+	for chunk := range slices.Chunk(names, maxBatchSKUs) {
+		queries := make([]ledger.Request, len(chunk))
+		for i, name := range chunk {
+			queries[i] = &ledger.GetSKU{SKU: name}
+		}
+		outcomes := req.scope.core.DoAll(ctx, queries)
+		for i, name := range chunk {
+			found[name] = &outcomes[i]
+		}
+	}
+	return found
 }

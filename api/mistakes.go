@@ -86,6 +86,9 @@ func unknownName(name string, known []string) *problem {
 	if len(known) > 0 {
 		text = "The field is not supported here. The fields are: " + strings.Join(known, ", ") + "."
 	}
+	if name == "pools" {
+		text = stock.NoPools
+	}
 	p := fieldProblem(unknownField, name, "")
 	p.explanation = text
 	return p

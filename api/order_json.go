@@ -201,7 +201,7 @@ func beginOrder(b []byte, o *stock.Order) []byte {
 	one := [1]stock.Part{{Address: stock.Address{SKU: o.SKU}, Qty: o.Qty, Returned: o.ReturnedQty, Amount: o.Amount}}
 	lines := one[:]
 	if o.Cart != nil && !o.IsParticipant() {
-		lines = slices.DeleteFunc(slices.Clone(o.Cart.Parts), func(p stock.Part) bool { return p.Pool })
+		lines = o.Cart.Parts
 	}
 	if len(lines) == 1 {
 		b = stringField(b, "sku", lines[0].SKU)

@@ -198,7 +198,7 @@ var problemTypes = [numCodes]problemType{
 		"If this was a retry, nothing is left to do. Otherwise read the SKU, and pass its `id` as `if_id`."},
 	stock.SKUInUse: {409, "sku_in_use", "SKU in use",
 		"The SKU is in use. Freeze it before you delete it.",
-		"If `reason` is `selling`, freeze the SKU. If it is `unpaid_orders`, also cancel them or wait. If it is `pool`, first delete the SKUs that draw from it."},
+		"If `reason` is `selling`, freeze the SKU. If it is `unpaid_orders`, also cancel them or wait."},
 
 	clusterRestored: {409, "cluster_restored", "Cluster restored",
 		"The cluster was restored from a backup older than the cursor. Undo the lost events and resynchronize.",

@@ -183,7 +183,6 @@ func (c shadowCore) HasReplica(sku string) bool { return c.all.HasReplica(stock.
 // SKUs implements Core.
 func (c shadowCore) SKUs(ctx context.Context, after string, limit int, filter stock.SKUFilter) ([]stock.SKU, bool, error) {
 	filter.Shadow = true
-	addPrefix(&filter.Pool)
 	addPrefix(&after)
 	skus, more, err := c.all.SKUs(ctx, after, limit, filter)
 	return editedAll(skus, publicSKU), more, err
@@ -231,7 +230,6 @@ func publicOrder(o *stock.Order) {
 func publicSKU(k *stock.SKU) {
 	k.Spec = k.Effective() // The default of shadow_ttl_ms depends on the prefix.
 	k.SKU = stock.PublicName(k.SKU)
-	k.Pools = k.Pools.Renamed(stock.PublicName)
 }
 
 func publicDetail(d *stock.Detail) {

@@ -70,9 +70,6 @@ func appendSettings(b []byte, spec *stock.Spec) []byte {
 			b = appendArray(fieldName(b, s.Name), v.List(), appendWave)
 		case *stock.AutoFreeze:
 			b = appendAutoFreeze(fieldName(b, s.Name), v)
-		case *stock.Pools:
-			b = append(append(append(b, `,"`...), s.Name...), `":`...)
-			b = appendArray(b, v.Names(), func(b []byte, name *string) []byte { return appendString(b, *name) })
 		default:
 			panic("api: unsupported type of setting " + s.Name)
 		}

@@ -80,7 +80,6 @@ func (req *request) doUpserts(items []skuItem, dryRun, retry bool) (outcomes []s
 	turns := s.readTurns.sized(turnKey{req.caller.Party(), req.route.name}, skuBatchTurns)
 	p = runInTurn(ctx, turns, boundSKUBatches, func() {
 		req.coreStart = s.cfg.Now()
-		req.rejectBadPools(ctx, items)
 		commands := make([]ledger.Request, 0, len(items))
 		for i := range items {
 			if item := &items[i]; item.rejection == nil {

@@ -56,9 +56,6 @@ func (req *request) createSKU(sku string) *problem {
 	if p := invalidIf(spec.Check()); p != nil {
 		return p
 	}
-	if p := req.checkPoolsOf(&spec); p != nil {
-		return p
-	}
 	return req.doSKU(sku, &ledger.Create{Meta: req.commandMeta(), Spec: spec, Seed: seedFor(spec.Allocation)})
 }
 
@@ -110,9 +107,6 @@ func (req *request) deleteSKU(sku string) *problem {
 		change = append(optionalStringField([]byte(`{"purge":true`), "reason", reason), '}')
 	}
 	if p := req.auditSummary(sku, change); p != nil {
-		return p
-	}
-	if p := req.checkNotAPool(sku); p != nil {
 		return p
 	}
 	out, p := req.doDelete(&ledger.Delete{Meta: req.commandMeta(), SKU: sku, Purge: purge, IfID: req.ifID, IfFirst: req.ifID == 0})

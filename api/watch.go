@@ -128,14 +128,9 @@ func (req *request) countOrders(orders []ledger.Request, outcomes []stock.Outcom
 	for start, end := 0, 0; start < len(orders); start = end {
 		sku := skuOf(start)
 		first := &outcomes[start]
-		if involvesPools(first) {
-			req.countCart(orders[start].(*ledger.Place).User, []cart.Line{{SKU: sku}}, first)
-			end++
-			continue
-		}
 		for end++; end < len(orders); end++ {
 			out := &outcomes[end]
-			if out.Code != first.Code || out.Replayed != first.Replayed || skuOf(end) != sku || involvesPools(out) {
+			if out.Code != first.Code || out.Replayed != first.Replayed || skuOf(end) != sku {
 				break
 			}
 		}
@@ -146,14 +141,6 @@ func (req *request) countOrders(orders []ledger.Request, outcomes []stock.Outcom
 			req.recordRefusals(sku, orders[start:end], first.Code)
 		}
 	}
-}
-
-// involvesPools reports whether a Place has become a cart.
-func involvesPools(out *stock.Outcome) bool {
-	if out.Order != nil && out.Order.Cart != nil {
-		return true
-	}
-	return out.Detail != nil && len(out.Detail.Refused) > 0
 }
 
 // countCart counts the placement of a cart once in the total, and once for each SKU that it took or
@@ -177,16 +164,15 @@ func (req *request) countCart(user string, lines []cart.Line, out *stock.Outcome
 	}
 }
 
-// refusedSKUs returns the codes of the lines and pools that a cart did not get. If no SKU caused
-// the failure, all lines have its code. So has a single line that its pool refused, because support
-// staff search for the SKU that the buyer ordered.
+// refusedSKUs returns the codes of the lines that a cart did not get. If no SKU caused the failure,
+// all lines have its code.
 func refusedSKUs(lines []cart.Line, out *stock.Outcome) map[string]stock.Code {
 	codes := make(map[string]stock.Code)
 	var refused []stock.Refusal
 	if out.Detail != nil {
 		refused = out.Detail.Refused
 	}
-	if out.Code != stock.OK && (len(refused) == 0 || len(lines) == 1) {
+	if out.Code != stock.OK && len(refused) == 0 {
 		for _, line := range lines {
 			codes[line.SKU] = out.Code
 		}

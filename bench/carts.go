@@ -9,7 +9,7 @@ import (
 	"holdfast/bench/sale"
 )
 
-// cartLines is the size of every cart, and the pool's limit per user.
+// cartLines is the number of goods in every cart, and the quota's limit per user.
 const cartLines = 3
 
 // cartTarget is a target that supports orders with several lines.
@@ -57,6 +57,7 @@ func (s *cartScenario) place(ctx context.Context, client int) sale.Reply {
 	for range cartLines {
 		cart.Lines = append(cart.Lines, s.otherLine(c, cart.Lines))
 	}
+	cart.Lines = append(cart.Lines, sale.Line{SKU: s.quota, Qty: cartLines})
 	reply, got := s.carts.Place(ctx, cart)
 	s.log.PlacedCart(cart, reply, got)
 	if reply.Status != sale.Accepted {
@@ -80,7 +81,7 @@ func (s *cartScenario) place(ctx context.Context, client int) sale.Reply {
 	return reply
 }
 
-// change replaces one line, which may be the coordinator's. The buyer is at the pool's limit, so
+// change replaces one line, which may be the coordinator's. The buyer is at the quota's limit, so
 // this succeeds only if the change needs no more than its increase.
 func (s *cartScenario) change(ctx context.Context, b *cartBuyer, c *clientState) sale.Reply {
 	change := sale.Change{Order: b.cart.Order(), ID: b.id, Revision: b.revision, Lines: slices.Clone(b.cart.Lines)}

@@ -95,7 +95,7 @@ func measure(ctx context.Context, cfg *Config, t adapter.Target, r *Result) erro
 	if err := s.finish(ctx, r); err != nil {
 		return fmt.Errorf("finish %s: %w", cfg.Scenario, err)
 	}
-	verdict, err := adapter.Audit(ctx, w.target, w.log, w.skusAndPools())
+	verdict, err := adapter.Audit(ctx, w.target, w.log, w.allSKUs())
 	switch {
 	case err != nil:
 		return fmt.Errorf("audit incomplete: %w", err)

@@ -102,7 +102,7 @@ func (s *lifecycleScenario) finish(ctx context.Context, _ *Result) error {
 func (w *workload) awaitExpiry(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, w.spec.HoldTTL+time.Minute)
 	defer cancel()
-	for _, sku := range w.skusAndPools() {
+	for _, sku := range w.allSKUs() {
 		for {
 			c, err := w.target.Counters(ctx, sku)
 			expired := err == nil && c.Held == 0

@@ -110,7 +110,7 @@ func playUntil(t *testing.T, w *workload, done func(scenario, *load.CallResult) 
 	if err := s.finish(ctx, &r); err != nil {
 		t.Fatal(err)
 	}
-	v, err := adapter.Audit(ctx, w.target, w.log, w.skusAndPools())
+	v, err := adapter.Audit(ctx, w.target, w.log, w.allSKUs())
 	if err != nil || v.Err() != nil || v.Unresolved != 0 || v.Checked != w.log.Accepted() || v.Sources[len(v.Sources)-1].Orders != v.Checked {
 		t.Fatalf("%+v, %+v, %v", sum, v, err)
 	}
@@ -200,7 +200,7 @@ func TestCartsPassTheAuditUnlessAnOrderIsPartial(t *testing.T) {
 		t.Errorf("no order was changed: %v", err)
 	}
 
-	v, err := adapter.Audit(t.Context(), partialTarget{cluster}, w.log, w.skusAndPools())
+	v, err := adapter.Audit(t.Context(), partialTarget{cluster}, w.log, w.allSKUs())
 	var r Result
 	r.addVerdict(&v)
 	if err != nil || r.Audit.Partial != 1 || !errors.Is(r.Err(), ErrAudit) {

@@ -24,7 +24,7 @@ const (
 	flash     = "flash"     // a burst of users who each order twice
 	failover  = "failover"  // hot, while the leader is killed repeatedly
 	queue     = "queue"     // visitors wait for their turn in a waiting room
-	carts     = "carts"     // three-line orders are changed, paid, cancelled or left to expire
+	carts     = "carts"     // orders of four SKUs are changed, paid, cancelled or left to expire
 	raffle    = "raffle"    // buyers enter a draw, and a third of the winners never pay
 	dispatch  = "dispatch"  // jobs open in waves, go to the best score and are deleted
 )
@@ -49,6 +49,7 @@ type workload struct {
 	prefix  string // of SKUs, keys and users; unique, so that runs can share a cluster
 	spec    sale.SKU
 	skus    []string
+	quota   string // a further line of every cart; empty in other scenarios
 	clients []clientState
 
 	popularity    *zipfTable // nil means uniform
@@ -91,7 +92,7 @@ func newWorkload(cfg *Config, t adapter.Target) *workload {
 	case carts:
 		skus = cmp.Or(cfg.SKUs, 1000)
 		w.spec.HoldTTL = 2 * time.Second
-		w.spec.Pools = []string{w.prefix + "total"}
+		w.quota = w.prefix + "total"
 	case raffle:
 		w.spec.HoldTTL = 24 * time.Hour // of the other SKU, however long the raffle takes
 	case dispatch:
@@ -107,13 +108,19 @@ func newWorkload(cfg *Config, t adapter.Target) *workload {
 	return w
 }
 
-func (w *workload) skusAndPools() []string { return slices.Concat(w.skus, w.spec.Pools) }
+// allSKUs includes the quota.
+func (w *workload) allSKUs() []string {
+	if w.quota == "" {
+		return w.skus
+	}
+	return append(slices.Clone(w.skus), w.quota)
+}
 
 func (w *workload) createSKUs(ctx context.Context) error {
-	for _, name := range w.spec.Pools {
-		pool := sale.SKU{Name: name, Stock: w.spec.Stock, LimitPerUser: cartLines, Hot: true}
-		w.log.AddSKUs(pool)
-		if err := w.target.Create(ctx, []sale.SKU{pool}); err != nil {
+	if w.quota != "" {
+		quota := sale.SKU{Name: w.quota, Stock: w.spec.Stock, LimitPerUser: cartLines, Hot: true, Accessory: true}
+		w.log.AddSKUs(quota)
+		if err := w.target.Create(ctx, []sale.SKU{quota}); err != nil {
 			return err
 		}
 	}

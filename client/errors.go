@@ -60,7 +60,7 @@ type Problem struct {
 	OldestCursor   string     `json:"oldest_cursor,omitempty"`
 	// Revision is the order's current revision, after revision_mismatch.
 	Revision int64 `json:"revision,omitempty"`
-	// Refused has all lines and pools that were found to refuse a cart. Its entries have only SKU,
+	// Refused has all lines that were found to refuse a cart. Its entries have only SKU,
 	// Code and the fields of that code. The problem itself repeats the entry for SKU.
 	SKU     string    `json:"sku,omitempty"`
 	Refused []Problem `json:"refused,omitempty"`

@@ -108,10 +108,9 @@ type OrderEventData struct {
 	Reason    string `json:"reason,omitempty"`
 	// CartID is the order's ID if the order has ever had several SKUs. Order then identifies the
 	// row of one SKU. A sale is whole after CartRows order.confirmed events with one CartID.
-	CartID   string `json:"cart_id,omitempty"`
-	CartRows int    `json:"cart_rows,omitempty"`
-	// Pool marks a row that only backs other lines. Do not ship it, or a row whose Qty is 0.
-	Pool      bool   `json:"pool,omitempty"`
+	// Do not ship a row whose Qty is 0.
+	CartID    string `json:"cart_id,omitempty"`
+	CartRows  int    `json:"cart_rows,omitempty"`
 	Revision  int64  `json:"revision,omitempty"`
 	Score     int32  `json:"score,omitempty"`
 	Wave      string `json:"wave,omitempty"`
@@ -126,7 +125,6 @@ type SKUEventData struct {
 	// SKUPatch and the fields up to Waves have all settings after sku.created and sku.updated.
 	SKUPatch
 	Mode         string     `json:"mode,omitempty"`
-	Pools        []string   `json:"pools,omitempty"`
 	Allocation   string     `json:"allocation,omitempty"`
 	DrawAt       *time.Time `json:"draw_at,omitempty"`
 	WindowMS     int64      `json:"window_ms,omitempty"`

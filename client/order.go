@@ -45,7 +45,7 @@ type NewLine struct {
 	Qty int64  `json:"qty,omitempty"`
 	// Amount is as in NewOrder. Either all or none of the lines of one SKU have one.
 	Amount *int64 `json:"amount,omitempty"`
-	// Ticket is the user's queue ticket for the SKU, or for one of its pools.
+	// Ticket is the user's queue ticket for the SKU.
 	Ticket string `json:"ticket,omitempty"`
 	// Optional lets the order succeed without this line; see Order.Dropped.
 	Optional bool `json:"optional,omitempty"`
@@ -140,7 +140,7 @@ type Order struct {
 	AsOfIndex uint64 `json:"as_of_index"`
 	// Revision starts at 1, and rises with every change of the lines.
 	Revision int64 `json:"revision"`
-	// Lines are sorted by SKU. They do not include pools.
+	// Lines are sorted by SKU.
 	Lines []Line `json:"lines"`
 	// Dropped has the optional lines that the placement or the latest change could not get.
 	Dropped []DroppedLine `json:"dropped,omitempty"`

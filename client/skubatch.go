@@ -22,9 +22,7 @@ type SKUItem struct {
 	Count *Count
 	// Mode may be empty. An existing SKU with another mode gets sku_exists.
 	Mode string
-	// Pools is like Mode. The pools must exist before the request.
-	Pools []string
-	// These settings are like Mode too. SKUSpec describes them.
+	// These settings are like Mode. SKUSpec describes them.
 	Allocation   string
 	DrawAt       *time.Time
 	WindowMS     int64
@@ -73,7 +71,6 @@ type skuItemBody struct {
 	Stock        *int64     `json:"stock,omitempty"`
 	Count        *Count     `json:"count,omitempty"`
 	Mode         string     `json:"mode,omitempty"`
-	Pools        []string   `json:"pools,omitempty"`
 	Allocation   string     `json:"allocation,omitempty"`
 	DrawAt       *time.Time `json:"draw_at,omitempty"`
 	WindowMS     int64      `json:"window_ms,omitempty"`
@@ -96,7 +93,7 @@ func (c *Client) UpsertSKUs(ctx context.Context, items []SKUItem, dryRun bool) (
 			return nil, &NoResponseError{Err: fmt.Errorf("%w in item %d", ErrNotUTF8, i), permanent: true}
 		}
 		bodies[i] = skuItemBody{
-			SKU: item.SKU, Stock: item.Stock, Mode: item.Mode, Pools: item.Pools, Allocation: item.Allocation, DrawAt: item.DrawAt,
+			SKU: item.SKU, Stock: item.Stock, Mode: item.Mode, Allocation: item.Allocation, DrawAt: item.DrawAt,
 			WindowMS: item.WindowMS, PublicSource: item.PublicSource, Waves: item.Waves, ShadowTTLMS: item.ShadowTTLMS,
 			patchBody: item.body(""),
 		}

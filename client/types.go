@@ -137,8 +137,6 @@ type SKUSpec struct {
 	ThinkMS       int64      `json:"think_ms,omitempty"`
 	MaxUnpaid     int64      `json:"max_unpaid,omitempty"`
 	Public        bool       `json:"public,omitempty"`
-	// Pools are up to four existing SKUs of which each ordered unit takes a unit too.
-	Pools []string `json:"pools,omitempty"`
 	// Allocation is first_come, raffle or score. The last two need LimitPerUser, ClosesAt, and
 	// either DrawAt or WindowMS.
 	Allocation string `json:"allocation,omitempty"`
@@ -257,7 +255,6 @@ type SKU struct {
 	ThinkMS       int64      `json:"think_ms"`
 	MaxUnpaid     int64      `json:"max_unpaid"`
 	Public        bool       `json:"public"`
-	Pools         []string   `json:"pools"`
 	Allocation    string     `json:"allocation"`
 	DrawAt        *time.Time `json:"draw_at"`
 	WindowMS      int64      `json:"window_ms"`

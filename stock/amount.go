@@ -67,4 +67,4 @@ func (a Amount) share(units, qty int64) int64 {
 func (c *Codec) Amount(a *Amount) { Uint(c, a, AmountOf(MaxAmount)) }
 
 // refundAmount codes the sum of the refunds of an order's lines.
-func (c *Codec) refundAmount(a *Amount) { Uint(c, a, AmountOf(MaxParts*MaxAmount)) }
+func (c *Codec) refundAmount(a *Amount) { Uint(c, a, AmountOf(MaxLines*MaxAmount)) }

@@ -7,11 +7,8 @@ import (
 )
 
 const (
-	// MaxLines bounds the lines of an order, and MaxParts its lines and pools together.
+	// MaxLines bounds the lines of an order.
 	MaxLines = 100
-	MaxParts = 128
-	// MaxPools bounds the pools of a SKU.
-	MaxPools = 4
 	// MaxParticipants bounds the SKUs that must acknowledge an order's next decision. They include
 	// the removed lines whose shard has not answered yet.
 	MaxParticipants = 256
@@ -27,19 +24,14 @@ type Address struct {
 	Number uint32
 }
 
-// Part is one SKU of an order: a line, or a pool that backs lines. A list of parts is sorted by
-// SKU, and has each SKU once.
+// Part is one SKU of an order. A list of parts is sorted by SKU, and has each SKU once.
 type Part struct {
 	Address
-	// Qty of a pool is the sum of the lines that draw from it.
 	Qty int64
 	// Returned units include the Discarded ones, which were returned without restocking.
 	Returned, Discarded int64
-	// Amount is what the buyer pays for all units of a line. A pool has none.
+	// Amount is what the buyer pays for all units of a line.
 	Amount Amount
-	Pool   bool
-	// Pools has the positions of a line's pools in the list.
-	Pools []uint8
 }
 
 // DroppedLine is an optional line that was refused.
@@ -76,9 +68,7 @@ type Link struct {
 	// Cart is the order's ID. It is zero if the order has only ever had one SKU.
 	Cart OrderID
 	// Rows counts the order's current rows. The coordinator's row counts even without units.
-	Rows int
-	// Pool is set if the row only backs other lines.
-	Pool     bool
+	Rows     int
 	Revision int64
 }
 
@@ -111,20 +101,19 @@ func (o *Order) Link() Link {
 // IsParticipant reports whether o is not an order, but a row of the order Link().Cart.
 func (o *Order) IsParticipant() bool { return o.Cart != nil && len(o.Cart.Parts) == 0 }
 
-// Parts returns the order's lines and pools. A participant's row has only itself.
+// Parts returns the order's lines. A participant's row has only itself.
 func (o *Order) Parts() []Part {
 	if o.Cart != nil && !o.IsParticipant() {
 		return o.Cart.Parts
 	}
-	return []Part{{Address: Address{o.SKU, o.ID.SKU}, Qty: o.Qty, Returned: o.ReturnedQty, Amount: o.Amount, Pool: o.Link().Pool}}
+	return []Part{{Address: Address{o.SKU, o.ID.SKU}, Qty: o.Qty, Returned: o.ReturnedQty, Amount: o.Amount}}
 }
 
 // Link encodes or decodes a row's link to its order.
 func (c *Codec) Link(k *Link) {
-	c.Array(4)
+	c.Array(3)
 	c.OrderID(&k.Cart)
-	Uint(c, &k.Rows, MaxParts+1)
-	c.Bool(&k.Pool)
+	Uint(c, &k.Rows, MaxLines+1)
 	c.Int(&k.Revision)
 }
 
@@ -137,7 +126,7 @@ func (c *Codec) Address(a *Address) {
 
 // Part omits an absent amount, because rows keep their carts in memory in this encoding.
 func (c *Codec) Part(p *Part) {
-	const required = 6
+	const required = 4
 	fields := c.Len(required+int(bit(p.Amount.Present())), required+1)
 	c.Check(fields >= required, "wrong array length")
 	c.Address(&p.Address)
@@ -145,10 +134,6 @@ func (c *Codec) Part(p *Part) {
 	c.Int(&p.Returned)
 	c.Int(&p.Discarded)
 	c.Check(0 <= p.Discarded && p.Discarded <= p.Returned && p.Returned <= p.Qty && p.Qty <= MaxStock, "invalid quantity")
-	c.Bool(&p.Pool)
-	for i := range Slice(c, &p.Pools, MaxPools) {
-		Uint(c, &p.Pools[i], MaxParts-1)
-	}
 	if fields > required {
 		c.Amount(&p.Amount)
 		c.Check(p.Amount.Present(), "non-canonical amount")
@@ -158,7 +143,7 @@ func (c *Codec) Part(p *Part) {
 // Contents encodes or decodes a cart's contents, and rejects inconsistent parts.
 func (c *Codec) Contents(k *Contents) {
 	c.Array(2)
-	for i := range Slice(c, &k.Parts, MaxParts) {
+	for i := range Slice(c, &k.Parts, MaxLines) {
 		c.Part(&k.Parts[i])
 	}
 	c.Check(validParts(k.Parts), "inconsistent parts")
@@ -169,25 +154,11 @@ func (c *Codec) Contents(k *Contents) {
 	}
 }
 
-// validParts reports whether the parts are sorted, and each pool has the units of its lines and no
-// amount.
+// validParts reports whether the parts are sorted and have units.
 func validParts(parts []Part) bool {
-	var drawn [MaxParts]int64
 	for i, p := range parts {
 		unsorted := i > 0 && parts[i-1].SKU >= p.SKU
-		nested := p.Pool && len(p.Pools) > 0
-		if p.Qty < 1 || i >= MaxParts || unsorted || nested {
-			return false
-		}
-		for _, pool := range p.Pools {
-			if int(pool) >= min(len(parts), MaxParts) || !parts[pool].Pool {
-				return false
-			}
-			drawn[pool] += p.Qty
-		}
-	}
-	for i, p := range parts {
-		if p.Pool && (p.Qty != drawn[i] || p.Amount.Present()) {
+		if p.Qty < 1 || unsorted {
 			return false
 		}
 	}

@@ -66,10 +66,9 @@ const (
 	FieldSeed         EventField = "seed"
 	FieldDigest       EventField = "digest"
 	FieldPublicValue  EventField = "public_value"
-	// These four are the fields of Event.Link.
+	// These three are the fields of Event.Link.
 	FieldCartID   EventField = "cart_id"
 	FieldCartRows EventField = "cart_rows"
-	FieldPool     EventField = "pool"
 	FieldRevision EventField = "revision"
 	// FieldSettings expands to one member per setting of the SKU.
 	FieldSettings EventField = "the settings"
@@ -93,7 +92,7 @@ type EventTypeInfo struct {
 // orderData returns the members of an event that the row of a cart can have, with its own.
 func orderData(own ...EventField) []EventField {
 	return slices.Concat([]EventField{FieldOrder, FieldUser, FieldClientRef, FieldQty, FieldAmount}, own,
-		[]EventField{FieldCartID, FieldCartRows, FieldPool, FieldRevision})
+		[]EventField{FieldCartID, FieldCartRows, FieldRevision})
 }
 
 var eventTypes = [...]EventTypeInfo{

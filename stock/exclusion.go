@@ -18,7 +18,6 @@ const (
 	FeatureClosesAt
 	FeatureLatePayment
 	FeatureQueue
-	FeaturePools
 	FeatureRaffle
 	FeatureByScore
 	FeatureDrawAt
@@ -27,7 +26,7 @@ const (
 	FeatureWaves
 	FeatureDeleteAfter
 
-	// The features that come from requests and from other SKUs.
+	// The features that come from requests.
 
 	FeatureOwnHold     // an order with hold_ttl_ms
 	FeatureScore       // an order with score
@@ -38,7 +37,6 @@ const (
 	FeatureSeveralSKUs // an order with several SKUs
 	FeatureRise        // a change that raises an order's quantity
 	FeatureEntrants    // a change of a SKU that is ranked or has entries
-	FeatureAsPool      // a SKU that is the pool of another
 	FeatureShadow      // a SKU that a shadow key has created
 	FeatureShadowTTL   // a request with shadow_ttl_ms
 
@@ -81,18 +79,6 @@ var exclusions = []Exclusion{
 	{
 		Feature: FeatureQueue, Excludes: ranksOrWaves, Why: whyOneOrder,
 		Field: "queue", Reason: "is not allowed with ranks or waves",
-	},
-	{
-		Feature: FeaturePools, Requires: FeatureHold, Why: whyCartsHold,
-		Field: "pools", Reason: "requires mode hold",
-	},
-	{
-		Feature: FeaturePools, Excludes: ranksOrWaves, Why: whyOneSKU,
-		Field: "pools", Reason: "is not allowed with ranks or waves",
-	},
-	{
-		Feature: FeaturePools, Excludes: FeatureLatePayment, Why: "The pools release their units when the order expires.",
-		Field: "pools", Reason: "is not allowed with late_payment_ms; extend the hold when a payment starts",
 	},
 	{
 		Feature: ranks, Requires: FeatureHold, Why: whyWinnerPays,
@@ -160,10 +146,6 @@ var exclusions = []Exclusion{
 		Field: "waitlist", Reason: "is not allowed on a SKU with a queue",
 	},
 	{
-		Feature: FeatureWaitlist, Excludes: FeaturePools, Why: whyOneSKU,
-		Field: "waitlist", Reason: "is not allowed on a SKU with pools",
-	},
-	{
 		Feature: FeatureWaitlist, Requires: FeatureClosesAt, Why: whyEntriesEnd,
 		Field: "waitlist", Reason: "needs a SKU with closes_at, so that every entry ends",
 	},
@@ -204,18 +186,6 @@ var exclusions = []Exclusion{
 		Feature: FeatureShadowTTL, Requires: FeatureShadow, Why: "It deletes the SKU even while that sells.",
 		Field: "shadow_ttl_ms", Reason: "is only for shadow SKUs; omit it, or use a shadow key",
 	},
-	{
-		Feature: FeatureAsPool, Excludes: FeaturePools, Why: "An order takes units only from the pools that its SKUs name.",
-		Field: "pools", Reason: "has pools itself; name all pools directly",
-	},
-	{
-		Feature: FeatureAsPool, Requires: FeatureHold, Why: whyCartsHold,
-		Field: "pools", Reason: "is not in mode hold",
-	},
-	{
-		Feature: FeatureAsPool, Excludes: ranksOrWaves, Why: whyOneSKU,
-		Field: "pools", Reason: "is ranked or has waves; use a first-come SKU as the pool",
-	},
 }
 
 // Features returns the features that the settings turn on.
@@ -227,7 +197,6 @@ func (s *Spec) Features() Features {
 		FeatureClosesAt.If(s.ClosesAt != 0) |
 		FeatureLatePayment.If(s.LatePaymentMS != 0) |
 		FeatureQueue.If(s.Queue) |
-		FeaturePools.If(s.Pools != "") |
 		FeatureRaffle.If(s.Allocation == AllocationRaffle) |
 		FeatureByScore.If(s.Allocation == AllocationScore) |
 		FeatureDrawAt.If(s.DrawAt != 0) |

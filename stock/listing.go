@@ -2,7 +2,6 @@ package stock
 
 import (
 	"math"
-	"slices"
 )
 
 const (
@@ -68,15 +67,12 @@ func (c *Codec) Page(p *Page) {
 	}
 }
 
-// SKUFilter selects the SKUs of a listing. Its zero value selects all real SKUs. Shortfall and Pool
-// exclude each other.
+// SKUFilter selects the SKUs of a listing. Its zero value selects all real SKUs.
 type SKUFilter struct {
-	// Shadow selects shadow SKUs instead of real ones. Pool and the cursor are internal names.
+	// Shadow selects shadow SKUs instead of real ones. The cursor is an internal name.
 	Shadow bool
 	// Shortfall selects the SKUs with a shortfall.
 	Shortfall bool
-	// Pool selects the SKUs that draw from this pool.
-	Pool string
 }
 
 // Matches reports whether the filter selects a SKU.
@@ -84,7 +80,7 @@ func (f SKUFilter) Matches(s *SKU) bool {
 	if IsShadow(s.SKU) != f.Shadow {
 		return false
 	}
-	return (!f.Shortfall || s.Shortfall > 0) && (f.Pool == "" || slices.Contains(s.Pools.Names(), f.Pool))
+	return !f.Shortfall || s.Shortfall > 0
 }
 
 // Start returns the name above which a listing with the cursor after begins. It skips the shadow

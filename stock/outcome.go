@@ -13,7 +13,7 @@ type Outcome struct {
 	// Replayed marks the reply to a duplicate. It shows the original Order or SKU, except that a
 	// repeated Create shows the current SKU.
 	Replayed bool
-	// Resent is set by the forwarder on a Transaction, HasPools or Outdated, if another copy of the
+	// Resent is set by the forwarder on a Transaction or Outdated, if another copy of the
 	// command has no outcome. That copy may have been applied, or may still be (R4).
 	Resent bool `msgpack:"-"`
 	// Current is the state of the order now. It is set if Order shows the order as an earlier
@@ -65,7 +65,7 @@ type Detail struct {
 	Order     OrderID
 	CountedAt Time
 	Revision  int64
-	// SKU is the line or pool that refused a cart. The entry node lists them all in Refused.
+	// SKU is the line that refused a cart. The entry node lists them all in Refused.
 	SKU     string
 	Refused []Refusal `msgpack:"-"`
 }
@@ -175,8 +175,6 @@ const (
 	// Busy: the request depends on a transaction that is not decided; not executed. The forwarder
 	// repeats it (R35).
 	Busy
-	// HasPools: the Place must become a cart; not executed.
-	HasPools
 	// Aborted: the Decide has aborted its transaction.
 	Aborted
 	// Outdated: the step is based on a plan or transaction that no longer applies; not executed.
@@ -262,7 +260,6 @@ var codes = [math.MaxUint8 + 1]struct {
 	StaleCount:           {name: "stale_count", effect: refused},
 	RevisionMismatch:     {name: "revision_mismatch", effect: refused},
 	Busy:                 {name: "busy", effect: notExecuted, resend: true},
-	HasPools:             {name: "has_pools", effect: notExecuted},
 	Aborted:              {name: "aborted", effect: notExecuted},
 	Outdated:             {name: "outdated", effect: notExecuted},
 	EntriesWaiting:       {name: "entries_waiting", effect: refused, temporary: true, everyone: true, forStock: true},
@@ -329,8 +326,6 @@ const (
 	InUseUnpaidOrders = "unpaid_orders"
 	// InUseSelling: the SKU has had orders, and is neither frozen nor ended.
 	InUseSelling = "selling"
-	// InUsePool: another SKU draws from it. The entry node checks this, and not the ledger.
-	InUsePool = "pool"
 )
 
 // Outcome encodes or decodes an outcome.

@@ -14,7 +14,7 @@ import (
 // SKUSetting is a row of the table of a SKU's settings.
 //
 // The Go type of its field selects its form in the log, in JSON, in SQL and on the command line:
-// int64, int32, bool, string, Time, Mode, Allocation, Pools, Waves or AutoFreeze. Each of those
+// int64, int32, bool, string, Time, Mode, Allocation, Waves or AutoFreeze. Each of those
 // places has one switch over these types.
 type SKUSetting struct {
 	// Name is the member in JSON and the column in SQL. The name of a duration ends in _ms.
@@ -41,6 +41,11 @@ type SKUSetting struct {
 	// API can then refuse such a patch without a log entry.
 	checksPatch bool
 }
+
+// NoPools explains the refusal of a request or a CSV file with the member or column pools.
+const NoPools = "A SKU has no pools. For one limit, queue or opening across sizes or seats, use variants. " +
+	"For several prices of one stock, send lines with different ref and amount. " +
+	"For any other shared quota, send its SKU as a further line of the order."
 
 // SKUSettings returns the table of settings. Do not change it.
 func SKUSettings() []*SKUSetting { return skuSettings }
@@ -162,8 +167,6 @@ func (c *Codec) setting(field any) {
 		c.Time(v)
 	case *Mode:
 		Uint(c, v, math.MaxUint8)
-	case *Pools:
-		c.Text((*string)(v), maxPoolsBytes)
 	case *Allocation:
 		Uint(c, v, math.MaxUint8)
 	case *string:
@@ -365,8 +368,6 @@ func (s *Spec) addToHash(d *statehash.Digest, units int64) {
 		switch v := setting.In(s).(type) {
 		case *string:
 			d.Texts(*v)
-		case *Pools:
-			d.Texts(string(*v))
 		case *Waves:
 			d.Texts(string(*v))
 		case *AutoFreeze:

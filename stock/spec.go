@@ -38,8 +38,6 @@ type Spec struct {
 	MaxHoldMS int64
 	// LatePaymentMS is how long after its expiry a payment can still buy an order.
 	LatePaymentMS int64
-	// Pools are the SKUs of which each ordered unit takes a unit too.
-	Pools Pools
 	// DrawAt ends the entry period of a ranked SKU. Without it, the period ends WindowMS after the
 	// first entry.
 	DrawAt Time
@@ -71,7 +69,6 @@ type Patch struct {
 	ThinkMS       *int32
 	MaxUnpaid     *int32
 	Public        *bool
-	Pools         *Pools
 	Allocation    *Allocation
 	DrawAt        *Time
 	WindowMS      *int32
@@ -178,13 +175,6 @@ var skuSettings = []*SKUSetting{
 		Group: groupDemand,
 		Help:  "show the availability to browsers, without an API key, on the waiting-room listener",
 		field: mutable(func(s *Spec) *bool { return &s.Public }, func(p *Patch) **bool { return &p.Public }),
-	},
-	{
-		Name:  "pools",
-		Group: groupLimits,
-		Help:  "up to 4 other SKUs of which each ordered unit takes a unit too; they must exist first",
-		field: poolsField{immutable(func(s *Spec) *Pools { return &s.Pools }, func(p *Patch) **Pools { return &p.Pools })},
-		check: checkPools,
 	},
 	{
 		Name: "allocation", Column: true,

@@ -27,7 +27,7 @@ func (c *Codec) transaction(t *Transaction) {
 	Uint(c, &t.Seq, math.MaxUint64)
 	c.Time(&t.Until)
 	c.Text(&t.Owner, MaxNameBytes)
-	for i := range Slice(c, &t.Voters, MaxParts) {
+	for i := range Slice(c, &t.Voters, MaxLines) {
 		c.Part(&t.Voters[i])
 	}
 }
@@ -66,7 +66,7 @@ func (c *Codec) Status(s *Status) {
 	c.Time(&s.Until)
 	Uint(c, &s.State, StateReturned)
 	c.Int(&s.Revision)
-	Uint(c, &s.Rows, MaxParts+1)
+	Uint(c, &s.Rows, MaxLines+1)
 	c.Text(&s.ClientRef, MaxClientRefBytes)
 	c.Text(&s.PaymentID, MaxPaymentIDBytes)
 	c.Time(&s.CreatedAt)

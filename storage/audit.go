@@ -24,7 +24,6 @@ type OrderRow struct {
 	// These are the fields of stock.Link.
 	CartID   string
 	CartRows int
-	Pool     bool
 	Revision int64
 }
 
@@ -100,10 +99,10 @@ func (a *Audit) Orders(ctx context.Context) iter.Seq2[OrderRow, error] {
 	return scanRows(ctx, a.db, func(r *OrderRow) []any {
 		return []any{
 			&r.ID, &r.SKU, &r.User, &r.State, &r.Key, &r.Qty, &r.ReturnedQty, &r.Version, &r.Amount,
-			&r.CartID, &r.CartRows, &r.Pool, &r.Revision,
+			&r.CartID, &r.CartRows, &r.Revision,
 		}
 	}, `select id, sku, user_id, state, idempotency_key, qty, returned_qty, version, amount,
-		coalesce(cart_id, ''), cart_rows, pool, revision from {schema}.orders order by id`)
+		coalesce(cart_id, ''), cart_rows, revision from {schema}.orders order by id`)
 }
 
 // Totals yields the sums by SKU and state. Like the SKU's row, they leave out deleted predecessors.

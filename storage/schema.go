@@ -33,7 +33,7 @@ var (
 		{"state", text}, {"mode", text}, {"idempotency_key", text}, {"client_ref", nullText}, {"payment_id", nullText},
 		{"created_at", nullInteger}, {"confirmed_at", nullInteger}, {"cancelled_at", nullInteger},
 		{"expired_at", nullInteger}, {"returned_at", nullInteger}, {"expires_at", nullInteger},
-		{"owner", nullText}, {"cart_id", nullText}, {"cart_rows", integer}, {"pool", integer}, {"revision", integer},
+		{"owner", nullText}, {"cart_id", nullText}, {"cart_rows", integer}, {"revision", integer},
 		{"score", nullInteger}, {"wave", nullText}, {"incentive", nullInteger}, {"won_at", nullInteger},
 		{"lost_at", nullInteger}, {"amount", nullInteger}, {"version", integer},
 	}}
@@ -80,7 +80,7 @@ func orderRow(r row, epoch uint16, o *stock.Order) row {
 		text(o.State.String()).text(o.Mode.String()).text(o.Key).nullText(o.ClientRef).nullText(o.PaymentID).
 		time(o.CreatedAt).time(o.ConfirmedAt).time(o.CancelledAt).
 		time(o.ExpiredAt).time(o.ReturnedAt).time(o.ExpiresAt).
-		nullText(o.Caller).nullText(link.CartID()).integer(int64(link.Rows)).integer(boolToInt(link.Pool)).
+		nullText(o.Caller).nullText(link.CartID()).integer(int64(link.Rows)).
 		integer(link.Revision).entry(o.Entry).integerIf(o.Amount.Present(), o.Amount.Value()).
 		integer(int64(versionOf(epoch, o.Version)))
 }

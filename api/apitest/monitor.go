@@ -138,7 +138,6 @@ func (m *Monitor) Explain(_ context.Context, q explain.Query) *explain.Explanati
 		held := &e.Events[0]
 		held.CartID = order
 		held.CartRows = 2
-		held.Pool = true
 		held.Revision = 1
 	}
 	return e.Explain(at(40).Time)

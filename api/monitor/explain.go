@@ -302,7 +302,6 @@ func factOf(e *stock.Event) locatedFact {
 	if link := e.Link; link.Cart != (stock.OrderID{}) {
 		f.CartID = link.Cart.String()
 		f.CartRows = link.Rows
-		f.Pool = link.Pool
 		f.Revision = link.Revision
 	}
 	if e.Type.Has(stock.FieldExpiresAt) {

@@ -181,7 +181,7 @@ func (m *Monitor) CountOrders(sku string, code stock.Code, n int) {
 // CountCart counts an order with several SKUs in the node's total. CountLine counts it for a SKU.
 func (m *Monitor) CountCart(code stock.Code) { m.outcomes[knownCode(code)].Add(1) }
 
-// CountLine counts the outcome of a cart for one of its lines or pools.
+// CountLine counts the outcome of a cart for one of its lines.
 func (m *Monitor) CountLine(sku string, code stock.Code) { m.countForSKU(sku, knownCode(code), 1) }
 
 func knownCode(code stock.Code) stock.Code {

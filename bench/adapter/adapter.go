@@ -222,7 +222,7 @@ func readSink(ctx context.Context, sink string, skus map[string]position, visit 
 func RecordOfRow(r storage.OrderRow) sale.Record {
 	return sale.Record{
 		ID: r.ID, Key: r.Key, SKU: r.SKU, User: r.User, Qty: r.Qty, Returned: r.ReturnedQty, State: r.State,
-		Cart: r.CartID, Rows: r.CartRows, Pool: r.Pool, Revision: r.Revision,
+		Cart: r.CartID, Rows: r.CartRows, Revision: r.Revision,
 	}
 }
 

@@ -177,7 +177,7 @@ func (t *HTTP) upsert(ctx context.Context, skus []sale.SKU, dryRun bool) (create
 	}
 	items := make([]client.SKUItem, len(skus))
 	for i, s := range skus {
-		items[i] = client.SKUItem{SKU: s.Name, Stock: &s.Stock, Mode: "hold", Pools: s.Pools, SKUPatch: client.SKUPatch{
+		items[i] = client.SKUItem{SKU: s.Name, Stock: &s.Stock, Mode: "hold", SKUPatch: client.SKUPatch{
 			LimitPerUser: &s.LimitPerUser, MaxQty: new(int64(maxQty)), Hot: &s.Hot,
 		}}
 		if ttl := s.HoldTTL.Milliseconds(); ttl != 0 {
@@ -201,7 +201,7 @@ func (t *HTTP) createEach(ctx context.Context, skus []sale.SKU) error {
 		s := &skus[i]
 		created, err := t.retrying.CreateSKU(ctx, client.SKUSpec{
 			SKU: s.Name, Stock: s.Stock, Mode: "hold", HoldTTLMS: s.HoldTTL.Milliseconds(),
-			LimitPerUser: s.LimitPerUser, MaxQty: maxQty, Hot: s.Hot, Pools: s.Pools,
+			LimitPerUser: s.LimitPerUser, MaxQty: maxQty, Hot: s.Hot,
 		})
 		hasOrders := err == nil && created.Available != created.Stock
 		if client.CodeOf(err) == "sku_exists" || hasOrders {

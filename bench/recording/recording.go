@@ -180,8 +180,7 @@ func (r *saleRecorder) add(e client.Event) error {
 	if err != nil {
 		return err
 	}
-	// The rows of a pool repeat the orders of other SKUs.
-	if !slices.Contains(r.wanted, e.SKU) && (len(r.wanted) > 0 || data.Pool) {
+	if len(r.wanted) > 0 && !slices.Contains(r.wanted, e.SKU) {
 		return nil
 	}
 	d, known := r.unsettled[data.Order]

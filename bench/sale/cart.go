@@ -1,5 +1,5 @@
-// This file logs the replies about carts. Here, a cart is any order that has a list of lines, draws
-// from a pool or was changed. cartcheck.go compares carts with the rows of a source.
+// This file logs the replies about carts. Here, a cart is any order that has a list of lines or was
+// changed. cartcheck.go compares carts with the rows of a source.
 
 package sale
 
@@ -24,9 +24,7 @@ func LinesOf(o *stock.Order) (lines []Line) {
 		return nil
 	}
 	for _, p := range o.Parts() {
-		if !p.Pool {
-			lines = append(lines, Line{SKU: p.SKU, Qty: p.Qty})
-		}
+		lines = append(lines, Line{SKU: p.SKU, Qty: p.Qty})
 	}
 	return lines
 }
@@ -114,17 +112,9 @@ func (l *Log) cartOfKey(o Order) *cartLog {
 	return l.cartKeys[key]
 }
 
-// addPooled logs a single order for a SKU with pools as a cart.
-func (l *Log) addPooled(o Order, r Reply) {
-	lines := []Line{{SKU: o.SKU, Qty: o.Qty}}
-	if o.Qty > 0 && l.addToCarts(lines) {
-		l.addContents(l.cartOfKey(o), 1, lines, r.Status, lines)
-	}
-}
-
-// addToCarts marks the SKUs and pools of a request, and reports whether all are on sale.
+// addToCarts marks the SKUs of a request, and reports whether all are on sale.
 func (l *Log) addToCarts(lines []Line) bool {
-	for sku := range l.partsOf(lines) {
+	for sku := range partsOf(lines) {
 		if l.byName[sku] == nil {
 			l.contradict("a cart has the SKU %s, which is not on sale", sku)
 			return false
@@ -226,7 +216,7 @@ func (l *Log) turnIntoCart(o Order, id string) bool {
 
 // updateCart is Updated for a cart.
 func (l *Log) updateCart(k *cartLog, u Update, status Status) (first bool) {
-	if slices.ContainsFunc(k.contents, func(c contents) bool { return c.replied && len(l.partsOf(c.lines)) > 1 }) {
+	if slices.ContainsFunc(k.contents, func(c contents) bool { return c.replied && len(partsOf(c.lines)) > 1 }) {
 		u.mayBeLate = false
 	}
 	before := k.updateLog
@@ -247,29 +237,16 @@ func (l *Log) updateCart(k *cartLog, u Update, status Status) (first bool) {
 // span is a range of units.
 type span struct{ least, most int64 }
 
-// partsOf returns the units that lines take of each SKU and pool.
-func (l *Log) partsOf(lines []Line) map[string]span {
+// partsOf returns the units that lines take of each SKU.
+func partsOf(lines []Line) map[string]span {
 	parts := make(map[string]span)
 	for _, line := range lines {
-		add := func(sku string) {
-			units := parts[sku]
-			units.most += line.Qty
-			if !line.Optional {
-				units.least += line.Qty
-			}
-			parts[sku] = units
+		units := parts[line.SKU]
+		units.most += line.Qty
+		if !line.Optional {
+			units.least += line.Qty
 		}
-		add(line.SKU)
-		for _, pool := range l.poolsOf(line.SKU) {
-			add(pool)
-		}
+		parts[line.SKU] = units
 	}
 	return parts
-}
-
-func (l *Log) poolsOf(sku string) []string {
-	if s := l.byName[sku]; s != nil {
-		return s.Pools
-	}
-	return nil
 }

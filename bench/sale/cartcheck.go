@@ -37,11 +37,11 @@ func (c *checker) expectationOf(k *cartLog) expectation {
 	return e
 }
 
-// unitsOf returns the units that a cart may have of each SKU and pool.
+// unitsOf returns the units that a cart may have of each SKU.
 func (c *checker) unitsOf(k *cartLog, e *expectation) map[string]span {
 	all := make(map[string]span)
 	for i, version := range e.contents {
-		parts := c.partsOf(version.lines)
+		parts := partsOf(version.lines)
 		for sku, units := range parts {
 			all[sku] = span{all[sku].least, max(all[sku].most, units.most)}
 			if i == 0 && k.id != "" {
@@ -189,7 +189,7 @@ func (s *scan) checkCart(id string, rows []Record) {
 	s.sum.Orders++
 	s.sum.Carts++
 	for _, r := range g.current {
-		if !r.Pool && !s.isAccessory(r.SKU) {
+		if !s.isAccessory(r.SKU) {
 			s.sum.Units[g.head.State] += r.Qty
 		}
 	}
@@ -225,7 +225,7 @@ func (s *scan) hasAllRows(k *cartLog) bool {
 		return s.src.Orders != nil && s.src.Covers == nil
 	}
 	for _, version := range k.contents {
-		for sku := range s.partsOf(version.lines) {
+		for sku := range partsOf(version.lines) {
 			if !s.covers(sku) {
 				return false
 			}
@@ -248,8 +248,6 @@ func (s *scan) flawOf(id string, g *cartRows) string {
 		}
 		return parseState(r.State)
 	}
-	type balance struct{ qty, returned int64 }
-	pools := make(map[string]balance) // the pool's row minus its lines
 	allReturned := true
 	for _, r := range g.current {
 		switch {
@@ -259,22 +257,11 @@ func (s *scan) flawOf(id string, g *cartRows) string {
 			return r.SKU + " has another revision"
 		case r.ID != id && (parseState(r.State) == returned) != (r.Returned == r.Qty):
 			return "the state of " + r.SKU + " does not match its returned units"
-		case r.Pool:
-			pools[r.SKU] = balance{pools[r.SKU].qty + r.Qty, pools[r.SKU].returned + r.Returned}
-		default:
-			for _, pool := range s.poolsOf(r.SKU) {
-				pools[pool] = balance{pools[pool].qty - r.Qty, pools[pool].returned - r.Returned}
-			}
 		}
 		allReturned = allReturned && r.Returned == r.Qty
 	}
 	if (parseState(g.head.State) == returned) != allReturned {
 		return "its state does not match the returned units of its lines"
-	}
-	for pool, rest := range pools {
-		if rest != (balance{}) {
-			return "the pool " + pool + " does not have the units of its lines"
-		}
 	}
 	return ""
 }
@@ -316,12 +303,11 @@ func (s *scan) matchesCart(k *cartLog, e *expectation, id string, g *cartRows) b
 	})
 }
 
-// hasLines reports whether the rows have the units of the lines and of their pools.
+// hasLines reports whether the rows have the units of the lines.
 func (s *scan) hasLines(g *cartRows, lines []Line) bool {
-	parts := s.partsOf(lines)
+	parts := partsOf(lines)
 	fits := func(r Record) bool {
-		isLine := slices.ContainsFunc(lines, func(line Line) bool { return line.SKU == r.SKU })
-		return parts[r.SKU].least <= r.Qty && r.Qty <= parts[r.SKU].most && (r.Qty == 0 || r.Pool != isLine)
+		return parts[r.SKU].least <= r.Qty && r.Qty <= parts[r.SKU].most
 	}
 	for sku, units := range parts {
 		present := slices.ContainsFunc(g.current, func(r Record) bool { return r.SKU == sku && fits(r) })

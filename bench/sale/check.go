@@ -68,14 +68,14 @@ func (v Violations) String() string {
 // Summary describes the orders of one source.
 type Summary struct {
 	Orders     int64
-	Carts      int64            // orders with lines, pools or changes
+	Carts      int64            // orders with lines or changes
 	Partial    int64            // carts whose rows disagree
 	Missing    int64            // acknowledged, but absent
 	Different  int64            // present, but inconsistent with the replies
 	Unexpected int64            // present, but never acknowledged
 	Duplicates int64            // second order with the same ID or key
 	Refunds    int64            // due or paid
-	Units      map[string]int64 // ordered units by state, without pools
+	Units      map[string]int64 // ordered units by state, without accessories
 	MaxPerUser int64            // most units that one user holds or bought of a SKU with a limit
 }
 

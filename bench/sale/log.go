@@ -124,9 +124,6 @@ func (l *Log) AddSKUs(skus ...SKU) {
 func (l *Log) Placed(o Order, r Reply) (first bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.poolsOf(o.SKU)) > 0 {
-		l.addPooled(o, r)
-	}
 	return l.placed(o, r)
 }
 
@@ -179,7 +176,7 @@ func (l *Log) PlacedBatch(orders []Order, replies []Reply) {
 	for len(orders) > 0 {
 		s := l.byName[orders[0].SKU]
 		n := 1
-		if s == nil || len(s.Pools) > 0 || rare(&replies[0]) {
+		if s == nil || rare(&replies[0]) {
 			l.Placed(orders[0], replies[0])
 		} else {
 			for n < len(orders) && orders[n].SKU == s.Name && !rare(&replies[n]) {

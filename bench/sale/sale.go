@@ -13,7 +13,7 @@
 // and an update with an unknown outcome extends it. [Violations] lists what the check can find.
 //
 // Orders with several lines go to [Log.PlacedCart], and changes to [Log.Changed]. A source has one
-// record for each SKU of such an order, including pools. Read it only after all decisions have
+// record for each SKU of such an order. Read it only after all decisions have
 // reached their participants, because the check reports rows that disagree as a partial order.
 //
 // The log does not check who wins a raffle or a waitlist. [Replay] does that, from the change feed.
@@ -39,7 +39,6 @@ type SKU struct {
 	Mode         string        // hold (default), on_order or on_payment
 	HoldTTL      time.Duration // 0 means that holds outlast the sale
 	Hot          bool          // the SKU gets its own actor
-	Pools        []string      // the SKUs that it draws from
 	// Accessory leaves its lines in carts out of Summary.Units. They are checked all the same.
 	Accessory bool
 	// Mutable means that adjustments, limit changes and returns happen without being logged.
@@ -133,7 +132,6 @@ type Record struct {
 	// These are the fields of stock.Link. A source without carts and changes may omit them.
 	Cart     string
 	Rows     int
-	Pool     bool
 	Revision int64
 }
 
@@ -141,7 +139,7 @@ type Record struct {
 func RecordOf(o *stock.Order) Record {
 	link := o.Link()
 	return Record{
-		Cart: link.CartID(), Rows: link.Rows, Pool: link.Pool, Revision: link.Revision,
+		Cart: link.CartID(), Rows: link.Rows, Revision: link.Revision,
 		ID: o.ID.String(), Key: o.Key, SKU: o.SKU, User: o.User,
 		Qty: o.Qty, Returned: o.ReturnedQty, State: o.State.String(), Payment: o.PaymentID,
 	}

@@ -35,8 +35,6 @@ func valueText(value any) string {
 		return timeText(v)
 	case stock.Hash:
 		return fmt.Sprintf("%x", v[:])
-	case stock.Pools:
-		return strings.Join(v.Names(), ",")
 	case stock.Waves:
 		value = v.List()
 	}

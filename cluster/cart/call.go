@@ -67,12 +67,6 @@ func (c *call) party() ledger.Party {
 	return ledger.Party(c.meta.Caller)
 }
 
-// runAfter is run for an order whose Place returned HasPools.
-func (c *call) runAfter(ctx context.Context, place *stock.Outcome) stock.Outcome {
-	c.copyInFlight = place.Resent
-	return c.run(ctx)
-}
-
 // run repeats the attempts until the request has an outcome for the client.
 func (c *call) run(ctx context.Context) stock.Outcome {
 	for n := 1; ; n++ {
@@ -158,12 +152,12 @@ func (c *call) check(ctx context.Context, repeated bool) verdict {
 		ctx = shorter
 	}
 	p := newPlanner(&c.goal)
-	for checks := p.next(); len(checks) > 0; checks = p.next() {
+	if checks := p.checks(); len(checks) > 0 {
 		requests := make([]ledger.Request, len(checks))
 		for i, check := range checks {
-			check.Ticket = c.ticket(check.SKU, check.Pool)
+			check.Ticket = c.ticket(check.SKU)
 			// A queue's retry interval concerns the client's requests, and not our repetitions.
-			check.Retry = check.Retry || repeated || c.meta.Retry
+			check.Retry = repeated || c.meta.Retry
 			requests[i] = check
 		}
 		for i, out := range c.cfg.Forwarder.DoAll(ctx, requests) {
@@ -175,13 +169,13 @@ func (c *call) check(ctx context.Context, repeated bool) verdict {
 	return v
 }
 
-func (c *call) ticket(sku string, pool bool) *stock.Ticket {
+func (c *call) ticket(sku string) *stock.Ticket {
 	if c.recovery {
 		c.tickets[sku] = stock.RecoveryTicket()
 	}
 	ticket, known := c.tickets[sku]
 	if !known {
-		ticket = findTicket(c.lines, c.verify, c.goal.user, sku, pool)
+		ticket = findTicket(c.lines, c.verify, c.goal.user, sku)
 		c.tickets[sku] = ticket
 	}
 	return ticket
@@ -270,7 +264,7 @@ func (c *call) follow(ctx context.Context, begun stock.Outcome) stock.Outcome {
 func (c *call) prepares(t *stock.Transaction) []ledger.Request {
 	prepares := make([]ledger.Request, len(t.Voters))
 	for i, voter := range t.Voters {
-		prepares[i] = ledger.NewPrepare(t, voter, c.goal.user, c.ticket(voter.SKU, voter.Pool))
+		prepares[i] = ledger.NewPrepare(t, voter, c.goal.user, c.ticket(voter.SKU))
 	}
 	return prepares
 }

@@ -40,7 +40,7 @@ const (
 
 	// deliveryTimeout limits step 5, and then step 6. After it, the resolver repeats them anyway.
 	deliveryTimeout = time.Second
-	// maxBatchCarts bounds the carts that one batch runs at once.
+	// maxBatchCarts bounds the decisions that one batch delivers at once.
 	maxBatchCarts = 64
 	// The pause after an abort is random, so that one of two competing carts gets ahead.
 	minPause = 10 * time.Millisecond
@@ -126,8 +126,7 @@ func (e *EntryNode) Close() {
 	e.wg.Wait()
 }
 
-// Do executes one request. An order for a SKU with pools becomes a cart, and a decision about a
-// cart is delivered to its participants.
+// Do executes one request. A decision about a cart is delivered to its participants.
 func (e *EntryNode) Do(ctx context.Context, r ledger.Request) stock.Outcome {
 	out := e.cfg.Forwarder.Do(ctx, r)
 	if unfinished(&out) {
@@ -149,7 +148,7 @@ func (e *EntryNode) DoAll(ctx context.Context, rs []ledger.Request) []stock.Outc
 }
 
 func unfinished(out *stock.Outcome) bool {
-	return out.Decision != nil || out.Code == stock.HasPools || out.Code == stock.Busy
+	return out.Decision != nil || out.Code == stock.Busy
 }
 
 func (e *EntryNode) finishAll(ctx context.Context, rs []ledger.Request, outs []stock.Outcome) {
@@ -167,11 +166,6 @@ func (e *EntryNode) finishAll(ctx context.Context, rs []ledger.Request, outs []s
 }
 
 func (e *EntryNode) finish(ctx context.Context, r ledger.Request, out stock.Outcome) stock.Outcome {
-	if order, ok := r.(*ledger.Place); ok && out.Code == stock.HasPools {
-		c := e.newPlacement(placementOf(order), []ledger.Line{{SKU: order.SKU, Qty: order.Qty, Amount: order.Amount}})
-		c.tickets[order.SKU] = order.Ticket
-		return c.runAfter(ctx, &out)
-	}
 	caller, _ := ledger.CallerOf(r)
 	return e.settle(ctx, ledger.Party(caller), out)
 }

@@ -6,7 +6,6 @@ package cart
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"math"
 	"slices"
 	"strconv"
@@ -83,21 +82,17 @@ func (g *goal) changeable(revision int64) bool {
 	return unpaid && !o.IsParticipant() && o.User != "" && o.Link().Revision == revision
 }
 
-// item is a line or a pool during step 1.
+// item is a line during step 1.
 type item struct {
-	// Line.Qty falls to held if the line is dropped. For a pool, it is the sum of its lines.
+	// Line.Qty falls to held if the line is dropped.
 	ledger.Line
-	pool bool
-	// held is the quantity that the order has. Units that it has as a pool do not count for a line,
-	// because max_qty and the hold times have not applied to them.
+	// held is the quantity that the order has.
 	held int64
 	// heldAmount is the amount of the held units.
 	heldAmount stock.Amount
-	// number and pools come from the order or from a Check.
+	// number comes from the order or from a Check.
 	number uint32
-	pools  []string
-	// asked is the quantity of the latest Check, which set either spec or refusal.
-	asked   int64
+	// A Check sets either spec or refusal.
 	spec    *stock.SKU
 	refusal *stock.Refusal
 	dropped bool
@@ -105,21 +100,13 @@ type item struct {
 
 func (it *item) rises() bool { return it.Qty > it.held }
 
-// refused reports whether a Check has refused the current quantity.
-func (it *item) refused() bool { return it.refusal != nil && it.asked == it.Qty && it.rises() }
-
-// unchecked reports whether no Check covers the current quantity. Quantities only fall in step 1.
-func (it *item) unchecked() bool { return it.rises() && it.spec == nil && it.asked != it.Qty }
-
-// planner runs step 1 in rounds: the lines, their pools, and pools whose optional lines were
-// dropped. The caller sends what next returns and records the outcomes, until next returns nothing.
+// planner runs step 1. The caller sends the checks, records their outcomes and reads the verdict.
 type planner struct {
 	*goal
-	// before has the parts of the order. lines and pools are sorted by SKU.
-	before       []stock.Part
-	lines, pools []*item
-	bySKU        map[string]*item
-	poolsKnown   bool
+	// before has the parts of the order. lines are sorted by SKU.
+	before []stock.Part
+	lines  []*item
+	bySKU  map[string]*item
 	// invalid is set for bad input, and unavailable if a SKU has not decided its Check.
 	invalid, unavailable stock.Outcome
 }
@@ -131,7 +118,7 @@ func newPlanner(g *goal) *planner {
 		p.before = g.order.Parts()
 	}
 	for _, part := range p.before {
-		if len(g.lines) == 0 && !part.Pool {
+		if len(g.lines) == 0 {
 			lines = append(lines, ledger.Line{SKU: part.SKU, Qty: cmp.Or(g.qty, part.Qty), Amount: g.amount})
 		}
 	}
@@ -143,7 +130,10 @@ func newPlanner(g *goal) *planner {
 		p.invalid = invalid(field, "needs an order with one line; send the complete new lines instead")
 	}
 	for _, line := range lines {
-		p.lines = append(p.lines, p.add(line, false))
+		part := p.partBefore(line.SKU)
+		it := &item{Line: line, held: part.Qty, heldAmount: part.Amount, number: part.Number}
+		p.lines = append(p.lines, it)
+		p.bySKU[line.SKU] = it
 	}
 	if p.invalid.Code == 0 {
 		p.invalid = p.keepAmounts()
@@ -168,20 +158,6 @@ func (p *planner) keepAmounts() stock.Outcome {
 	return stock.Outcome{}
 }
 
-func (p *planner) add(line ledger.Line, pool bool) *item {
-	it := &item{Line: line, pool: pool}
-	p.bySKU[line.SKU] = it
-	if part := p.partBefore(line.SKU); pool || !part.Pool {
-		it.held = part.Qty
-		it.heldAmount = part.Amount
-		it.number = part.Number
-		for _, i := range part.Pools {
-			it.pools = append(it.pools, p.before[i].SKU)
-		}
-	}
-	return it
-}
-
 func (p *planner) partBefore(sku string) stock.Part {
 	if i := slices.IndexFunc(p.before, func(part stock.Part) bool { return part.SKU == sku }); i >= 0 {
 		return p.before[i]
@@ -189,32 +165,16 @@ func (p *planner) partBefore(sku string) stock.Part {
 	return stock.Part{}
 }
 
-// next returns the Checks of the next round, without their tickets.
-func (p *planner) next() []*ledger.Check {
-	if p.invalid.Code != 0 || p.unavailable.Code != 0 {
+// checks returns a Check for each line that rises, without its ticket.
+func (p *planner) checks() (checks []*ledger.Check) {
+	if p.invalid.Code != 0 {
 		return nil
 	}
-	if checks := p.checks(p.lines); len(checks) > 0 {
-		return checks
-	}
-	if !p.poolsKnown {
-		p.poolsKnown = true
-		p.invalid = p.addPools()
-		return p.next()
-	}
-	p.balancePools()
-	return p.checks(p.pools)
-}
-
-func (p *planner) checks(items []*item) (checks []*ledger.Check) {
-	for _, it := range items {
-		if !it.unchecked() {
+	for _, it := range p.lines {
+		if !it.rises() {
 			continue
 		}
-		check := &ledger.Check{
-			SKU: it.SKU, Caller: p.owner, Ask: ledger.Ask{User: p.user, Qty: it.Qty, Pool: it.pool},
-			HoldTTLMS: p.holdTTLMS, Retry: it.asked != 0,
-		}
+		check := &ledger.Check{SKU: it.SKU, Caller: p.owner, Ask: ledger.Ask{User: p.user, Qty: it.Qty}, HoldTTLMS: p.holdTTLMS}
 		if p.order != nil {
 			check.Order = p.order.ID
 		}
@@ -226,13 +186,10 @@ func (p *planner) checks(items []*item) (checks []*ledger.Check) {
 // record adds the outcome of a Check.
 func (p *planner) record(check *ledger.Check, out stock.Outcome) {
 	it := p.bySKU[check.SKU]
-	it.asked = check.Qty
-	it.refusal = nil
 	switch {
 	case out.Code == stock.OK:
 		it.spec = out.SKU
 		it.number = out.SKU.Number
-		it.pools = out.SKU.Pools.Names()
 	case out.Code == stock.InvalidValue: // It is the shop's mistake, so no optional line hides it.
 		if p.invalid.Code == 0 {
 			p.invalid = invalidPart(it.SKU, out)
@@ -240,7 +197,7 @@ func (p *planner) record(check *ledger.Check, out stock.Outcome) {
 	case refusesLine(out.Code):
 		it.refusal = &stock.Refusal{SKU: it.SKU, Code: out.Code, Detail: out.Detail}
 		if it.Optional {
-			it.drop(it.refusal)
+			it.drop()
 		}
 	case p.unavailable.Code == 0:
 		p.unavailable = failedQuery(out)
@@ -249,11 +206,8 @@ func (p *planner) record(check *ledger.Check, out stock.Outcome) {
 
 // invalidPart names the SKU in the InvalidValue of its Check.
 func invalidPart(sku string, out stock.Outcome) stock.Outcome {
-	switch out.Detail.Field {
-	case fieldLines:
+	if out.Detail.Field == fieldLines {
 		return invalidLines(fmt.Sprintf("cannot have %s, which has ranks or waves; order it with sku and qty", quoted(sku)))
-	case "pools":
-		return invalidLines(fmt.Sprintf("have a SKU whose pool %s has ranks or waves; use other pools", quoted(sku)))
 	}
 	return listRefusal(out, sku)
 }
@@ -270,68 +224,10 @@ func failedQuery(out stock.Outcome) stock.Outcome {
 }
 
 // drop leaves out an optional line. A line that the order has keeps its quantity and its amount.
-func (it *item) drop(why *stock.Refusal) {
+func (it *item) drop() {
 	it.Qty = it.held
-	it.refusal = why
 	it.dropped = true
 	it.Amount = it.heldAmount
-}
-
-// addPools adds the pools of all lines. It returns a zero outcome unless the lines are invalid.
-func (p *planner) addPools() stock.Outcome {
-	for _, line := range p.lines {
-		for _, sku := range line.pools {
-			switch known := p.bySKU[sku]; {
-			case known == nil:
-				p.pools = append(p.pools, p.add(ledger.Line{SKU: sku}, true))
-			case !known.pool:
-				return invalidLines(fmt.Sprintf("must not have %s together with its pool %s", quoted(line.SKU), quoted(sku)))
-			}
-		}
-	}
-	slices.SortFunc(p.pools, func(a, b *item) int { return cmp.Compare(a.SKU, b.SKU) })
-	if len(p.bySKU) > stock.MaxParts {
-		return invalidLines("must have at most " + strconv.Itoa(stock.MaxParts) + " SKUs, including their pools")
-	}
-	return stock.Outcome{}
-}
-
-// sumPools gives each pool the units of its lines. A refused line counts with the units it has.
-func (p *planner) sumPools() {
-	for _, pool := range p.pools {
-		pool.Qty = 0
-	}
-	for _, line := range p.lines {
-		qty := line.Qty
-		if line.refused() {
-			qty = line.held
-		}
-		for _, sku := range line.pools {
-			p.bySKU[sku].Qty += qty // Each is at most stock.MaxStock, so the sum cannot overflow.
-		}
-	}
-}
-
-// balancePools drops the optional lines that raise a refused pool. That lowers their other pools,
-// whose refusals then count only after another Check.
-func (p *planner) balancePools() {
-	p.sumPools()
-	for _, pool := range p.pools {
-		if !pool.refused() {
-			continue
-		}
-		for _, line := range p.lines {
-			if line.optionalFor(pool.SKU) {
-				line.drop(pool.refusal)
-			}
-		}
-		p.sumPools()
-	}
-}
-
-// optionalFor reports whether the item is an optional line that needs more units of the SKU.
-func (it *item) optionalFor(sku string) bool {
-	return it.Optional && it.rises() && (it.SKU == sku || slices.Contains(it.pools, sku))
 }
 
 // verdict is the result of step 1.
@@ -349,20 +245,16 @@ func (p *planner) verdict() (v verdict) {
 		v.require(p.invalid)
 		return v
 	}
-	if p.poolsKnown { // The last round may have ended with an unavailable SKU.
-		p.balancePools()
-	}
-	items := slices.SortedFunc(maps.Values(p.bySKU), func(a, b *item) int { return cmp.Compare(a.SKU, b.SKU) })
 	var refused, dropped []stock.Refusal
-	for _, it := range items {
+	for _, it := range p.lines {
 		switch {
 		case it.dropped:
 			dropped = append(dropped, *it.refusal)
-		case it.refused():
+		case it.refusal != nil:
 			refused = append(refused, *it.refusal)
 		}
 	}
-	items = slices.DeleteFunc(items, func(it *item) bool { return it.Qty == 0 })
+	items := slices.DeleteFunc(slices.Clone(p.lines), func(it *item) bool { return it.Qty == 0 })
 	if len(items) == 0 {
 		refused = dropped
 	}
@@ -394,10 +286,7 @@ func (p *planner) checkSpecs(items []*item) stock.Outcome {
 		check(p.coordinator, (&stock.Spec{Mode: p.order.Mode}).Features())
 	}
 	for _, it := range items {
-		switch {
-		case it.pool && len(it.pools) > 0: // It was deleted and created again.
-			return invalidLines("have a SKU whose pool has pools; create that SKU again with other pools")
-		case it.spec != nil:
+		if it.spec != nil {
 			check(it.SKU, it.spec.Features())
 		}
 	}
@@ -411,16 +300,14 @@ func (p *planner) planOf(items []*item) (plan ledger.Plan) {
 		part := &plan.Parts[i]
 		part.Address = stock.Address{SKU: it.SKU, Number: it.number}
 		part.Qty = it.Qty
-		part.Pool = it.pool
 		part.Amount = it.Amount
-		for _, sku := range it.pools {
-			part.Pools = append(part.Pools, uint8(slices.Index(items, p.bySKU[sku])))
-		}
-		if !it.pool && it.held == 0 {
+		if it.held == 0 {
 			plan.HoldTTLMS = min(cmp.Or(plan.HoldTTLMS, math.MaxInt64), it.spec.HoldTTLMS)
 			plan.MaxHoldMS = min(cmp.Or(plan.MaxHoldMS, math.MaxInt64), it.spec.MaxHold())
 		}
-		plan.Optional = plan.Optional || it.optionalFor(p.coordinator)
+		if it.SKU == p.coordinator {
+			plan.Optional = it.Optional && it.rises()
+		}
 	}
 	plan.HoldTTLMS = cmp.Or(p.holdTTLMS, plan.HoldTTLMS)
 	for _, line := range p.lines {
@@ -458,11 +345,9 @@ func (v *verdict) confirmedBy(begun *stock.Outcome) bool {
 	return begun.Code == r.Code && begun.Detail.SKU == r.SKU
 }
 
-// refusalOf returns the outcome for one or more refused SKUs. It is that of the first final
-// refusal, so that a client does not repeat a request that can never succeed.
+// refusalOf returns the outcome for one or more refusals, sorted by SKU. It is that of the first
+// final refusal, so that a client does not repeat a request that can never succeed.
 func refusalOf(refused []stock.Refusal) stock.Outcome {
-	slices.SortStableFunc(refused, func(a, b stock.Refusal) int { return cmp.Compare(a.SKU, b.SKU) })
-	refused = slices.CompactFunc(refused, func(a, b stock.Refusal) bool { return a.SKU == b.SKU })
 	first := refused[max(0, slices.IndexFunc(refused, func(r stock.Refusal) bool { return !r.Code.Temporary() }))]
 	var detail stock.Detail
 	if first.Detail != nil {

@@ -180,12 +180,12 @@ func TestRetryMustRepeatTheAmount(t *testing.T) {
 func TestMostSKUsOfAnOrder(t *testing.T) {
 	t.Parallel()
 	var skus, lines []string
-	for i := range stock.MaxParts / 2 {
+	for i := range stock.MaxLines / 2 {
 		skus, lines = append(skus, fmt.Sprintf("p%d=1 s%[1]d=1/p%[1]d", i)), append(lines, fmt.Sprintf("s%d", i))
 	}
 	withLedgers(t, "a=1 "+strings.Join(skus, " "), func(t *testing.T, w *ledgers) {
 		w.want(w.place("k", "a "+strings.Join(lines, " ")), "invalid_value lines")
-		if out := w.place("k", strings.Join(lines, " ")); out.Code != stock.OK || len(out.Order.Parts()) != stock.MaxParts {
+		if out := w.place("k", strings.Join(lines, " ")); out.Code != stock.OK || len(out.Order.Parts()) != stock.MaxLines {
 			t.Error(show(out))
 		}
 	})

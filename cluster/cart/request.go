@@ -24,7 +24,7 @@ type Line struct {
 	// Amount is what the buyer pays for all units. In a change, a line without it keeps its amount,
 	// and must then keep its quantity too.
 	Amount stock.Amount
-	// Ticket is the unverified ticket for the SKU or for one of its pools, or "".
+	// Ticket is the unverified ticket for the SKU, or "".
 	Ticket string
 }
 
@@ -43,9 +43,6 @@ type Placement struct {
 	Verify    Verifier
 	// ChosenCoordinator is the SKU of a required line, or "" for the default coordinator.
 	ChosenCoordinator string
-	// Single is set if the client sent sku instead of lines. Unless the SKU has pools, the outcome
-	// is then that of a plain ledger.Place.
-	Single bool
 	// Recovery gives every SKU a stock.RecoveryTicket.
 	Recovery bool
 }
@@ -84,8 +81,8 @@ func (p *Placement) Coordinator() (sku string) {
 // onlyLine keeps a cart with one line from becoming an entry. No reader changes it.
 var onlyLine = &ledger.PlaceOptions{Line: true}
 
-// Place holds all required lines or none. If lines or pools refuse the order, Detail.Refused lists
-// them, and the outcome is that of Detail.SKU.
+// Place holds all required lines or none. If lines refuse the order, Detail.Refused lists them, and
+// the outcome is that of Detail.SKU.
 func (e *EntryNode) Place(ctx context.Context, p *Placement) stock.Outcome {
 	lines, problem := addUp(p.Lines)
 	switch {
@@ -98,21 +95,13 @@ func (e *EntryNode) Place(ctx context.Context, p *Placement) stock.Outcome {
 	}
 	order := &ledger.Place{
 		Meta: p.Meta, SKU: lines[0].SKU, User: p.User, Qty: lines[0].Qty, ClientRef: p.ClientRef, HoldTTLMS: p.HoldTTLMS,
-		Amount: lines[0].Amount, Ticket: findTicket(p.Lines, p.Verify, p.User, lines[0].SKU, false),
+		Amount: lines[0].Amount, Ticket: findTicket(p.Lines, p.Verify, p.User, lines[0].SKU), Options: onlyLine,
 	}
 	if p.Recovery {
 		order.Ticket = stock.RecoveryTicket()
 	}
-	if !p.Single {
-		order.Options = onlyLine
-	}
 	out := e.cfg.Forwarder.Do(ctx, order)
-	switch {
-	case out.Code == stock.HasPools:
-		return e.newPlacement(p, lines).runAfter(ctx, &out)
-	case p.Single:
-		return e.settle(ctx, ledger.Party(p.Caller), out)
-	case out.Code == stock.IdempotencyKeyReused:
+	if out.Code == stock.IdempotencyKeyReused {
 		differs := slices.Clone(out.Detail.Differs)
 		for i, field := range differs {
 			if field == "qty" || field == fieldAmount {
@@ -122,13 +111,6 @@ func (e *EntryNode) Place(ctx context.Context, p *Placement) stock.Outcome {
 		out.Detail = &stock.Detail{Differs: slices.Compact(differs)}
 	}
 	return e.settle(ctx, ledger.Party(p.Caller), listRefusal(out, order.SKU))
-}
-
-func placementOf(o *ledger.Place) *Placement {
-	return &Placement{
-		Meta: o.Meta, User: o.User, ClientRef: o.ClientRef, HoldTTLMS: o.HoldTTLMS,
-		Lines: []Line{{SKU: o.SKU, Qty: o.Qty, Amount: o.Amount}}, Recovery: o.Ticket.IsRecovery(),
-	}
 }
 
 func (e *EntryNode) newPlacement(p *Placement, lines []ledger.Line) *call {
@@ -203,13 +185,10 @@ func (c *Change) key(lines []ledger.Line) string {
 }
 
 // findTicket returns the ticket that is signed for a SKU, or nil. Queue IDs of different SKUs can
-// be equal, so a SKU must get no other ticket. Any line may have the ticket of a pool.
-func findTicket(lines []Line, verify Verifier, user, sku string, pool bool) *stock.Ticket {
+// be equal, so a SKU must get no other ticket.
+func findTicket(lines []Line, verify Verifier, user, sku string) *stock.Ticket {
 	for _, line := range lines {
-		if line.Ticket == "" || verify == nil {
-			continue
-		}
-		if line.SKU != sku && !pool {
+		if line.SKU != sku || line.Ticket == "" || verify == nil {
 			continue
 		}
 		if ticket := verify(line.Ticket, sku, user); ticket != nil {
@@ -219,7 +198,7 @@ func findTicket(lines []Line, verify Verifier, user, sku string, pool bool) *sto
 	return nil
 }
 
-// listRefusal adds Detail.SKU and Detail.Refused to the refusal of one line or pool. If the outcome
+// listRefusal adds Detail.SKU and Detail.Refused to the refusal of one line. If the outcome
 // names no SKU, it is that of the given coordinator, which is "" for a change.
 func listRefusal(out stock.Outcome, coordinator string) stock.Outcome {
 	if !refusesLine(out.Code) || out.Code == stock.IdempotencyKeyReused || out.Code == stock.Fenced {

@@ -119,7 +119,7 @@ type listRequest struct {
 }
 
 func (l *listRequest) fields(c *stock.Codec) {
-	head(c, 6)
+	head(c, 5)
 	for i := range stock.Slice(c, &l.shards, meta.MaxShards) {
 		stock.Uint(c, &l.shards[i], math.MaxUint32)
 	}
@@ -127,7 +127,6 @@ func (l *listRequest) fields(c *stock.Codec) {
 	stock.Uint(c, &l.limit, maxListedSKUs)
 	c.Bool(&l.filter.Shadow)
 	c.Bool(&l.filter.Shortfall)
-	c.Text(&l.filter.Pool, stock.MaxLedgerNameBytes)
 }
 
 func (l *listRequest) append(b []byte) []byte {

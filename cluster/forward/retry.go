@@ -407,7 +407,7 @@ func (c *shardCall) giveUp(r *request, out stock.Outcome) {
 
 func (c *shardCall) finish(r *request, out stock.Outcome) {
 	// After these outcomes, the entry node sends further commands for the same request.
-	continues := out.Transaction != nil || out.Code == stock.HasPools || out.Code == stock.Outdated
+	continues := out.Transaction != nil || out.Code == stock.Outdated
 	out.Resent = continues && r.unresolved > 1
 	*r.out = out
 	r.done = true

@@ -142,7 +142,7 @@ func TestLargestBeginCanBeForwarded(t *testing.T) {
 		Meta: ledger.Meta{Caller: long, Key: long}, SKU: long, User: strings.Repeat("x", stock.MaxUserBytes),
 		ClientRef: strings.Repeat("x", stock.MaxClientRefBytes),
 	}
-	for i := range stock.MaxParts {
+	for i := range stock.MaxLines {
 		at := stock.Address{SKU: fmt.Sprintf("%0*d", stock.MaxNameBytes, i), Number: math.MaxUint32}
 		begin.Plan.Parts = append(begin.Plan.Parts, stock.Part{Address: at, Qty: stock.MaxStock})
 	}

@@ -147,9 +147,6 @@ func (a *Admission) decideOrder(l *Ledger, clock stock.Time, f *Flight, behind b
 	if c.late(clock) {
 		return Reply, refuse(stock.DeadlineExceeded)
 	}
-	if l.spec.Pools != "" && !c.hasOptions() {
-		return Reply, refuse(stock.HasPools)
-	}
 	// Overloaded leaves the order undecided, so it is a safe reply to a retry too (R4).
 	use := l.useOf(c.Caller)
 	if a.recordsFull(l, use) {

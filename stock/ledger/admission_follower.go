@@ -37,7 +37,7 @@ func cannotSell(a *stock.Availability, qty int64, now stock.Time) bool {
 }
 
 // DecideAtFollower returns the reply that a leader with this ledger and clock would give without a
-// log entry: a refusal, HasPools, or the result of a Check. It returns false if the request must go
+// log entry: a refusal or the result of a Check. It returns false if the request must go
 // to the leader, because it could succeed, would wait for a due hold (R3) or for prepared units
 // (R35), or repeats an accepted order. It does not change the ledger.
 func (l *Ledger) DecideAtFollower(r Request, clock stock.Time) (stock.Outcome, bool) {
@@ -47,7 +47,7 @@ func (l *Ledger) DecideAtFollower(r Request, clock stock.Time) (stock.Outcome, b
 	}
 	action, out := f.admitAtFollower(l, clock)
 	passed := out.Code == stock.OK && TraitsOf(r).Forecast
-	if action != Reply || out.Decision != nil || !(out.Code.Refused() || out.Code == stock.HasPools || passed) {
+	if action != Reply || out.Decision != nil || !(out.Code.Refused() || passed) {
 		return stock.Outcome{}, false
 	}
 	return out, true

@@ -105,7 +105,7 @@ func (p *Plan) ownDemand(l *Ledger, order stock.OrderID, caller, user string) (d
 			return demand{}, refusedBy(l.spec.SKU, e.Refusal())
 		}
 	}
-	return l.demandOf(caller, &Ask{Order: order, User: user, Qty: own.Qty, Pool: own.Pool, Ticket: p.Ticket}), stock.Outcome{}
+	return l.demandOf(caller, &Ask{Order: order, User: user, Qty: own.Qty, Ticket: p.Ticket}), stock.Outcome{}
 }
 
 // ownRefusal turns the result of the coordinator's checks into the outcome of the Begin.
@@ -162,7 +162,7 @@ func (a *Admission) keyInFlight(f *Flight, m *Meta) bool {
 func NewPrepare(t *stock.Transaction, voter stock.Part, user string, ticket *stock.Ticket) *Prepare {
 	return &Prepare{
 		Meta: Meta{Caller: t.Owner}, To: voter.Address, Seq: t.Seq, Until: t.Until,
-		Ask: Ask{Order: t.Order, User: user, Qty: voter.Qty, Pool: voter.Pool, Ticket: ticket},
+		Ask: Ask{Order: t.Order, User: user, Qty: voter.Qty, Ticket: ticket},
 	}
 }
 
@@ -175,7 +175,7 @@ func NewDecide(t *stock.Transaction, commit bool) *Decide {
 func (k *cart) voters(next *stock.Contents, coordinator stock.Address) (voters []stock.Part) {
 	for _, p := range next.Parts {
 		if p.Address != coordinator && p.Qty > k.PartOf(p.Address).Qty {
-			voters = append(voters, stock.Part{Address: p.Address, Qty: p.Qty, Pool: p.Pool})
+			voters = append(voters, stock.Part{Address: p.Address, Qty: p.Qty})
 		}
 	}
 	return voters
@@ -276,7 +276,7 @@ func (c *BeginPlace) demand(l *Ledger) (demand, stock.Outcome) {
 	switch excluded := l.conflict(stock.FeatureSeveralSKUs); {
 	case out.Code != 0:
 		return d, out
-	case d.qty == 0: // The name has another number than in step 1, so its pools may differ.
+	case d.qty == 0: // The name has another number than in step 1, so its settings may differ.
 		return d, refuse(stock.Outdated)
 	case excluded != nil:
 		return d, excluded.Refusal()
@@ -314,9 +314,6 @@ func (c *BeginPlace) replay(l *Ledger) (stock.Outcome, bool) {
 func (c *Place) replayCart(l *Ledger, counter uint64, r *row) stock.Outcome {
 	begin := BeginPlace{Meta: c.Meta, User: c.User, ClientRef: c.ClientRef, Lines: singleLineDigest(c.SKU, c.Qty, c.Amount)}
 	out, _ := begin.replay(l)
-	if out.Transaction != nil {
-		return refuse(stock.HasPools)
-	}
 	if d := c.optionsDiffer(l.entryAsPlaced(r)); d != nil && out.Code == stock.OK {
 		return refuseWith(stock.IdempotencyKeyReused, stock.Detail{Differs: d})
 	}

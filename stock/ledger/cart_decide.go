@@ -96,7 +96,6 @@ func (l *Ledger) commit(counter uint64, r *row, k *cart) stock.Outcome {
 		k.Revision = max(k.Revision, int64(l.epoch)*revisionsPerEpoch+1)
 	}
 	k.Rows = 1 + k.Others(l.address())
-	k.Pool = own.Pool
 	if k.Rows > 1 {
 		k.Cart = id
 	}
@@ -257,7 +256,6 @@ func (l *Ledger) Decision(id stock.OrderID) *stock.Decision {
 	d.To = make([]stock.Part, 0, len(k.Parts)+len(k.formerParts))
 	for _, p := range k.Parts {
 		if p.Address != l.address() {
-			p.Pools = nil
 			d.To = append(d.To, p)
 		}
 	}

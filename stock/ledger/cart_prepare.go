@@ -23,18 +23,15 @@ type Ask struct {
 	User  string
 	// Qty is the new total. Only the units that the order lacks must be available.
 	Qty int64
-	// Pool exempts the quantity from Spec.MaxQty.
-	Pool bool
 	// Ticket is needed only if the order has no units of the SKU.
 	Ticket *stock.Ticket
 }
 
 func codeAsk(c *stock.Codec, a *Ask) {
-	c.Array(5)
+	c.Array(4)
 	c.OrderID(&a.Order)
 	c.Text(&a.User, stock.MaxUserBytes)
 	c.Int(&a.Qty)
-	c.Bool(&a.Pool)
 	if stock.Present(c, &a.Ticket) {
 		c.Ticket(a.Ticket)
 	}
@@ -47,7 +44,7 @@ type Check struct {
 	// Caller is the key name that owns the order.
 	Caller string
 	Ask
-	// HoldTTLMS is the hold that a placement requests, or 0. It does not apply to pools.
+	// HoldTTLMS is the hold that a placement requests, or 0.
 	HoldTTLMS int64
 	// Retry exempts the request from a queue's retry interval, like Meta.Retry.
 	Retry bool
@@ -72,9 +69,7 @@ func (q *Check) caller() string { return q.Caller }
 
 func (q *Check) demand(l *Ledger) demand {
 	d := l.demandOf(q.Caller, &q.Ask)
-	if !q.Pool {
-		d.holdTTLMS = q.HoldTTLMS
-	}
+	d.holdTTLMS = q.HoldTTLMS
 	return d
 }
 
@@ -364,7 +359,7 @@ func (l *Ledger) demandOf(caller string, a *Ask) demand {
 	s := l.standingOf(a.Order)
 	d := demand{
 		order: a.Order, caller: caller, qty: a.Qty, units: max(0, a.Qty-s.units()),
-		rise: s.units() > 0, pool: a.Pool, ticket: a.Ticket, line: true,
+		rise: s.units() > 0, ticket: a.Ticket, line: true,
 	}
 	switch {
 	case s.record.Voted:

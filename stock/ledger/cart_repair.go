@@ -247,7 +247,6 @@ func (p *repairPlan) planOrder(l *Ledger, counter uint64, r *row) {
 		s := other.standingOf(status.Order)
 		outdated := s.rowUnits() > 0 && (cancels || s.seq() != status.Seq)
 		if outdated || s.hasRecord() {
-			part.Pools = nil
 			p.add(&Repair{Status: status, Part: part})
 		}
 	}

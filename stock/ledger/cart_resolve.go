@@ -86,7 +86,7 @@ func (l *Ledger) addTombstone(order stock.OrderID, seq uint64, until stock.Time,
 }
 
 func (c *Resolve) cart() *cart {
-	link := stock.Link{Cart: c.Order, Rows: c.Rows, Pool: c.Part.Pool, Revision: c.Revision}
+	link := stock.Link{Cart: c.Order, Rows: c.Rows, Revision: c.Revision}
 	return &cart{participant: true, Link: link, seq: c.Seq, until: c.Until}
 }
 

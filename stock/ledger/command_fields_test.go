@@ -67,7 +67,7 @@ func fill(v reflect.Value, last *int64) {
 	case reflect.Int64:
 		v.SetInt(-1 << (*last % 60))
 	case reflect.Uint8:
-		v.SetUint(uint64(*last % stock.MaxParts))
+		v.SetUint(uint64(*last % stock.MaxLines))
 	default:
 		v.SetUint(uint64(*last))
 	}

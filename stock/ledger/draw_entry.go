@@ -229,14 +229,10 @@ func (l *Ledger) checkLine(d *demand) stock.Outcome {
 	if d.rise {
 		wanted = stock.FeatureRise
 	}
-	switch e := l.conflict(wanted); {
-	case e == nil || d.units == 0:
-		return stock.Outcome{}
-	case d.pool && !d.rise:
-		return invalid("pools", "cannot have a SKU with ranks or waves")
-	default:
+	if e := l.conflict(wanted); e != nil && d.units != 0 {
 		return e.Refusal()
 	}
+	return stock.Outcome{}
 }
 
 // checkEntrants returns the refusal of a new spec that would break what entrants rely on, or zero.

@@ -60,7 +60,6 @@ func newLedger(spec stock.Spec, number uint32, epoch uint16, issuer stock.Issuer
 	// Decoded strings share the memory of their log entry.
 	spec.SKU = strings.Clone(spec.SKU)
 	spec.PublicSource = strings.Clone(spec.PublicSource)
-	spec.Pools = stock.Pools(strings.Clone(string(spec.Pools)))
 	spec.Waves = stock.Waves(strings.Clone(string(spec.Waves)))
 	return &Ledger{
 		spec: spec, settings: settings, tables: noTables,
@@ -240,6 +239,3 @@ func (l *Ledger) Availability() stock.Availability {
 	}
 	return v
 }
-
-// Pools returns the SKU's pools, which never change.
-func (l *Ledger) Pools() stock.Pools { return l.spec.Pools }

@@ -30,11 +30,11 @@ func MaxPageBytes(r Request) int {
 
 // maxPageParts is the number of parts above which a page of up to limit orders ends early. They
 // need about as many bytes as the orders. Without it, a page of large carts would exceed a frame.
-func maxPageParts(limit int) int { return 8*limit + stock.MaxParts }
+func maxPageParts(limit int) int { return 8*limit + stock.MaxLines }
 
 // maxOrderPageBytes includes the largest cart, which may be the order that exceeds maxPageParts.
 func maxOrderPageBytes(limit int) int {
-	return limit*stock.MaxOrderBytes + (maxPageParts(limit)+stock.MaxParts+stock.MaxLines)*maxPartBytes
+	return limit*stock.MaxOrderBytes + (maxPageParts(limit)+2*stock.MaxLines)*maxPartBytes
 }
 
 func listedParts(o *stock.Order) int {

@@ -64,9 +64,6 @@ func (c *Place) apply(l *Ledger) stock.Outcome {
 	if c.late(l.now) {
 		return refuse(stock.DeadlineExceeded)
 	}
-	if l.spec.Pools != "" && !c.hasOptions() {
-		return refuse(stock.HasPools)
-	}
 	d := c.demand()
 	out := l.checkSale(&d, l.now)
 	if out.Code == 0 {
@@ -93,13 +90,6 @@ func (c *Place) apply(l *Ledger) stock.Outcome {
 	return out
 }
 
-// hasOptions reports whether the buyer has set an option. A SKU with pools refuses each of them in
-// checkSale, so such an order need not become a cart.
-func (c *Place) hasOptions() bool {
-	o := c.Options.orZero()
-	return o.Score != 0 || o.Wave != "" || o.Waitlist
-}
-
 // demand is what an order needs of one SKU. A Place and the steps of a cart share its checks.
 type demand struct {
 	// order is zero for a placement.
@@ -113,8 +103,8 @@ type demand struct {
 	// user is valid only if known is set.
 	user  uint32
 	known bool
-	// rise is set if the order has units of the SKU, and pool if the SKU only backs other lines.
-	rise, pool bool
+	// rise is set if the order has units of the SKU.
+	rise bool
 	// line is set in the steps of a cart. entry is set if the order takes no stock yet.
 	line, entry bool
 }
@@ -209,7 +199,7 @@ func (l *Ledger) checkSale(d *demand, now stock.Time) stock.Outcome {
 	switch {
 	case l.needsTicket(d) && !admitsTicket(&l.queue.Queue, d.ticket):
 		return refuseTicket(&l.queue.Queue, d.ticket)
-	case d.qty > l.spec.MaxQty && !d.pool:
+	case d.qty > l.spec.MaxQty:
 		return refuseWith(stock.QtyAboveMax, stock.Detail{MaxQty: l.spec.MaxQty})
 	case d.holdTTLMS == 0:
 	case d.holdTTLMS < 0:

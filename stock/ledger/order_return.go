@@ -12,7 +12,7 @@ import (
 )
 
 // Return refunds units of a sold order; Qty 0 means all remaining units. With Restock the units
-// become available again, otherwise they leave the stock. The line's pools follow it.
+// become available again, otherwise they leave the stock.
 type Return struct {
 	Meta
 	Order stock.OrderID
@@ -62,7 +62,7 @@ func (c *Return) apply(l *Ledger) stock.Outcome {
 	return stock.Outcome{Code: stock.OK, Order: l.view(counter, &r), RefundAmount: refund}
 }
 
-func (c *Return) selects(p *stock.Part) bool { return !p.Pool && (c.SKU == "" || c.SKU == p.SKU) }
+func (c *Return) selects(p *stock.Part) bool { return c.SKU == "" || c.SKU == p.SKU }
 
 func (c *Return) check(l *Ledger, r *row, parts []stock.Part) stock.Outcome {
 	lines := 0
@@ -94,23 +94,17 @@ func (c *Return) check(l *Ledger, r *row, parts []stock.Part) stock.Outcome {
 	return stock.Outcome{}
 }
 
-// addTo adds the returned units to the selected lines and to their pools. It returns the refund.
+// addTo adds the returned units to the selected lines. It returns the refund.
 func (c *Return) addTo(parts []stock.Part) (refund stock.Amount) {
-	add := func(p *stock.Part, units int64) {
-		p.Returned += units
-		if !c.Restock {
-			p.Discarded += units
-		}
-	}
 	for i := range parts {
 		if line := &parts[i]; c.selects(line) {
 			units := cmp.Or(c.Qty, line.Qty-line.Returned)
 			if units > 0 {
 				refund = refund.Add(line.Amount.Refund(line.Returned, line.Returned+units, line.Qty))
 			}
-			add(line, units)
-			for _, pool := range line.Pools {
-				add(&parts[pool], units)
+			line.Returned += units
+			if !c.Restock {
+				line.Discarded += units
 			}
 		}
 	}

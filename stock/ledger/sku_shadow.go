@@ -35,11 +35,6 @@ func checkKind(s *stock.Spec) stock.Outcome {
 	if e := shadowTTLConflict(s.SKU, s.ShadowTTLMS != 0); e != nil {
 		return e.Refusal()
 	}
-	for _, pool := range s.Pools.Names() {
-		if stock.IsShadow(pool) != stock.IsShadow(s.SKU) {
-			return invalid("pools", "must not mix real and shadow SKUs")
-		}
-	}
 	return stock.Outcome{}
 }
 
@@ -120,7 +115,6 @@ func (l *Ledger) dropShadow() {
 		}
 	}
 	spec := stock.DefaultSpec(l.spec.SKU)
-	spec.Pools = l.spec.Pools // The shard's actor needs them to update its index.
 	empty := newLedger(spec, l.number, l.epoch, l.issuer, l.settings, l.journal)
 	empty.level = l.level
 	empty.createdAt = l.createdAt
@@ -183,17 +177,8 @@ func (q *GetShortfall) toShadow() { q.SKU = stock.ShadowName(q.SKU) }
 func (q *GetDraw) toShadow()      { q.SKU = stock.ShadowName(q.SKU) }
 func (q *FindRefunds) toShadow()  { q.Shadow = true }
 
-func (c *Create) toShadow() {
-	c.Spec.SKU = stock.ShadowName(c.Spec.SKU)
-	c.Spec.Pools = c.Spec.Pools.Renamed(stock.ShadowName)
-}
-
-func (c *Upsert) toShadow() {
-	c.SKU = stock.ShadowName(c.SKU)
-	if c.Patch.Pools != nil {
-		c.Patch.Pools = new(c.Patch.Pools.Renamed(stock.ShadowName))
-	}
-}
+func (c *Create) toShadow() { c.Spec.SKU = stock.ShadowName(c.Spec.SKU) }
+func (c *Upsert) toShadow() { c.SKU = stock.ShadowName(c.SKU) }
 
 func (c *Return) toShadow() {
 	if c.SKU != "" {

@@ -54,7 +54,7 @@ func partOf(parts []stock.Part, a stock.Address) stock.Part {
 	return stock.Part{}
 }
 
-// parts returns the committed lines and pools.
+// parts returns the committed lines.
 func (r *row) parts() []stock.Part {
 	if r.placing {
 		return nil
@@ -62,11 +62,10 @@ func (r *row) parts() []stock.Part {
 	return r.order.Parts()
 }
 
-// participants returns the parts on other ledgers, without their pools.
+// participants returns the parts on other ledgers.
 func (r *row) participants(parts []stock.Part) (others []stock.Part) {
 	for _, p := range parts {
 		if p.Address != r.address() {
-			p.Pools = nil
 			others = append(others, p)
 		}
 	}
@@ -194,7 +193,7 @@ func (o *Oracle) beginChange(s *sku, r *row, at stock.Position, c *ledger.BeginC
 		return holdEndsBy(r, latest)
 	}
 	own := partOf(c.Plan.Parts, s.address())
-	d := s.demandOf(r.order.Caller, ledger.Ask{Order: c.Order, User: r.buyer, Qty: own.Qty, Pool: own.Pool, Ticket: c.Plan.Ticket})
+	d := s.demandOf(r.order.Caller, ledger.Ask{Order: c.Order, User: r.buyer, Qty: own.Qty, Ticket: c.Plan.Ticket})
 	if no := o.checkOwn(s, at, &c.Plan, d); no.Code != 0 {
 		return no
 	}
@@ -284,7 +283,7 @@ func (s *sku) commit(r *row, at stock.Position) stock.Outcome {
 	t := r.open
 	order := &r.order
 	own := partOf(t.Parts, s.address())
-	link := stock.Link{Cart: order.Link().Cart, Rows: 1 + len(r.participants(t.Parts)), Pool: own.Pool, Revision: max(order.Link().Revision, r.lostRevisions) + 1}
+	link := stock.Link{Cart: order.Link().Cart, Rows: 1 + len(r.participants(t.Parts)), Revision: max(order.Link().Revision, r.lostRevisions) + 1}
 	if link.Rows > 1 {
 		link.Cart = order.ID
 	}

@@ -23,7 +23,7 @@ func RandomAllocations(seed uint64, n int) []Step {
 
 // suitEntries changes a spec so that orders can become entries, and wait for each other.
 func (g *generator) suitEntries(spec *stock.Spec) {
-	if spec.Pools != "" || g.roll(12) == 11 {
+	if g.roll(12) == 11 {
 		return
 	}
 	start := max(g.at.Now, spec.OpensAt)

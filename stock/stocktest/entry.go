@@ -169,8 +169,6 @@ func (s *sku) checkOptions(now stock.Time, d demand) stock.Outcome {
 		return invalidValue("waitlist", "needs a SKU in mode hold")
 	case d.Waitlist && spec.Queue:
 		return invalidValue("waitlist", "is not allowed on a SKU with a queue")
-	case d.Waitlist && spec.Pools != "":
-		return invalidValue("waitlist", "is not allowed on a SKU with pools")
 	case d.Waitlist && spec.ClosesAt == 0:
 		return invalidValue("waitlist", "needs a SKU with closes_at, so that every entry ends")
 	case now < wave.OpensAt:
@@ -195,8 +193,6 @@ func checkLine(d demand) stock.Outcome {
 		return stock.Outcome{}
 	case d.rise:
 		return invalidValue("qty", "cannot rise on a SKU with ranks or waves; place another order")
-	case d.pool:
-		return invalidValue("pools", "cannot have a SKU with ranks or waves")
 	}
 	return notInCart()
 }

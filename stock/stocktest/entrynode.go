@@ -14,9 +14,6 @@ import (
 	"holdfast/stock/ledger"
 )
 
-// poolNames are the SKUs from which skuNames may draw.
-var poolNames = []string{"box", "van"}
-
 // RandomCarts is like RandomErasures, but most of its commands are the steps of carts. It may
 // return a few more than n steps.
 func RandomCarts(seed uint64, n int) []Step {
@@ -241,11 +238,11 @@ func (g *generator) beginChange() ledger.Command {
 	o := g.oracle.Read(&ledger.GetOrder{Order: oneOf(g, g.orders(heldOrder)...)}).Order
 	wanted := map[string]ledger.Line{}
 	for _, p := range o.Parts() {
-		if !p.Pool && g.roll(4) != 3 {
+		if g.roll(4) != 3 {
 			wanted[p.SKU] = ledger.Line{SKU: p.SKU, Qty: max(1, min(p.Qty, 9)+oneOf[int64](g, 0, 1, -1)), Optional: g.roll(5) == 4}
 		}
 	}
-	if line := g.line(); len(wanted) == 0 || (g.roll(2) == 1 && !slices.Contains(g.pools(), o.SKU)) {
+	if line := g.line(); len(wanted) == 0 || g.roll(2) == 1 {
 		wanted[line.SKU] = line
 	}
 	lines := g.pricedLines(wanted)
@@ -269,11 +266,11 @@ func (g *generator) beginChange() ledger.Command {
 func (g *generator) plan(o *stock.Order, lines []ledger.Line) ledger.Plan {
 	p := ledger.Plan{Ticket: g.ticket(o.SKU)}
 	checked := g.roll(4) != 3
-	parts := map[string]stock.Part{}
 	for _, line := range lines {
 		row := g.oracle.Counters(line.SKU)
-		has := partOf(o.Parts(), stock.Address{SKU: line.SKU, Number: row.Number}).Qty
-		no := g.checkLine(o, line, has, parts)
+		address := stock.Address{SKU: line.SKU, Number: row.Number}
+		has := partOf(o.Parts(), address).Qty
+		no := g.checkLine(o, line, has)
 		switch {
 		case no == nil, !checked && no.Code != stock.SKUNotFound:
 		case !line.Optional:
@@ -285,13 +282,7 @@ func (g *generator) plan(o *stock.Order, lines []ledger.Line) ledger.Plan {
 		if line.Qty == 0 {
 			continue
 		}
-		for _, name := range append(row.Pools.Names(), line.SKU) {
-			address := stock.Address{SKU: name, Number: g.oracle.Counters(name).Number}
-			parts[name] = stock.Part{Address: address, Qty: parts[name].Qty + line.Qty, Pool: name != line.SKU}
-		}
-		own := parts[line.SKU]
-		own.Amount = line.Amount
-		parts[line.SKU] = own
+		p.Parts = append(p.Parts, stock.Part{Address: address, Qty: line.Qty, Amount: line.Amount})
 		if line.Optional && line.SKU == o.SKU {
 			p.Optional = true
 		}
@@ -300,31 +291,20 @@ func (g *generator) plan(o *stock.Order, lines []ledger.Line) ledger.Plan {
 			p.MaxHoldMS = min(cmp.Or(p.MaxHoldMS, math.MaxInt64), row.MaxHold())
 		}
 	}
-	names := slices.Sorted(maps.Keys(parts))
-	for _, name := range names {
-		part := parts[name]
-		for _, pool := range g.oracle.Counters(name).Pools.Names() {
-			part.Pools = append(part.Pools, uint8(slices.Index(names, pool)))
-		}
-		p.Parts = append(p.Parts, part)
-	}
 	return p
 }
 
-// checkLine returns the refusal of a line or of one of its pools, or nil. parts has the earlier
-// lines.
-func (g *generator) checkLine(o *stock.Order, line ledger.Line, has int64, parts map[string]stock.Part) (first *stock.Refusal) {
+// checkLine returns the refusal of a line, or nil.
+func (g *generator) checkLine(o *stock.Order, line ledger.Line, has int64) *stock.Refusal {
 	if line.Qty <= has {
 		return nil
 	}
-	for _, name := range append(g.oracle.Counters(line.SKU).Pools.Names(), line.SKU) {
-		ask := ledger.Ask{Order: o.ID, User: o.User, Qty: parts[name].Qty + line.Qty, Pool: name != line.SKU, Ticket: g.ticket(name)}
-		out := g.oracle.Check(g.at.Now, &ledger.Check{SKU: name, Caller: o.Caller, Ask: ask})
-		if out.Code.Refused() && (first == nil || out.Code == stock.SKUNotFound) {
-			first = &stock.Refusal{SKU: name, Code: out.Code, Detail: out.Detail}
-		}
+	ask := ledger.Ask{Order: o.ID, User: o.User, Qty: line.Qty, Ticket: g.ticket(line.SKU)}
+	out := g.oracle.Check(g.at.Now, &ledger.Check{SKU: line.SKU, Caller: o.Caller, Ask: ask})
+	if !out.Code.Refused() {
+		return nil
 	}
-	return first
+	return &stock.Refusal{SKU: line.SKU, Code: out.Code, Detail: out.Detail}
 }
 
 // settleCart draws a payment, a cancellation or an extension of an unpaid order.
@@ -368,11 +348,5 @@ func (g *generator) suitCarts(spec *stock.Spec) {
 	spec.Queue = spec.Queue && g.roll(2) == 1
 	if spec.Queue {
 		spec.LimitPerUser = 7
-	}
-	if slices.Contains(g.pools(), spec.SKU) {
-		spec.Stock *= 2
-	} else if pools := oneOf(g, nil, nil, g.pools()[:1], g.pools()); pools != nil {
-		spec.Pools = stock.PoolsOf(pools...)
-		spec.LatePaymentMS = 0
 	}
 }

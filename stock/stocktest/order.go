@@ -18,9 +18,6 @@ func (o *Oracle) place(s *sku, at stock.Position, c *ledger.Place) stock.Outcome
 		if late(&c.Meta, at.Now) {
 			return refuse(stock.DeadlineExceeded)
 		}
-		if options := optionsOf(c); s.row.Pools != "" && options == (ledger.PlaceOptions{Line: options.Line}) {
-			return refuse(stock.HasPools)
-		}
 		d := demand{
 			caller: c.Caller, buyer: c.User, qty: c.Qty, units: c.Qty, holdTTLMS: c.HoldTTLMS, ticket: c.Ticket,
 			PlaceOptions: optionsOf(c), single: true,
@@ -49,9 +46,6 @@ func replay(r *row, c *ledger.Place) stock.Outcome {
 	single := r.lines == singleLine(c.SKU, r.first.Qty, r.first.Amount)
 	if r.placing || !single {
 		out := replayLines(r, &ledger.BeginPlace{User: c.User, ClientRef: c.ClientRef, Lines: singleLine(c.SKU, c.Qty, c.Amount)})
-		if out.Transaction != nil {
-			return refuse(stock.HasPools)
-		}
 		if out.Code != stock.OK {
 			return out
 		}
@@ -104,7 +98,7 @@ func (s *sku) checkSale(now stock.Time, d demand) stock.Outcome {
 		return options
 	case ticket.Code != 0 && !d.rise:
 		return ticket
-	case d.qty > spec.MaxQty && !d.pool:
+	case d.qty > spec.MaxQty:
 		return refuseWith(stock.QtyAboveMax, stock.Detail{MaxQty: spec.MaxQty})
 	case d.holdTTLMS != 0 && spec.Mode == stock.ModeOnOrder:
 		return invalidValue("hold_ttl_ms", "is not allowed in mode on_order")
@@ -376,18 +370,15 @@ func refundAmount(before, after []stock.Part) (sum stock.Amount) {
 func afterReturn(before []stock.Part, c *ledger.Return) (after []stock.Part, lines int, left int64) {
 	after = slices.Clone(before)
 	for i, line := range before {
-		otherSKU := c.SKU != "" && c.SKU != line.SKU
-		if line.Pool || otherSKU {
+		if c.SKU != "" && c.SKU != line.SKU {
 			continue
 		}
 		lines++
 		left += line.Qty - line.Returned
 		units := cmp.Or(c.Qty, line.Qty-line.Returned)
-		for _, k := range append([]uint8{uint8(i)}, line.Pools...) {
-			after[k].Returned += units
-			if !c.Restock {
-				after[k].Discarded += units
-			}
+		after[i].Returned += units
+		if !c.Restock {
+			after[i].Discarded += units
 		}
 	}
 	return after, lines, left

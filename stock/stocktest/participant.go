@@ -29,7 +29,7 @@ type demand struct {
 	qty, units    int64
 	holdTTLMS     int64
 	ticket        *stock.Ticket
-	rise, pool    bool
+	rise          bool
 	// single is set for a Place, which alone has options and may become an entry.
 	single bool
 	ledger.PlaceOptions
@@ -84,7 +84,7 @@ func (s *sku) demandOf(caller string, a ledger.Ask) demand {
 	r := s.rowOf(a.Order)
 	v := s.recordOf(a.Order)
 	has := r.units() + v.units
-	d := demand{order: a.Order, caller: caller, buyer: a.User, qty: a.Qty, units: max(0, a.Qty-has), ticket: a.Ticket, rise: has > 0, pool: a.Pool}
+	d := demand{order: a.Order, caller: caller, buyer: a.User, qty: a.Qty, units: max(0, a.Qty-has), ticket: a.Ticket, rise: has > 0}
 	if v.voted {
 		d.buyer = v.buyer
 	} else if d.rise {
@@ -100,9 +100,7 @@ func (o *Oracle) Check(now stock.Time, q *ledger.Check) stock.Outcome {
 		return no
 	}
 	d := s.demandOf(q.Caller, q.Ask)
-	if !q.Pool {
-		d.holdTTLMS = q.HoldTTLMS
-	}
+	d.holdTTLMS = q.HoldTTLMS
 	if no := s.checkSale(now, d); no.Code != 0 {
 		return no
 	}
@@ -244,7 +242,7 @@ func (s *sku) followOrder(r *row, at stock.Position, c *ledger.Resolve) {
 	r.seq = c.Seq
 	r.until = c.Until
 	r.touch(at)
-	link := stock.Link{Cart: c.Order, Rows: c.Rows, Pool: c.Part.Pool, Revision: c.Revision}
+	link := stock.Link{Cart: c.Order, Rows: c.Rows, Revision: c.Revision}
 	switch {
 	case !r.pending():
 	case c.Part.Qty == 0:

@@ -108,7 +108,7 @@ func generate(roll func(int) int, n int, m mix) []Step {
 	opening := []func() ledger.Command{g.init, g.open, g.create, g.create}
 	if m.carts {
 		opening = opening[:2]
-		for _, name := range slices.Concat(g.pools(), g.skus()) {
+		for _, name := range g.skus() {
 			opening = append(opening, func() ledger.Command { return &ledger.Create{Meta: ledger.Meta{Key: name}, Spec: g.spec(name)} })
 		}
 	}

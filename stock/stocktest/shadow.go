@@ -64,7 +64,7 @@ func (s *sku) deleteShadow(at stock.Position, c *ledger.Delete) stock.Outcome {
 }
 
 func (s *sku) drop(at stock.Position) {
-	spec := stock.Spec{SKU: s.row.SKU, Pools: s.row.Pools, Mode: stock.ModeHold, HoldTTLMS: 600_000, MaxQty: 1}
+	spec := stock.Spec{SKU: s.row.SKU, Mode: stock.ModeHold, HoldTTLMS: 600_000, MaxQty: 1}
 	*s = sku{
 		row:      stock.SKU{Spec: spec, Number: s.row.Number, CreatedAt: s.row.CreatedAt, DeletedAt: at.Now, Version: at.Index},
 		creation: s.creation, done: s.done, deletion: ledger.Delete{Purge: true}, evictedUnits: map[string]int64{},
@@ -97,13 +97,6 @@ func (g *generator) skus() []string {
 		return []string{"\x01tea", "\x01cup", "\x01jar"}
 	}
 	return []string{"\x01tea", "tea", "\x01cup"}
-}
-
-func (g *generator) pools() []string {
-	if g.shadows {
-		return []string{"\x01box", "\x01van"}
-	}
-	return poolNames
 }
 
 // shadowCommand creates a missing SKU, or draws a deletion or an item with shadow_ttl_ms.

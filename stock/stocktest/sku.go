@@ -281,7 +281,6 @@ func (s *sku) createAgain(spec *stock.Spec) stock.Outcome {
 		{"think_ms", spec.ThinkMS == was.ThinkMS},
 		{"max_unpaid", spec.MaxUnpaid == was.MaxUnpaid},
 		{"public", spec.Public == was.Public},
-		{"pools", samePools(spec.Pools, was.Pools)},
 		{"allocation", spec.Allocation == was.Allocation},
 		{"draw_at", spec.DrawAt == was.DrawAt},
 		{"window_ms", spec.WindowMS == was.WindowMS},
@@ -297,11 +296,6 @@ func (s *sku) createAgain(spec *stock.Spec) stock.Outcome {
 	again := s.outcome()
 	again.Replayed = true
 	return again
-}
-
-func samePools(a, b stock.Pools) bool {
-	missing := func(name string) bool { return !slices.Contains(b.Names(), name) }
-	return len(a.Names()) == len(b.Names()) && !slices.ContainsFunc(a.Names(), missing)
 }
 
 func lateAboveRetention() stock.Outcome {
@@ -354,14 +348,6 @@ func patched(spec stock.Spec, p *stock.Patch, retention int64) (stock.Spec, stoc
 		return spec, invalidValue("queue", "is not allowed in mode on_payment")
 	case spec.Queue && hasRanksOrWaves(&spec):
 		return spec, invalidValue("queue", "is not allowed with ranks or waves")
-	case slices.Contains(spec.Pools.Names(), spec.SKU):
-		return spec, invalidValue("pools", "must not have the SKU itself")
-	case spec.Pools != "" && spec.Mode != stock.ModeHold:
-		return spec, invalidValue("pools", "requires mode hold")
-	case spec.Pools != "" && hasRanksOrWaves(&spec):
-		return spec, invalidValue("pools", "is not allowed with ranks or waves")
-	case spec.Pools != "" && spec.LatePaymentMS != 0:
-		return spec, invalidValue("pools", "is not allowed with late_payment_ms; extend the hold when a payment starts")
 	case checkAllocation(&spec).Code != 0:
 		return spec, checkAllocation(&spec)
 	case p.LatePaymentMS != nil && spec.LatePaymentMS > retention:

@@ -3,7 +3,7 @@ package stocktest
 import "holdfast/stock"
 
 // EverySetting returns a valid spec in which no setting has its default, except for the settings
-// that exclude others: pools, and those of ranks and waves. It is the spec of a real SKU.
+// of ranks and waves, which exclude others. It is the spec of a real SKU.
 func EverySetting(name string) stock.Spec {
 	const opens stock.Time = 4_070_908_800_000 // 2099-01-01
 	return stock.Spec{
@@ -19,10 +19,6 @@ func EverySetting(name string) stock.Spec {
 func ExampleOf(s *stock.SKUSetting, name string) stock.Spec {
 	spec := EverySetting(name)
 	switch s.Name {
-	case "pools":
-		spec.Mode = stock.ModeHold
-		spec.LatePaymentMS = 0
-		spec.Pools = stock.PoolsOf("venue", "stalls")
 	case "allocation", "draw_at", "public_source":
 		spec.Mode = stock.ModeHold
 		spec.Queue = false
@@ -47,7 +43,6 @@ func ExampleOf(s *stock.SKUSetting, name string) stock.Spec {
 
 func setImmutable(spec *stock.Spec, p *stock.Patch) {
 	set(&spec.Mode, p.Mode)
-	set(&spec.Pools, p.Pools)
 	set(&spec.Allocation, p.Allocation)
 	set(&spec.DrawAt, p.DrawAt)
 	set(&spec.WindowMS, p.WindowMS)
@@ -62,7 +57,6 @@ func differingImmutable(was *stock.Spec, p *stock.Patch) []string {
 	setImmutable(&spec, p)
 	return differing(
 		field{"mode", spec.Mode == was.Mode},
-		field{"pools", samePools(spec.Pools, was.Pools)},
 		field{"allocation", spec.Allocation == was.Allocation},
 		field{"draw_at", spec.DrawAt == was.DrawAt},
 		field{"window_ms", spec.WindowMS == was.WindowMS},

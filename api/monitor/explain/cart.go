@@ -70,26 +70,19 @@ func (o *order) units() string {
 	if len(o.participants) == 0 {
 		return plural(o.qty, "unit") + " of " + o.SKU
 	}
-	return cmp.Or(o.describeRows(false), "lines that are missing")
-}
-
-func (o *order) describeRows(pools bool) string {
 	var texts []string
 	for _, row := range o.rows() {
-		if row.pool == pools && row.qty > 0 {
+		if row.qty > 0 {
 			texts = append(texts, plural(row.qty, "unit")+" of "+row.SKU)
 		}
 	}
-	return strings.Join(texts, ", ")
+	return cmp.Or(strings.Join(texts, ", "), "lines that are missing")
 }
 
 // cart adds what the order's first sentence does not have.
 func (w *writer) cart(o *order) {
-	switch pools := o.describeRows(true); {
-	case len(o.participants) == 0:
-	case o.state == "expired", o.state == "cancelled":
+	released := o.state == "expired" || o.state == "cancelled"
+	if released && len(o.participants) > 0 {
 		w.add("It was for %s.", o.units())
-	case pools != "":
-		w.add("From pools, it takes %s.", pools)
 	}
 }

@@ -78,10 +78,9 @@ type Fact struct {
 	Won       bool   `json:"won,omitempty"`
 	Wave      string `json:"wave,omitempty"`
 	Incentive int64  `json:"incentive,omitempty"`
-	// The next four are set as in the feed, if the event belongs to a row of a cart.
+	// The next three are set as in the feed, if the event belongs to a row of a cart.
 	CartID   string `json:"cart_id,omitempty"`
 	CartRows int    `json:"cart_rows,omitempty"`
-	Pool     bool   `json:"pool,omitempty"`
 	Revision int64  `json:"revision,omitempty"`
 	// SKUDeleted is set by LabelDeleted.
 	SKUDeleted bool `json:"sku_deleted,omitempty"`
@@ -180,10 +179,9 @@ type order struct {
 	expiresAt  *meta.Timestamp
 	wonAt      time.Time // zero unless the order was an entry and has won
 	refundsDue []Fact
-	// cart, cartRows, pool and revision are those of the latest event that has them.
+	// cart, cartRows and revision are those of the latest event that has them.
 	cart     string
 	cartRows int
-	pool     bool
 	revision int64
 	// participants are the cart's other rows; see joinCarts.
 	participants []*order
@@ -212,7 +210,6 @@ func replay(events []Fact) (orders []*order) {
 		if f.CartID != "" {
 			o.cart = f.CartID
 			o.cartRows = f.CartRows
-			o.pool = f.Pool
 			o.revision = f.Revision
 		}
 		if f.Won {

@@ -6,7 +6,7 @@
 --   {SKU}:orders  hash: JSON or "fenced" by idempotency key; a cart is stored under its first SKU
 --   deadlines     sorted set: the held orders by their deadline
 --
--- An order's `units` map each SKU and pool to a quantity. The script computes the names of its
+-- An order's `units` map each SKU to a quantity. The script computes the names of its
 -- keys, which a single primary allows and Redis Cluster does not.
 local prefix, call = ARGV[1], redis.call
 local deadlines = prefix .. 'deadlines'

@@ -27,12 +27,11 @@ const (
 // separate target, so that plain orders keep their shorter script. Each request is one call of
 // orders.lua, and a goroutine ends the holds that are due. Optional lines are not supported.
 //
-// The client adds up the units of pools and computes deadlines, which saves the server that work.
+// The client computes deadlines, which saves the server that work.
 // Create must therefore not run concurrently with other calls.
 type RedisOrders struct {
 	*Redis
 	specs map[string]sale.SKU
-	pools map[string]bool
 	stop  context.CancelFunc
 	swept chan error // the result of sweep
 }
@@ -43,7 +42,7 @@ func OpenRedisOrders(ctx context.Context, url string, opts Options) (*RedisOrder
 	if err != nil {
 		return nil, err
 	}
-	t := &RedisOrders{Redis: r, specs: make(map[string]sale.SKU), pools: make(map[string]bool), swept: make(chan error, 1)}
+	t := &RedisOrders{Redis: r, specs: make(map[string]sale.SKU), swept: make(chan error, 1)}
 	ctx, t.stop = context.WithCancel(context.WithoutCancel(ctx))
 	go func() { t.swept <- t.sweep(ctx) }()
 	return t, nil
@@ -74,9 +73,6 @@ func (t *RedisOrders) Close() error {
 func (t *RedisOrders) Create(ctx context.Context, skus []sale.SKU) error {
 	for _, s := range skus {
 		t.specs[s.Name] = s
-		for _, pool := range s.Pools {
-			t.pools[pool] = true
-		}
 	}
 	return t.Redis.Create(ctx, skus)
 }
@@ -86,14 +82,11 @@ func (t *RedisOrders) step(ctx context.Context, args ...any) *redis.IntCmd {
 	return redis.NewIntCmd(ctx, append([]any{"evalsha", t.scriptSHA, 0, t.prefix}, args...)...)
 }
 
-// units returns the quantity of each SKU and pool as a JSON object.
+// units returns the quantity of each SKU as a JSON object.
 func (t *RedisOrders) units(lines ...sale.Line) []byte {
 	units := make(map[string]int64)
 	for _, line := range lines {
 		units[line.SKU] += line.Qty
-		for _, pool := range t.specs[line.SKU].Pools {
-			units[pool] += line.Qty
-		}
 	}
 	text, _ := json.Marshal(units) // cannot fail for this type
 	return text
@@ -166,7 +159,7 @@ func (t *RedisOrders) Sources(ctx context.Context, skus []string) []sale.Source 
 	}}}
 }
 
-// visitRows presents a stored order as the audit expects it: with one row for each SKU and pool.
+// visitRows presents a stored order as the audit expects it: with one row for each SKU.
 func (t *RedisOrders) visitRows(key, text string, visit func(sale.Record)) error {
 	var o struct {
 		State, User, Payment string
@@ -182,7 +175,6 @@ func (t *RedisOrders) visitRows(key, text string, visit func(sale.Record)) error
 		if len(o.Units) > 1 || o.Revision > 1 {
 			r.Cart = key
 			r.Rows = len(o.Units)
-			r.Pool = t.pools[sku]
 			r.Revision = o.Revision
 		}
 		if o.State == "returned" {

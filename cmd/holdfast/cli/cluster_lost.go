@@ -89,11 +89,9 @@ func describeLostOrders(orders []backup.LostOrder) ([]jsonObject, table) {
 		var cells []string
 		var returned int64
 		for _, p := range o.Parts() {
-			if !p.Pool {
-				lines = append(lines, describeLostLine(p))
-				cells = append(cells, fmt.Sprintf("%s=%d", p.SKU, p.Qty))
-				returned += p.Returned
-			}
+			lines = append(lines, describeLostLine(p))
+			cells = append(cells, fmt.Sprintf("%s=%d", p.SKU, p.Qty))
+			returned += p.Returned
 		}
 		promoted := ""
 		if o.Promoted != 0 {

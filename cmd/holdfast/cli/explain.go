@@ -74,10 +74,7 @@ func factDetail(f explain.Fact) string {
 		return fmt.Sprintf("%s, %d on %s since %s", f.Code, f.Count, f.Node, showTime(&f.FirstAt.Time))
 	}
 	var parts []string
-	switch {
-	case f.Pool:
-		parts = append(parts, "pool "+f.SKU)
-	case f.CartID != "":
+	if f.CartID != "" {
 		parts = append(parts, "line "+f.SKU)
 	}
 	if f.Won {

@@ -69,7 +69,7 @@ Without --key, a new key is generated and printed before the request is sent.`,
 	f.String("amount", "", "`AMOUNT` that the buyer pays for all units, for an order of one SKU")
 	optional := f.StringArray("optional", nil, "`SKU[=QTY[:AMOUNT]]` to leave out if it is refused; repeatable")
 	f.StringVar(&order.ClientRef, "client-ref", "", "your own reference, stored with the order")
-	f.StringVar(&order.Ticket, "ticket", "", "queue ticket of the user, for a SKU or pool with a queue")
+	f.StringVar(&order.Ticket, "ticket", "", "queue ticket of the user, for a SKU with a queue")
 	score := f.Int64("score", 0, "rank of the entry, for a SKU with the allocation score; the highest wins")
 	f.StringVar(&order.Wave, "wave", "", "name of the user's wave, for a SKU with waves")
 	f.BoolVar(&order.Waitlist, "waitlist", false, "wait for units as an entry, instead of being refused for stock")

@@ -50,9 +50,6 @@ func addSettingFlag(f *pflag.FlagSet, s *stock.SKUSetting, defaults *stock.Spec)
 		return addWavesFlag(f, s)
 	case *stock.AutoFreeze:
 		return addAutoFreezeFlag(f, s)
-	case *stock.Pools:
-		names := f.StringSlice(s.Flag(), []string{}, s.Help)
-		return settingFlag{s, func() (any, error) { return *names, nil }}
 	}
 	panic("cli: unsupported type of setting " + s.Name)
 }
@@ -175,9 +172,6 @@ func otherSettings(s client.SKU) (table, error) {
 	var cells []any
 	for _, setting := range stock.SKUSettings() {
 		value := members[setting.Name]
-		if names, ok := value.([]any); ok {
-			value = skucsv.JoinNames(names)
-		}
 		if shownElsewhere[setting.Name] || value == nil || value == "" || value == false || value == json.Number("0") {
 			continue
 		}

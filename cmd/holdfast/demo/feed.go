@@ -87,7 +87,6 @@ func (f *Feed) Apply(e client.Event) error {
 	if strings.HasPrefix(e.Type, "order.") {
 		after.Cart = data.CartID
 		after.Rows = data.CartRows
-		after.Pool = data.Pool
 		after.Revision = data.Revision
 		if f.carts && before.ID == "" && after.State != "held" && after.State != "entered" {
 			f.Violations = append(f.Violations, fmt.Sprintf("event %s, %s: order %s was never held", e.ID, e.Type, data.Order))

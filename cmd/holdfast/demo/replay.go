@@ -47,7 +47,7 @@ func ReadSink(ctx context.Context, sink string) (sale.Source, error) {
 	for _, o := range orders {
 		records = append(records, sale.Record{
 			ID: o.ID, SKU: o.SKU, User: o.User, Key: o.Key, Qty: o.Qty, Returned: o.ReturnedQty, State: o.State,
-			Cart: o.CartID, Rows: o.CartRows, Pool: o.Pool, Revision: o.Revision,
+			Cart: o.CartID, Rows: o.CartRows, Revision: o.Revision,
 		})
 	}
 	src.Orders = sale.List(records)

@@ -3,7 +3,6 @@
 package skucsv
 
 import (
-	"encoding/csv"
 	"fmt"
 	"regexp"
 	"strconv"
@@ -83,23 +82,6 @@ func parseSetting(s *stock.SKUSetting, cell string) (any, error) {
 			return nil, fmt.Errorf("%s: %w", s.Name, err)
 		}
 		return limits, nil
-	case *stock.Pools:
-		names, ok := splitNames(text)
-		if !ok {
-			return nil, invalid("names that are separated by commas")
-		}
-		return names, nil
 	}
 	panic("skucsv: unsupported type of setting " + s.Name)
-}
-
-// splitNames is the inverse of JoinNames.
-func splitNames(cell string) (names []string, ok bool) {
-	reader := csv.NewReader(strings.NewReader(cell))
-	reader.TrimLeadingSpace = true
-	records, err := reader.ReadAll()
-	if err != nil || len(records) != 1 {
-		return nil, false
-	}
-	return records[0], true
 }

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"strings"
 
 	"holdfast/client"
 	"holdfast/stock"
@@ -75,8 +74,6 @@ func (e *Export) WriteCSV(out io.Writer) error {
 		for i, value := range row {
 			switch v := value.(type) {
 			case nil:
-			case []any:
-				record[i] = JoinNames(v)
 			case []client.Wave:
 				record[i] = joinWaves(v)
 			case client.AutoFreeze:
@@ -88,20 +85,6 @@ func (e *Export) WriteCSV(out io.Writer) error {
 		records = append(records, record)
 	}
 	return csv.NewWriter(out).WriteAll(records)
-}
-
-// JoinNames returns a JSON array of names as the text of a cell or a flag, such as stalls,venue. It
-// quotes a name as CSV does, if it would otherwise be split or trimmed.
-func JoinNames(names []any) string {
-	texts := make([]string, len(names))
-	for i, name := range names {
-		text := fmt.Sprint(name)
-		if strings.ContainsAny(text, `,"`) || strings.TrimSpace(text) != text {
-			text = `"` + strings.ReplaceAll(text, `"`, `""`) + `"`
-		}
-		texts[i] = text
-	}
-	return strings.Join(texts, ",")
 }
 
 // Objects returns each row as a JSON object, with the columns as its members.

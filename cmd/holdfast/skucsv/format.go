@@ -223,6 +223,8 @@ func (l *layout) check() error {
 		case name == "", slices.Contains(used, i):
 		case slices.ContainsFunc(used, func(j int) bool { return strings.EqualFold(l.header[j], name) }):
 			return fmt.Errorf("the header has the column %q twice; remove one", name)
+		case l.format == holdfast && strings.EqualFold(name, "pools"):
+			return fmt.Errorf("unknown column %q at position %d\n%s", name, i+1, stock.NoPools)
 		case l.format == holdfast:
 			return fmt.Errorf("unknown column %.40q at position %d%s\nThe columns are %s. To ignore all others, pass --column sku=sku",
 				name, i+1, config.Suggest(name, ownColumns()), strings.Join(ownColumns(), ", "))

@@ -144,7 +144,6 @@ func (p *parser) readSettings(item *Item) (err error) {
 			return err
 		}
 	}
-	item.Pools, _ = settings["pools"].([]string)
 	item.HasMaxQty = settings["max_qty"] != nil
 	text, err := json.Marshal(settings)
 	item.settings = string(text)

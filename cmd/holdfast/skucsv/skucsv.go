@@ -98,8 +98,6 @@ type Item struct {
 	// item may then only be sent in a dry run.
 	NotExported string
 	HasMaxQty   bool
-	// Pools must exist before the item is sent.
-	Pools []string
 	// settings is a JSON object, which takes far less memory than a map.
 	settings string
 }
@@ -113,9 +111,6 @@ func (f *File) JSON(item Item) (json.RawMessage, error) {
 	members := map[string]any{"sku": item.SKU}
 	for name, value := range settings {
 		members[name] = value
-	}
-	if item.Pools != nil {
-		members["pools"] = item.Pools
 	}
 	switch {
 	case f.IsCount():

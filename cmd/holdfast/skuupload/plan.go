@@ -68,7 +68,7 @@ type Change struct {
 
 // NewPlan checks every row of a file against the cluster, and changes nothing.
 func NewPlan(ctx context.Context, c *client.Client, file *skucsv.File, opts Options) (*Plan, error) {
-	return newPlan(ctx, assumingPools(batchSender(c, file, true)), listSKUs(ctx, c), file, opts)
+	return newPlan(ctx, batchSender(c, file, true), listSKUs(ctx, c), file, opts)
 }
 
 func newPlan(ctx context.Context, try sendBatch, skus catalogue, file *skucsv.File, opts Options) (*Plan, error) {

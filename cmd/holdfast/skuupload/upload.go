@@ -85,33 +85,6 @@ func batchSender(c *client.Client, file *skucsv.File, dryRun bool) sendBatch {
 	}
 }
 
-// assumingPools adapts the sender of a dry run. It omits the pools that the import would have
-// created by then, because the server would reject them as unknown.
-func assumingPools(send sendBatch) sendBatch {
-	created := make(map[string]bool) // without pools
-	isNew := func(pool string) bool { return created[pool] }
-	return func(ctx context.Context, items []skucsv.Item, retry bool) (results []client.SKUResult, err error) {
-		sent := slices.Clone(items)
-		for i, item := range items {
-			sent[i].Pools = slices.DeleteFunc(slices.Clone(item.Pools), isNew)
-		}
-		results, err = send(ctx, sent, retry)
-		if err != nil {
-			return nil, err
-		}
-		for i, r := range results {
-			switch {
-			case r.Result == client.Created:
-				created[items[i].SKU] = len(items[i].Pools) == 0
-			case r.Problem == nil && len(sent[i].Pools) < len(items[i].Pools):
-				// An existing SKU cannot get a new pool.
-				results[i].Problem = &client.Problem{Status: http.StatusConflict, Code: stock.SKUExists.String(), Differs: []string{"pools"}}
-			}
-		}
-		return results, nil
-	}
-}
-
 // upload sends a file's items in rounds. Each round sends the items that are still undecided, so an
 // unavailable shard does not keep the other shards' rows from being imported. Resending is safe,
 // because an existing SKU ignores stock, and a repeated count changes nothing.
@@ -134,22 +107,8 @@ func newUpload(file *skucsv.File, progress Progress) *upload {
 	return &upload{file: file, progress: progress, results: make(map[int]string), failures: make(map[int]skucsv.Remark)}
 }
 
-// run sends the items with pools last, because the file may also have their pools.
 func (u *upload) run(ctx context.Context, send sendBatch) error {
-	plain := slices.DeleteFunc(slices.Clone(u.file.Items), func(item skucsv.Item) bool { return len(item.Pools) > 0 })
-	var pooled []skucsv.Item
-	for _, item := range u.file.Items {
-		if len(item.Pools) > 0 {
-			pooled = append(pooled, item)
-		}
-	}
-	if err := u.sendAll(ctx, send, plain); err != nil {
-		return err
-	}
-	return u.sendAll(ctx, send, pooled)
-}
-
-func (u *upload) sendAll(ctx context.Context, send sendBatch, pending []skucsv.Item) error {
+	pending := u.file.Items
 	for idle := 0; len(pending) > 0; {
 		before := u.decided
 		var err error

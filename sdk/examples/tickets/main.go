@@ -79,7 +79,7 @@ func apply(db *sql.DB, page client.FeedPage) error {
 		if err == nil && e.Type == "order.confirmed" {
 			var o client.OrderEventData
 			o, err = e.OrderData()
-			if err == nil && !o.Pool && o.Qty > 0 {
+			if err == nil && o.Qty > 0 {
 				_, err = tx.Exec(`insert into tickets values ($1, $2) on conflict do nothing`, o.Order, o.User)
 			}
 		}

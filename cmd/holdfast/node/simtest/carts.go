@@ -1,4 +1,4 @@
-// This file has the workload of carts, pools and changes, and their checks beyond package sale.
+// This file has the workload of carts and changes, and their checks beyond package sale.
 
 package simtest
 
@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"holdfast/bench/sale"
@@ -17,16 +18,17 @@ import (
 // cartSituations are the counters that prove that a run has tested carts. Only many runs together
 // must have the rareCartSituations.
 var (
-	cartSituations     = []string{"carts", "cart_changes", "pool_rows"}
+	cartSituations     = []string{"carts", "cart_changes"}
 	rareCartSituations = []string{"cart_aborts", "dropped_lines", "item_carts", "cart_returns", "cart_expiries", "cart_amounts"}
 )
 
-// openShelf creates a pool, two SKUs that draw from it and one SKU without a pool. Carts then order
-// the last three together with the given others.
-func (c *client) openShelf(ctx context.Context, pool, seat, box, plain string, others ...string) bool {
+// quotaPrefix starts the name of the SKU that has a shelf's limit per user.
+const quotaPrefix = "hall"
+
+// openShelf creates a quota and three more SKUs. Carts then order them with the given others.
+func (c *client) openShelf(ctx context.Context, quota, seat, box, plain string, others ...string) bool {
 	for _, spec := range []stock.Spec{
-		{SKU: pool, Stock: 8 + c.rng.Int64N(15), LimitPerUser: 5},
-		{SKU: seat, Pools: stock.PoolsOf(pool)}, {SKU: box, Pools: stock.PoolsOf(pool)}, {SKU: plain},
+		{SKU: quota, Stock: 8 + c.rng.Int64N(15), LimitPerUser: 5}, {SKU: seat}, {SKU: box}, {SKU: plain},
 	} {
 		if spec.Stock == 0 {
 			spec.Stock = 4 + c.rng.Int64N(15)
@@ -40,20 +42,25 @@ func (c *client) openShelf(ctx context.Context, pool, seat, box, plain string, o
 			return false
 		}
 	}
-	c.sim.shelves.add(append([]string{seat, box, plain}, others...))
+	c.sim.shelves.add(append([]string{quota, seat, box, plain}, others...))
 	return true
 }
 
-// shelfLines draws up to three lines from the newest shelf.
+// shelfLines draws up to three lines from the newest shelf, and usually adds its quota.
 func (c *client) shelfLines() []cart.Line {
-	skus := slices.Clone(lastN(c.sim.shelves.all(), 1)[0])
+	shelf := lastN(c.sim.shelves.all(), 1)[0]
+	skus := slices.Clone(shelf[1:])
 	c.rng.Shuffle(len(skus), func(i, j int) { skus[i], skus[j] = skus[j], skus[i] })
-	return c.linesOf(skus[:1+c.rng.IntN(3)])
+	lines := c.linesOf(skus[:1+c.rng.IntN(3)])
+	if c.rng.IntN(4) > 0 {
+		lines = append(lines, c.linesOf(shelf[:1])...)
+	}
+	return lines
 }
 
-// itemLines draws lines of the catalogue's SKUs. With its pool, each order has several SKUs.
+// itemLines draws several lines of the catalogue's SKUs.
 func (c *client) itemLines() []cart.Line {
-	return c.linesOf(pick(c.rng, [][]string{{keptItem, purgedItem}, {pooledItem}, {pooledItem, purgedItem}}))
+	return c.linesOf(pick(c.rng, [][]string{{keptItem, purgedItem}, {seatItem, keptItem}, {seatItem, keptItem, purgedItem}}))
 }
 
 func (c *client) linesOf(skus []string) (lines []cart.Line) {
@@ -230,7 +237,6 @@ func (r *replay) countCart(before, o *stock.Order) {
 		"carts":         first && isOrder && o.Cart.Rows > 1,
 		"item_carts":    first && isOrder && isItem(o.SKU),
 		"dropped_lines": first && len(o.Cart.Dropped) > 0,
-		"pool_rows":     first && o.Cart.Pool,
 		"cart_changes":  isOrder && o.Cart.Revision > before.Link().Revision,
 		"cart_returns":  !isOrder && o.ReturnedQty > before.ReturnedQty,
 		"cart_amounts":  first && !isOrder && o.Amount.Present(),
@@ -257,17 +263,17 @@ func (r *replay) checkAmount(row *stock.Order) {
 }
 
 // checkSettled requires that no transaction or decision is left. Each held or sold unit must then
-// be in a row, and no user may exceed the limit of a pool.
+// be in a row, and no user may exceed the limit of a quota.
 func (r *replay) checkSettled() {
 	r.book.Each(func(l *ledger.Ledger) {
 		if l.Prepared() != 0 || len(l.InProgress()) > 0 {
 			r.fail("%s still has %d prepared units and the unresolved orders %v", l.Name(), l.Prepared(), l.InProgress())
 		}
 	})
-	type poolUser struct{ pool, user string }
+	type quotaUser struct{ quota, user string }
 	held := map[uint32]int64{}
 	sold := map[uint32]int64{}
-	drawn := map[poolUser]int64{}
+	drawn := map[quotaUser]int64{}
 	for id, o := range r.orders {
 		switch o.State {
 		case stock.StateHeld:
@@ -278,8 +284,8 @@ func (r *replay) checkSettled() {
 			continue
 		}
 		r.checkAmount(&o)
-		if o.Link().Pool {
-			drawn[poolUser{o.SKU, o.User}] += o.Qty - o.ReturnedQty
+		if strings.HasPrefix(o.SKU, quotaPrefix) {
+			drawn[quotaUser{o.SKU, o.User}] += o.Qty - o.ReturnedQty
 		}
 	}
 	for _, k := range r.skus {
@@ -288,8 +294,8 @@ func (r *replay) checkSettled() {
 		}
 	}
 	for u, units := range drawn {
-		if limit := r.skus[u.pool].LimitPerUser; limit > 0 && units > limit {
-			r.fail("%s has %d units of the pool %s, whose limit is %d", u.user, units, u.pool, limit)
+		if limit := r.skus[u.quota].LimitPerUser; limit > 0 && units > limit {
+			r.fail("%s has %d units of the quota %s, whose limit is %d", u.user, units, u.quota, limit)
 		}
 	}
 }

@@ -232,7 +232,7 @@ func (s *twoShards) spreadShelf(ctx context.Context, c *client) {
 		return s.nameOn(shard, fmt.Sprint(prefix, len(s.shelves.all())))
 	}
 	either := func() uint32 { return 1 + c.rng.Uint32N(2) }
-	c.openShelf(ctx, name(either(), "hall"), name(1, "seat"), name(2, "box"), name(either(), "cap"))
+	c.openShelf(ctx, name(either(), quotaPrefix), name(1, "seat"), name(2, "box"), name(either(), "cap"))
 }
 
 // sellUnderFault sells a new shelf through one entry node, injects a fault when a cart reaches the

@@ -23,8 +23,8 @@ const (
 	// Deletions of keptItem keep its orders, and deletions of purgedItem purge them.
 	keptItem   = itemPrefix + "kept"
 	purgedItem = itemPrefix + "purged"
-	// pooledItem draws from keptItem, whose deletions bypass the API's search for such SKUs.
-	pooledItem = itemPrefix + "seat"
+	// seatItem is never deleted, and is ordered together with the others.
+	seatItem = itemPrefix + "seat"
 	// copyWindow is how long a delayed copy of a merchant's command is valid.
 	copyWindow = 3 * time.Second
 	// maxKeyAge is the age up to which shoppers repeat a key. It is far below the retention.
@@ -114,8 +114,8 @@ func (c *client) importItem(ctx context.Context, sku string, hot bool) {
 		}
 		if sku == keptItem {
 			batch = append(batch, &ledger.Upsert{
-				Meta: c.newMeta(), SKU: pooledItem, Stock: new(int64(1_000_000)),
-				Patch: stock.Patch{Pools: new(stock.PoolsOf(keptItem)), HoldTTLMS: new(int64(800)), MaxQty: new(int64(2))},
+				Meta: c.newMeta(), SKU: seatItem, Stock: new(int64(1_000_000)),
+				Patch: stock.Patch{HoldTTLMS: new(int64(800)), MaxQty: new(int64(2))},
 			})
 		}
 		limited, cancel := within(time.Second)

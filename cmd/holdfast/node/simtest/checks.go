@@ -290,7 +290,7 @@ func (r *replay) checkSale(products []product, calls []call) {
 		modeled := slices.ContainsFunc(products, func(p product) bool { return p.SKU == name && p.modeled })
 		log.AddSKUs(sale.SKU{
 			Name: name, Stock: s.Stock, LimitPerUser: s.LimitPerUser, Mode: s.Mode.String(), Mutable: !modeled,
-			Pools: s.Pools.Names(), Entries: s.Ranked() || strings.HasPrefix(name, waitlistPrefix),
+			Entries: s.Ranked() || strings.HasPrefix(name, waitlistPrefix),
 		})
 		if !modeled {
 			log.AllowExpiry(name)

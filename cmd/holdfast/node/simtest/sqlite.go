@@ -22,7 +22,7 @@ type sqlRows map[string]string
 
 const selectRows = `
 	select 'order ' || id, concat_ws('|', sku, '@' || user_id, qty, state, coalesce(idempotency_key, ''), version,
-		coalesce(cart_id, ''), cart_rows, iif(pool, 'true', 'false'), revision) from orders
+		coalesce(cart_id, ''), cart_rows, revision) from orders
 	union all select 'sku ' || sku,
 		concat_ws('|', stock, available, held, sold, sold_total, shortfall, created_at, coalesce(deleted_at, 0)) from skus
 	union all select 'refund ' || order_id || ' ' || payment_id, concat_ws('|', reason, version) from refunds`
@@ -32,8 +32,8 @@ func (t *tables) sqlRows() sqlRows {
 	rows := make(sqlRows)
 	for id, o := range t.orders {
 		link := o.Link()
-		rows["order "+id.String()] = fmt.Sprintf("%s|@%s|%d|%v|%s|%d|%s|%d|%t|%d",
-			o.SKU, o.User, o.Qty, o.State, o.Key, o.Version, link.CartID(), link.Rows, link.Pool, link.Revision)
+		rows["order "+id.String()] = fmt.Sprintf("%s|@%s|%d|%v|%s|%d|%s|%d|%d",
+			o.SKU, o.User, o.Qty, o.State, o.Key, o.Version, link.CartID(), link.Rows, link.Revision)
 	}
 	for name, k := range t.skus {
 		rows["sku "+name] = fmt.Sprintf("%d|%d|%d|%d|%d|%d|%d|%d",

@@ -67,7 +67,7 @@ func (s *sim) openRound(ctx context.Context, round int) {
 	}
 	s.products.add(products[:]...)
 	name := func(prefix string) string { return fmt.Sprint(prefix, "-", round) }
-	c.openShelf(ctx, name("hall"), name("seat"), name("box"), name("cap"), name("due"))
+	c.openShelf(ctx, name(quotaPrefix), name("seat"), name("box"), name("cap"), name("due"))
 }
 
 // onSale returns the products of the most recent rounds.
