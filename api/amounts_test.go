@@ -4,14 +4,12 @@ import "testing"
 
 func TestAmountOfASingleOrder(t *testing.T) {
 	for name, members := range map[string]string{
-		"plain":             `"sku":"cap"`,
-		"with a pool":       `"sku":"seat"`,
-		"with a ticket too": `"sku":"seat","ticket":"unused"`,
+		"plain":         `"sku":"cap"`,
+		"with a ticket": `"sku":"cap","ticket":"unused"`,
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newFixture(t)
 			s.sku("cap", `{"stock":9,"max_qty":9}`)
-			s.sku("seat", `{"stock":9,"max_qty":9,"pools":["cap"]}`)
 			const place, key = "POST /v1/orders", "Idempotency-Key: k"
 			o := s.want(s.public(place, `{"user":"ann","amount":0,`+members+`}`, key), 201, "")
 			s.wantMembers(o, `{"amount":0}`)

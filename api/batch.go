@@ -94,10 +94,7 @@ func (req *request) doAll(items []orderBody, orders []ledger.Request) (outcomes 
 		defer s.diversion.count(-1, orders...)
 	}
 	req.coreStart = s.cfg.Now()
-	switch {
-	case anyCart(items):
-		outcomes = req.placeAll(ctx, items, len(orders))
-	case len(orders) > 0:
+	if len(orders) > 0 {
 		outcomes = req.scope.core.DoAll(ctx, orders)
 	}
 	req.coreEnd = s.cfg.Now()
@@ -108,15 +105,6 @@ func (req *request) doAll(items []orderBody, orders []ledger.Request) (outcomes 
 func anyCannotSell(outcomes []stock.Outcome) bool {
 	for i := range outcomes {
 		if outcomes[i].Code.RefusesEveryone() {
-			return true
-		}
-	}
-	return false
-}
-
-func anyCart(items []orderBody) bool {
-	for i := range items {
-		if items[i].isCart() && items[i].rejection == nil {
 			return true
 		}
 	}

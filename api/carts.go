@@ -11,16 +11,11 @@ import (
 	"net/http"
 	"slices"
 
-	"golang.org/x/sync/errgroup"
-
 	"holdfast/api/waitingroom"
 	"holdfast/cluster/cart"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 )
-
-// maxBatchPlacements bounds the calls of Core.Place that one batch runs at once.
-const maxBatchPlacements = 64
 
 var lineFields = []string{"sku", "qty", "amount", "ticket", "optional"}
 
@@ -98,9 +93,6 @@ func hasTicket(lines []cart.Line) bool {
 // hasTicket reports whether the body has a ticket, valid or not.
 func (o *orderBody) hasTicket() bool { return o.ticket != "" || hasTicket(o.lines) }
 
-// isCart reports whether the order has lines, and so needs Core.Place.
-func (o *orderBody) isCart() bool { return o.lines != nil }
-
 // place executes an order with lines.
 func (req *request) place(ctx context.Context, o *orderBody) stock.Outcome {
 	p := &cart.Placement{
@@ -108,42 +100,6 @@ func (req *request) place(ctx context.Context, o *orderBody) stock.Outcome {
 		ChosenCoordinator: o.SKU, Recovery: o.Ticket.IsRecovery(),
 	}
 	return req.scope.core.Place(ctx, p)
-}
-
-// placeAll is Core.DoAll for the admitted items of a batch, some of which are carts.
-func (req *request) placeAll(ctx context.Context, items []orderBody, admitted int) []stock.Outcome {
-	outcomes := make([]stock.Outcome, admitted)
-	var plain []ledger.Request
-	var plainAt []int
-	var placements []func() error
-	for i := range items {
-		o := &items[i]
-		at := len(plain) + len(placements)
-		switch {
-		case o.rejection != nil:
-		case o.isCart():
-			placements = append(placements, func() error {
-				outcomes[at] = req.place(ctx, o)
-				return nil
-			})
-		default:
-			plain = append(plain, &o.Place)
-			plainAt = append(plainAt, at)
-		}
-	}
-	var calls errgroup.Group
-	calls.SetLimit(maxBatchPlacements)
-	calls.Go(func() error {
-		for i, out := range req.scope.core.DoAll(ctx, plain) {
-			outcomes[plainAt[i]] = out
-		}
-		return nil
-	})
-	for _, place := range placements {
-		calls.Go(place)
-	}
-	_ = calls.Wait() // No function returns an error.
-	return outcomes
 }
 
 // updateOrder sends a change of the lines to package cart. A new deadline alone is one command.

@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -130,7 +129,6 @@ func TestBadCarts(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
 	s.sku("coupon", `{"stock":1,"mode":"on_order"}`)
-	s.sku("seat", `{"stock":1,"pools":["cap"]}`)
 	for name, body := range map[string]string{
 		"no line":          cartOf(0),
 		"too many lines":   cartOf(stock.MaxLines + 1),
@@ -139,7 +137,6 @@ func TestBadCarts(t *testing.T) {
 		"with sku":         `{"user":"ann","sku":"cap","lines":[{"sku":"cap"}]}`,
 		"with qty":         `{"user":"ann","lines":[{"sku":"cap"}],"qty":1}`,
 		"with ticket":      `{"user":"ann","lines":[{"sku":"cap"}],"ticket":"t"}`,
-		"with its pool":    `{"user":"ann","lines":[{"sku":"cap"},{"sku":"seat"}]}`,
 		"another mode":     `{"user":"ann","lines":[{"sku":"cap"},{"sku":"coupon"}]}`,
 	} {
 		if a := s.public(postOrder, body, "Idempotency-Key: k"); a.json(t)["code"] != "invalid_value" || a.json(t)["field"] != "lines" {
@@ -205,12 +202,12 @@ func TestRowOfACartIsOnlyShown(t *testing.T) {
 	}
 }
 
-// The ticket of a pool reaches it on every route, and the ticket of another SKU or user does not.
-func TestTicketsOfLinesAndPools(t *testing.T) {
+// The ticket of a line reaches its SKU on every route, and the ticket of another SKU or user does not.
+func TestTicketsOfLines(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
 	s.sku("venue", `{"stock":9}`)
-	s.sku("seat", `{"stock":9,"pools":["venue"]}`)
+	s.sku("seat", `{"stock":9}`)
 	var got []string
 	s.core.Before = func(_ context.Context, r ledger.Request) stock.Outcome {
 		if check, ok := r.(*ledger.Check); ok && check.Ticket != nil {
@@ -221,12 +218,11 @@ func TestTicketsOfLinesAndPools(t *testing.T) {
 	id := s.place("first", `{"sku":"cap","user":"ann"}`)
 	venue := `"ticket":"` + ticketIn("venue", "ann", 0) + `"`
 	for i, c := range []struct{ call, body, want string }{
-		{postOrder, `{"sku":"seat","user":"ann",` + venue + `}`, "venue"},
-		{postOrder, `{"sku":"seat","user":"bob",` + venue + `}`, ""},
-		{postOrder, `{"user":"ann","lines":[{"sku":"cap"},{"sku":"seat",` + venue + `}]}`, "venue"},
+		{postOrder, `{"user":"ann","lines":[{"sku":"seat"},{"sku":"venue",` + venue + `}]}`, "venue"},
+		{postOrder, `{"user":"bob","lines":[{"sku":"seat"},{"sku":"venue",` + venue + `}]}`, ""},
+		{postOrder, `{"user":"ann","lines":[{"sku":"venue"},{"sku":"seat",` + venue + `}]}`, ""},
 		{postOrder, `{"user":"ann","lines":[{"sku":"cap","ticket":"` + ticketIn("cap", "ann", 0) + `"},{"sku":"seat"}]}`, "cap"},
-		{postBatch, `{"orders":[{"key":"b","sku":"seat","user":"ann",` + venue + `}]}`, "venue"},
-		{"PATCH /v1/orders/" + id, `{"lines":[{"sku":"seat",` + venue + `}]}`, "venue"},
+		{"PATCH /v1/orders/" + id, `{"lines":[{"sku":"venue",` + venue + `}]}`, "venue"},
 	} {
 		got = nil
 		if a := s.public(c.call, c.body, fmt.Sprint("Idempotency-Key: ", i)); a.status >= 300 || strings.Join(got, " ") != c.want {
@@ -244,29 +240,6 @@ func TestBatchWithForeignTicketsKeepsItsOrder(t *testing.T) {
 	if err := json.Unmarshal([]byte(a.body), &got); err != nil || fmt.Sprint(got.Results) != "[{409} {201} {400} {404} {422}]" {
 		t.Errorf("%v: %s", err, a.body)
 	}
-}
-
-func TestBatchBoundsItsPlacements(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		s := newFixture(t)
-		var started atomic.Int64
-		release := make(chan struct{})
-		s.core.Before = func(context.Context, ledger.Request) stock.Outcome {
-			started.Add(1)
-			<-release
-			return stock.Outcome{Code: stock.SoldOut}
-		}
-		go func() {
-			synctest.Wait()
-			if n := started.Load(); n != maxBatchPlacements {
-				t.Errorf("%d orders run at once, want %d", n, maxBatchPlacements)
-			}
-			close(release)
-		}()
-		const item = `{"key":"k","sku":"seat","user":"u","ticket":"t"}`
-		s.want(s.public(postBatch, `{"orders":[`+strings.Repeat(item+",", 2*maxBatchPlacements)+item+`]}`), 200, "")
-	})
 }
 
 func TestEachRisingLineCountsForTheLimits(t *testing.T) {

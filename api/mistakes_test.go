@@ -69,10 +69,8 @@ func TestUsualMistakesWithCarts(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
 	s.sku("coupon", `{"stock":1,"mode":"on_order"}`)
-	s.sku("seat", `{"stock":1,"pools":["cap"]}`)
 	wantAdvice(t, s.postCart("k", `[{"sku":"cap"},{"sku":"coupon"}]`), "invalid_value", `"coupon" is not`)
-	wantAdvice(t, s.postCart("k", `[{"sku":"cap"},{"sku":"seat"}]`), "invalid_value", `"seat" together with its pool "cap"`)
-	wantAdvice(t, s.admin("PUT /v1/skus/seat", `{"stock":1}`), "sku_exists", "cannot be changed")
+	wantAdvice(t, s.admin("PUT /v1/skus/seat", `{"stock":1,"pools":["cap"]}`), "unknown_field", "use variants")
 	wantAdvice(t, s.admin("PUT /v1/skus/coupon", `{"stock":1}`), "sku_exists", "cannot be changed")
 
 	order := "/v1/orders/" + s.place("k", `{"user":"ann","lines":[{"sku":"cap"},{"sku":"shoe"}]}`)

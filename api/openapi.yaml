@@ -694,7 +694,7 @@ paths:
                  max_hold_ms: 120000, late_payment_ms: 0,
                  hold_ttl_ms: 120000, limit_per_user: 2, max_qty: 2, opens_at: null,
                  closes_at: null, frozen: false, hot: false, queue: false, think_ms: 0,
-                 max_unpaid: 0, public: false, pools: [], allocation: first_come, draw_at: null,
+                 max_unpaid: 0, public: false, allocation: first_come, draw_at: null,
                  window_ms: 0, public_source: '', waves: [], delete_after_ms: 0, auto_freeze: {},
                  entries: 0,
                  shard: 1, leader: n1, as_of_index: 2}]}
@@ -765,7 +765,7 @@ paths:
                  max_hold_ms: 120000, late_payment_ms: 0,
                  hold_ttl_ms: 120000, limit_per_user: 2, max_qty: 2, opens_at: null,
                  closes_at: null, frozen: false, hot: false, queue: false, think_ms: 0,
-                 max_unpaid: 0, public: false, pools: [], allocation: first_come, draw_at: null,
+                 max_unpaid: 0, public: false, allocation: first_come, draw_at: null,
                  window_ms: 0, public_source: '', waves: [], delete_after_ms: 0, auto_freeze: {},
                  entries: 0,
                  shard: 1, leader: n1, as_of_index: 2}
@@ -795,8 +795,7 @@ paths:
       summary: Delete a SKU that is not in use, and free its name
       description: >-
         The call needs if_id if the name may have belonged to an earlier SKU, so it is safe to repeat.
-        The reason of sku_in_use is unpaid_orders, selling or pool. The call needs a leader for
-        every shard, because any of them may have a SKU that draws from this one.
+        The reason of sku_in_use is unpaid_orders or selling.
       tags: [skus]
       parameters:
         - $ref: '#/components/parameters/sku'
@@ -864,7 +863,7 @@ paths:
                  max_hold_ms: 120000, late_payment_ms: 0,
                  hold_ttl_ms: 120000, limit_per_user: 2, max_qty: 1, opens_at: null,
                  closes_at: null, frozen: false, hot: false, queue: false, think_ms: 0,
-                 max_unpaid: 0, public: false, pools: [], allocation: first_come, draw_at: null,
+                 max_unpaid: 0, public: false, allocation: first_come, draw_at: null,
                  window_ms: 0, public_source: '', waves: [], delete_after_ms: 0, auto_freeze: {},
                  entries: 0,
                  shard: 1, leader: n1, as_of_index: 13}
@@ -2238,7 +2237,7 @@ components:
         sku: {$ref: '#/components/schemas/SkuName'}
         qty: {$ref: '#/components/schemas/PositiveCount', description: The default is 1.}
         amount: {$ref: '#/components/schemas/Amount', description: What the buyer pays for all units.}
-        ticket: {$ref: '#/components/schemas/Ticket', description: For the SKU or one of its pools.}
+        ticket: {$ref: '#/components/schemas/Ticket'}
         optional:
           type: boolean
           description: >-
@@ -2447,12 +2446,11 @@ components:
           description: >-
             The waiting-room listener serves the availability, without an API key.
             The default is false.
-        pools: {$ref: '#/components/schemas/Pools'}
         allocation:
           $ref: '#/components/schemas/Allocation'
           description: >-
             A ranked SKU needs mode hold, limit_per_user, closes_at, and either draw_at or
-            window_ms. It cannot have a queue or pools. The default is first_come.
+            window_ms. It cannot have a queue. The default is first_come.
         draw_at:
           $ref: '#/components/schemas/TimeInput'
           description: The end of the entry period, after opens_at and at most closes_at.
@@ -2508,7 +2506,7 @@ components:
           maximum: 1000000000
           description: Maximum units that orders take in any 60 seconds.
     NewWaves:
-      description: Groups of buyers with unique names. Not with on_payment, a queue or pools.
+      description: Groups of buyers with unique names. Not with on_payment or a queue.
       type: array
       minItems: 1
       maxItems: 8
@@ -2544,15 +2542,6 @@ components:
         public_value:
           $ref: '#/components/schemas/Name'
           description: The value that the SKU's public_source names.
-    Pools:
-      type: array
-      maxItems: 4
-      uniqueItems: true
-      items: {$ref: '#/components/schemas/SkuName'}
-      description: >-
-        Other SKUs of which each ordered unit takes a unit too. They must exist first, be in mode
-        hold and have no pools, ranks or waves. A SKU with pools must be in mode hold and cannot
-        have late_payment_ms. The list cannot be changed, and its order has no meaning.
     UpdateSku:
       description: See CreateSku. null clears a time and leaves any other field unchanged.
       type: object
@@ -2642,7 +2631,6 @@ components:
           $ref: '#/components/schemas/CountSku'
           description: Applied to an existing SKU. A new SKU only stores it as its last count.
         mode: {$ref: '#/components/schemas/Mode', description: Must match an existing SKU.}
-        pools: {$ref: '#/components/schemas/Pools', description: Must match an existing SKU.}
         allocation: {$ref: '#/components/schemas/Allocation', description: Must match an existing SKU.}
         draw_at: {$ref: '#/components/schemas/TimeInput', description: Must match an existing SKU.}
         window_ms:
@@ -2883,7 +2871,7 @@ components:
         as_of_index: {$ref: '#/components/schemas/LogIndex'}
         revision: {$ref: '#/components/schemas/Revision'}
         lines:
-          description: Sorted by SKU, without pools.
+          description: Sorted by SKU.
           type: array
           items: {$ref: '#/components/schemas/Line'}
           minItems: 1
@@ -2972,7 +2960,7 @@ components:
       type: object
       required:
         [mode, hold_ttl_ms, max_hold_ms, late_payment_ms, limit_per_user, max_qty, opens_at,
-         closes_at, hot, queue, think_ms, max_unpaid, public, pools, allocation, draw_at,
+         closes_at, hot, queue, think_ms, max_unpaid, public, allocation, draw_at,
          window_ms, public_source, waves, delete_after_ms, auto_freeze]
       properties:
         mode: {$ref: '#/components/schemas/Mode'}
@@ -2988,7 +2976,6 @@ components:
         think_ms: {$ref: '#/components/schemas/Count'}
         max_unpaid: {$ref: '#/components/schemas/Count'}
         public: {type: boolean}
-        pools: {$ref: '#/components/schemas/Pools'}
         allocation: {$ref: '#/components/schemas/Allocation'}
         draw_at:
           $ref: '#/components/schemas/NullableTime'
@@ -3321,7 +3308,7 @@ components:
         reason:
           type: string
           description: >-
-            What is wrong with the value; for a SKU in use, unpaid_orders, selling or pool.
+            What is wrong with the value; for a SKU in use, unpaid_orders or selling.
             With invalid_value, sku_in_use, idempotency_key_invalid.
         promotion: {type: string, description: The id of the promotion at fault. With invalid_value.}
         differs:
@@ -3389,7 +3376,7 @@ components:
           $ref: '#/components/schemas/SkuName'
           description: The first entry of refused that is not retryable, or else the first entry.
         refused:
-          description: Every required line or pool that was found to fail, sorted by SKU.
+          description: Every required line that was found to fail, sorted by SKU.
           type: array
           items: {$ref: '#/components/schemas/RefusedLine'}
           minItems: 1
@@ -3809,7 +3796,6 @@ components:
         incentive: {$ref: '#/components/schemas/Count'}
         cart_id: {type: string, description: 'The ID of the order, if order is one of its rows.'}
         cart_rows: {$ref: '#/components/schemas/Count'}
-        pool: {type: boolean, description: The row only backs other lines.}
         revision: {$ref: '#/components/schemas/Count'}
         sku_deleted: {type: boolean, description: The order belongs to a SKU that has been deleted.}
     AuditPage:
@@ -4356,7 +4342,7 @@ components:
     OrderData:
       description: The fields of the order events that a cart can have. It has one row per SKU.
       type: object
-      required: [order, qty, cart_rows, pool, revision]
+      required: [order, qty, cart_rows, revision]
       properties:
         order: {$ref: '#/components/schemas/OrderId', description: The ID of the order or of its row.}
         user: {$ref: '#/components/schemas/Name', description: Absent if the user was erased.}
@@ -4370,8 +4356,7 @@ components:
           description: The order's ID. Absent if the order has only ever had one SKU.
         cart_rows:
           $ref: '#/components/schemas/PositiveCount'
-          description: The order's current number of rows, including pools and the coordinator.
-        pool: {type: boolean, description: 'The row only backs other lines, so do not ship it.'}
+          description: The order's current number of rows, including the coordinator.
         revision: {$ref: '#/components/schemas/Revision'}
     UnpaidOrderData:
       allOf:

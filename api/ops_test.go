@@ -269,7 +269,7 @@ func TestConfigValidationAndDefaults(t *testing.T) {
 }
 
 // internalCodes end in package cart, so they are a bug if they reach the API.
-var internalCodes = []stock.Code{stock.Busy, stock.HasPools, stock.Aborted, stock.Outdated}
+var internalCodes = []stock.Code{stock.Busy, stock.Aborted, stock.Outdated}
 
 // fullProblem returns a problem with all optional fields of its code, and their names.
 func fullProblem(code stock.Code) (p *problem, fields []string) {

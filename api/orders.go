@@ -65,7 +65,7 @@ func (req *request) placeOrder() *problem {
 		}
 	}
 	out := req.call(func(ctx context.Context) stock.Outcome {
-		if o.isCart() {
+		if o.lines != nil {
 			return req.place(ctx, o)
 		}
 		return req.scope.core.Do(ctx, &o.Place)

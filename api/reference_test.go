@@ -423,14 +423,12 @@ func refCreate(b []byte) (spec stock.Spec, v *refError) {
 	names := []string{"max_hold_ms", "late_payment_ms", "stock", "mode", "hold_ttl_ms", "limit_per_user", "max_qty", "opens_at", "closes_at", "hot"}
 	numbers["delete_after_ms"], names = &spec.DeleteAfterMS, append(append(names, refAllocationNames...), "delete_after_ms", "auto_freeze")
 	numbers["shadow_ttl_ms"] = &spec.ShadowTTLMS
-	v = refBody(b, append(names, "shadow_ttl_ms", "queue", "think_ms", "max_unpaid", "public", "pools"), func(r *refParser, name string) (v *refError) {
+	v = refBody(b, append(names, "shadow_ttl_ms", "queue", "think_ms", "max_unpaid", "public"), func(r *refParser, name string) (v *refError) {
 		switch name {
 		case "allocation", "draw_at", "window_ms", "public_source", "waves":
 			v = r.allocation(&spec, name)
 		case "auto_freeze":
 			spec.AutoFreeze, v = r.autoFreeze()
-		case "pools":
-			spec.Pools, v = r.pools()
 		case "mode":
 			var text string
 			text, v = r.text(name)
@@ -466,12 +464,8 @@ func refCreate(b []byte) (spec stock.Spec, v *refError) {
 		if spec.Queue && (spec.LimitPerUser == 0 || spec.Mode == stock.ModeOnPayment || allocates) {
 			queue = refInvalid("queue")
 		}
-		var pools *refError
-		if spec.Pools != "" && (spec.Mode != stock.ModeHold || spec.LatePaymentMS != 0 || allocates || slices.Contains(spec.Pools.Names(), "cup")) {
-			pools = refInvalid("pools")
-		}
 		return first(refMissing(seen, "stock"), refText("public_source", spec.PublicSource, 0, 255),
-			refOrderOfTimes(spec.OpensAt, spec.ClosesAt), hold, queue, refThinkTime(&spec.ThinkMS), pools, refAllocation(&spec))
+			refOrderOfTimes(spec.OpensAt, spec.ClosesAt), hold, queue, refThinkTime(&spec.ThinkMS), refAllocation(&spec))
 	})
 	return spec, v
 }
@@ -479,28 +473,6 @@ func refCreate(b []byte) (spec stock.Spec, v *refError) {
 func (r *refParser) smallInt(name string) (int32, *refError) {
 	n, v := r.intInRange(name, refBounds[name][0], refBounds[name][1])
 	return int32(n), v
-}
-
-func (r *refParser) pools() (stock.Pools, *refError) {
-	if !r.take('[') {
-		return "", r.typeError("pools")
-	}
-	var names []string
-	var bad *refError
-	for !r.take(']') {
-		if names != nil && !r.take(',') {
-			return "", refMalformed()
-		}
-		name, v := r.text("pools")
-		if v != nil {
-			return "", v
-		}
-		if len(names) == 4 || slices.Contains(names, name) || refName("pools", name) != nil {
-			bad = refInvalid("pools")
-		}
-		names = append(names, name)
-	}
-	return stock.PoolsOf(names...), bad
 }
 
 func refThinkTime(ms *int32) *refError {
@@ -520,7 +492,7 @@ func refOrderOfTimes(opens, closes stock.Time) *refError {
 func refPatch(b []byte) (patch stock.Patch, v *refError) {
 	numbers := map[string]**int64{"hold_ttl_ms": &patch.HoldTTLMS, "limit_per_user": &patch.LimitPerUser, "max_qty": &patch.MaxQty}
 	numbers["max_hold_ms"], numbers["late_payment_ms"] = &patch.MaxHoldMS, &patch.LatePaymentMS
-	names := []string{"max_hold_ms", "late_payment_ms", "hold_ttl_ms", "limit_per_user", "max_qty", "opens_at", "closes_at", "hot", "stock", "mode", "pools", "sku"}
+	names := []string{"max_hold_ms", "late_payment_ms", "hold_ttl_ms", "limit_per_user", "max_qty", "opens_at", "closes_at", "hot", "stock", "mode", "sku"}
 	numbers["delete_after_ms"], names = &patch.DeleteAfterMS, append(append(names, refAllocationNames...), "delete_after_ms", "auto_freeze")
 	flags := map[string]**bool{"hot": &patch.Hot, "queue": &patch.Queue, "public": &patch.Public}
 	small := map[string]**int32{"think_ms": &patch.ThinkMS, "max_unpaid": &patch.MaxUnpaid}

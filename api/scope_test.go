@@ -136,7 +136,7 @@ func TestShadowScope(t *testing.T) {
 	}
 }
 
-// A name also occurs in pools, lines, refusals, cursors and the texts of errors.
+// A name also occurs in lines, refusals, cursors and the texts of errors.
 func TestShadowScopeHidesThePrefix(t *testing.T) {
 	longest := strings.Repeat("z", stock.MaxNameBytes)
 	cart := func(lines string) string { return `{"user":"ann","lines":[` + lines + `]}` }
@@ -144,28 +144,24 @@ func TestShadowScopeHidesThePrefix(t *testing.T) {
 		status     int
 		call, body string
 	}{
-		{201, "PUT /v1/skus/hall", `{"stock":9,"max_qty":5}`},
-		{201, "PUT /v1/skus/seat", `{"stock":9,"max_qty":5,"pools":["hall"]}`},
-		{200, "PUT /v1/skus/seat", `{"stock":9,"max_qty":5,"pools":["hall"]}`},
+		{201, "PUT /v1/skus/seat", `{"stock":9,"max_qty":5}`},
+		{200, "PUT /v1/skus/seat", `{"stock":9,"max_qty":5}`},
 		{201, "PUT /v1/skus/none", `{"stock":0}`},
 		{201, "PUT /v1/skus/lot", raffle},
 		{201, "PUT /v1/skus/book", `{"stock":9,"mode":"on_order"}`},
 		{201, "PUT /v1/skus/" + longest, `{"stock":9}`},
-		{400, "PUT /v1/skus/box", `{"stock":9,"pools":["seat"]}`},
-		{200, "POST /v1/skus:batch", `{"skus":[{"sku":"box","stock":1,"pools":["none"]},{"sku":"seat","pools":["hall"]}]}`},
+		{200, "POST /v1/skus:batch", `{"skus":[{"sku":"box","stock":0},{"sku":"seat"}]}`},
 		{200, "GET /v1/skus?limit=2", ""},
 		{200, "GET /v1/skus?cursor=Ym94", ""},
 		{200, "GET /v1/skus?prefix=" + longest, ""},
 		{200, "GET /v1/skus?prefix=%01", ""},
 		{400, "GET /v1/skus?cursor=AWJveA", ""},
 		{400, "GET /v1/skus/%01seat", ""},
-		{400, "PUT /v1/skus/bag", `{"stock":9,"pools":["\u0001hall"]}`},
 		{400, postOrder, `{"sku":"\u0001seat","user":"ann"}`},
 		{400, postOrder, cart(`{"sku":"book"},{"sku":"\u0001seat","optional":true}`)},
 		{409, postOrder, `{"sku":"box","user":"ann"}`},
 		{409, postOrder, cart(`{"sku":"seat"},{"sku":"none"}`)},
 		{404, postOrder, cart(`{"sku":"seat"},{"sku":"unknown"}`)},
-		{400, postOrder, cart(`{"sku":"seat"},{"sku":"hall"}`)},
 		{400, postOrder, cart(`{"sku":"seat"},{"sku":"lot"}`)},
 		{400, postOrder, cart(`{"sku":"seat"},{"sku":"book"}`)},
 		{400, postOrder, cart(`{"sku":"seat"},{"sku":"seat","amount":1}`)},
@@ -175,7 +171,7 @@ func TestShadowScopeHidesThePrefix(t *testing.T) {
 		{200, "PATCH /v1/orders/{id}", `{"lines":[{"sku":"seat","qty":2,"amount":9},{"sku":"` + longest + `"}]}`},
 		{200, "POST /v1/orders/{id}/confirm", `{"payment_id":"p","revision":2}`},
 		{200, "POST /v1/orders/{id}/return", `{"sku":"` + longest + `","qty":1}`},
-		{200, "GET /v1/orders?user=ann&sku=hall", ""},
+		{200, "GET /v1/orders?user=ann&sku=seat", ""},
 	}
 	twins, ids := newTwins(t), map[string]string{}
 	for i, step := range steps {
@@ -374,7 +370,6 @@ func TestShadowRequestsAreShedExceptDeletion(t *testing.T) {
 		shop, shadow := &limitedShop{fixture: s.using(realKey)}, &limitedShop{fixture: s.using(shadowKey)}
 		shop.sku("shoe", `{"stock":9}`)
 		shadow.sku("shoe", `{"stock":9}`)
-		shadow.sku("lace", `{"stock":9,"pools":["shoe"]}`)
 		strain(s.server)
 		shadow.wantOrders(map[string]int{want: 1})
 		s.want(shadow.admin("DELETE /v1/skus/shoe", ""), 200, "")

@@ -47,7 +47,7 @@ func TestOpenAPIHasEverySetting(t *testing.T) {
 		// TestDecodersMatchSchemas compares the ranges.
 		var want string
 		switch value := reflect.ValueOf(s.In(&defaults)).Elem().Interface().(type) {
-		case stock.Time, stock.Pools, stock.Waves, stock.AutoFreeze, string: // have no default
+		case stock.Time, stock.Waves, stock.AutoFreeze, string: // have no default
 		default:
 			want = fmt.Sprintf("The default is %v.", value)
 		}

@@ -41,7 +41,7 @@ func TestSKUAdministration(t *testing.T) {
 	want := `{"sku":"shoe","id":"` + s.skuID("shoe") + `","stock":10,"available":10,"held":0,"sold":0,"sold_total":0,"returned_total":0,"shortfall":0,` +
 		`"counted_at":"2026-11-11T12:00:00.000Z","mode":"hold","hold_ttl_ms":600000,"limit_per_user":0,"max_qty":1,` +
 		`"opens_at":null,"closes_at":"2026-11-11T23:00:00.000Z","hot":false,"max_hold_ms":600000,"late_payment_ms":0,` +
-		`"queue":false,"think_ms":0,"max_unpaid":0,"public":false,"pools":[],` +
+		`"queue":false,"think_ms":0,"max_unpaid":0,"public":false,` +
 		`"allocation":"first_come","draw_at":null,"window_ms":0,"public_source":"","waves":[],"delete_after_ms":0,"auto_freeze":{},"entries":0,` +
 		`"frozen":false,"shard":1,"leader":"n1","as_of_index":2}`
 	if a.status != 201 || a.body != want {

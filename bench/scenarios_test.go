@@ -176,7 +176,7 @@ func (p partialTarget) Sources(ctx context.Context, skus []string) []sale.Source
 	read, falsified := sources[1].Orders, false
 	sources[1].Orders = func(visit func(sale.Record)) error {
 		return read(func(r sale.Record) {
-			if !falsified && r.ID != r.Cart && !r.Pool && r.State != "cancelled" {
+			if !falsified && r.ID != r.Cart && r.State != "cancelled" {
 				r.State, falsified = "held", true
 			}
 			visit(r)

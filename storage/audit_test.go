@@ -82,7 +82,7 @@ func requireAudit(t *testing.T, sink string, m *model) {
 		want := OrderRow{
 			r.ID, o.SKU, o.User, o.State.String(), o.Key, o.Qty, o.ReturnedQty, int64(o.Version),
 			sql.NullInt64{Int64: o.Amount.Value(), Valid: o.Amount.Present()},
-			link.CartID(), link.Rows, link.Pool, link.Revision,
+			link.CartID(), link.Rows, link.Revision,
 		}
 		if r != want {
 			t.Fatalf("read %+v, want %+v", r, want)
@@ -140,16 +140,16 @@ func TestDocumentedQueryShipsOnlyWholeCarts(t *testing.T) {
 			m.place(m.skus[0])
 		}
 		id := m.orders[0].ID
-		for i, o := range m.orders { // a coordinator without units, a line and its pool
+		for i, o := range m.orders { // a coordinator without units, and two lines
 			o.State, o.Qty = stock.StateHeld, int64(min(i, 1))
-			o.Cart = &stock.Cart{Link: stock.Link{Cart: id, Rows: 3, Pool: i == 2, Revision: 2}}
+			o.Cart = &stock.Cart{Link: stock.Link{Cart: id, Rows: 3, Revision: 2}}
 		}
 		for _, step := range []struct {
 			confirmed []*stock.Order
 			want      []string
 		}{
 			{m.orders[:2], nil},
-			{m.orders[2:], []string{fmt.Sprint([]any{id, m.skus[0].SKU, 1})}},
+			{m.orders[2:], slices.Repeat([]string{fmt.Sprint([]any{id, m.skus[0].SKU, 1})}, 2)},
 		} {
 			m.index++
 			for _, o := range step.confirmed {
@@ -169,7 +169,7 @@ func TestSchema(t *testing.T) {
 	mustClose(t, mustOpen(t, config(path, m)))
 	for table, want := range map[string]string{
 		"orders": "id sku user_id qty returned_qty state mode idempotency_key client_ref payment_id created_at confirmed_at cancelled_at expired_at " +
-			"returned_at expires_at owner cart_id cart_rows pool revision score wave incentive won_at lost_at amount version",
+			"returned_at expires_at owner cart_id cart_rows revision score wave incentive won_at lost_at amount version",
 		"skus":   "sku stock available held sold sold_total returned_total shortfall mode hold_ttl_ms limit_per_user max_qty opens_at closes_at hot allocation draw_at frozen created_at deleted_at version",
 		"cursor": "shard log_index term cluster_id",
 		"seed":   "shard missing_from missing_to next_page erased_to",

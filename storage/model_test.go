@@ -240,7 +240,7 @@ func (m *model) place(s *stock.SKU) {
 	case 5: // a coordinator whose line was removed
 		o.Qty, o.Cart = 0, &stock.Cart{Link: stock.Link{Cart: o.ID, Rows: 3, Revision: 2}}
 	case 6, 7: // participants, which have no key
-		o.Key, o.Cart = "", &stock.Cart{Link: stock.Link{Cart: stock.OrderID{Counter: 1 + number/10}, Rows: 3, Pool: number%10 == 7, Revision: 2}}
+		o.Key, o.Cart = "", &stock.Cart{Link: stock.Link{Cart: stock.OrderID{Counter: 1 + number/10}, Rows: 3, Revision: 2}}
 	}
 	switch s.Mode {
 	case stock.ModeHold:
@@ -325,7 +325,7 @@ func rows(models ...*model) []string {
 			all = append(all, fmt.Sprint("order ", []any{o.ID.String(), o.SKU, o.User, o.Qty, o.ReturnedQty, o.State.String(), o.Mode.String(),
 				o.Key, str(o.ClientRef), str(o.PaymentID), null(o.CreatedAt), null(o.ConfirmedAt), null(o.CancelledAt), null(o.ExpiredAt),
 				null(o.ReturnedAt), null(o.ExpiresAt), str(o.Caller),
-				str(link.CartID()), link.Rows, boolToInt(link.Pool), link.Revision,
+				str(link.CartID()), link.Rows, link.Revision,
 				score, str(entry.Wave), incentive, null(entry.WonAt), null(entry.LostAt), amount, int64(m.epoch)<<48 + int64(o.Version)}))
 		}
 		for _, s := range m.skus {
@@ -342,7 +342,7 @@ func rows(models ...*model) []string {
 const (
 	selectOrders = `select id, sku, user_id, qty, returned_qty, state, mode, idempotency_key, client_ref, payment_id,
 		created_at, confirmed_at, cancelled_at, expired_at, returned_at, expires_at, owner,
-		cart_id, cart_rows, pool, revision, score, wave, incentive, won_at, lost_at, amount, version from orders`
+		cart_id, cart_rows, revision, score, wave, incentive, won_at, lost_at, amount, version from orders`
 	selectSKUs = `select sku, stock, available, held, sold, sold_total, returned_total, shortfall, mode, hold_ttl_ms, limit_per_user, max_qty,
 		opens_at, closes_at, frozen, hot, allocation, draw_at, version from skus`
 )

@@ -22,7 +22,7 @@ func samplePage() Page {
 		ID: stock.OrderID{Issuer: 1, Partition: 1023, SKU: 7, Counter: 300}, SKU: "tea", User: strings.Repeat("u", stock.MaxUserBytes),
 		Key: strings.Repeat("k", stock.MaxKeyBytes), ClientRef: "ref", Caller: "shop", PaymentID: "pay", Qty: stock.MaxStock, ReturnedQty: 200, State: stock.StateReturned,
 		Mode: stock.ModeHold, CreatedAt: 1_700_000_000_000, ConfirmedAt: 70_000, CancelledAt: 5, ExpiredAt: 1 << 31, ReturnedAt: 129, ExpiresAt: 127, Version: 1 << 40,
-		Cart:   &stock.Cart{Link: stock.Link{Cart: stock.OrderID{SKU: 8, Counter: 2}, Rows: 129, Pool: true, Revision: 3}},
+		Cart:   &stock.Cart{Link: stock.Link{Cart: stock.OrderID{SKU: 8, Counter: 2}, Rows: stock.MaxLines + 1, Revision: 3}},
 		Entry:  &stock.Entry{Score: -1 << 31, Scored: true, Wave: "far", Incentive: stock.MaxIncentive, WonAt: 6, LostAt: 7},
 		Amount: stock.AmountOf(stock.MaxAmount),
 	}

@@ -24,7 +24,6 @@ func TestEventsAndRefusalsBecomeArrivals(t *testing.T) {
 	add(101, "cap", "confirmed", "early", `,"payment_id":"1"`)
 	add(102, "cap", "held", "paid", "")
 	add(102, "cap", "entered", "winner", "")
-	add(102, "venue", "held", "row", `,"pool":true`)
 	add(103, "cap", "confirmed", "paid", `,"payment_id":"2"`)
 	add(103, "cap", "held", "winner", "")
 	add(103, "cap", "cancelled", "winner", "")

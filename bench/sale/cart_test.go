@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// hall is a correct sale of one cart, "c": seat A, and two of seat B, which draw from venue.
+// hall is a correct sale of one cart, "c": seat A, two of seat B and three of venue.
 type hall struct {
 	*Log
 	rows []Record
@@ -14,15 +14,14 @@ type hall struct {
 	prepared int64
 }
 
-var seats = Cart{Key: "k", User: "ann", Lines: []Line{{SKU: "B", Qty: 2}, {SKU: "A", Qty: 1}}}
+var seats = Cart{Key: "k", User: "ann", Lines: []Line{{SKU: "B", Qty: 2}, {SKU: "A", Qty: 1}, {SKU: "venue", Qty: 3}}}
 
 func newHall(placed Status) *hall {
 	h := &hall{Log: NewLog(1)}
-	venue := []string{"venue"}
-	h.AddSKUs(SKU{Name: "A", Stock: 9, Pools: venue}, SKU{Name: "B", Stock: 9, Pools: venue}, SKU{Name: "C", Stock: 9},
+	h.AddSKUs(SKU{Name: "A", Stock: 9}, SKU{Name: "B", Stock: 9}, SKU{Name: "C", Stock: 9},
 		SKU{Name: "venue", Stock: 9, LimitPerUser: 4})
 	h.PlacedCart(seats, Reply{Status: placed, ID: "c"}, seats.Lines)
-	h.rows = []Record{{ID: "c", SKU: "A", Key: "k", Qty: 1}, {ID: "b", SKU: "B", Qty: 2}, {ID: "v", SKU: "venue", Qty: 3, Pool: true}}
+	h.rows = []Record{{ID: "c", SKU: "A", Key: "k", Qty: 1}, {ID: "b", SKU: "B", Qty: 2}, {ID: "v", SKU: "venue", Qty: 3}}
 	h.each(func(r *Record) {
 		r.User = "ann"
 		r.State = "held"
@@ -104,12 +103,6 @@ func TestCorrectCartsPass(t *testing.T) {
 		"unknown, absent":          {Unknown, func(h *hall) { h.rows = nil }},
 		"resolved by its key":      {Unknown, func(h *hall) { h.Placed(h.Unresolved()[0], Reply{Status: Accepted, ID: "c"}) }},
 		"refused":                  {Refused, func(h *hall) { h.rows = nil }},
-		"single order with a pool": {Refused, func(h *hall) {
-			h.PlacedBatch([]Order{{Key: "k2", SKU: "A", User: "ann", Qty: 1}}, []Reply{{Status: Accepted, ID: "c"}})
-			h.rows = slices.Delete(h.rows, 1, 2)
-			h.rows[0].Key = "k2"
-			h.each(func(r *Record) { r.Qty, r.Rows = 1, 2 })
-		}},
 		"single order raised, logged after its payment": {Refused, func(h *hall) {
 			o, lines := Order{Key: "k2", SKU: "C", User: "ann", Qty: 3}, []Line{{SKU: "C", Qty: 7}}
 			h.Placed(o, Reply{Status: Accepted, ID: "s"})
@@ -142,17 +135,13 @@ func TestWrongCartsAreReported(t *testing.T) {
 		want    Violations
 	}{
 		"a line is missing":          {Accepted, func(h *hall) { h.rows = slices.Delete(h.rows, 1, 2) }, partial},
-		"the pool is missing":        {Accepted, func(h *hall) { h.rows = h.rows[:2] }, partial},
 		"the coordinator is missing": {Accepted, func(h *hall) { h.rows = h.rows[1:] }, partial},
 		"unknown and partial":        {Unknown, func(h *hall) { h.rows = h.rows[:1] }, partial},
 		"a line expires alone":       {Accepted, func(h *hall) { h.AllowExpiry("B"); h.rows[1].State = "expired" }, partial},
 		"a line stays unpaid":        {Accepted, func(h *hall) { h.end(Pay, 0); h.rows[1].State = "held" }, partial},
 		"a line survives a cancel":   {Accepted, func(h *hall) { h.end(Cancel, 0); h.rows[1].State = "held" }, partial},
-		"the pool lacks a unit":      {Accepted, func(h *hall) { h.rows[2].Qty-- }, partial},
-		"a pool looks like a line":   {Accepted, func(h *hall) { h.rows[2].Pool = false }, partial},
 		"a removed line stays":       {Accepted, func(h *hall) { h.change(Accepted); h.rows[1].State = "held" }, partial},
 		"a line misses a change":     {Accepted, func(h *hall) { h.change(Accepted); h.rows[3].Revision = 1 }, partial},
-		"the pool misses a return":   {Accepted, func(h *hall) { h.end(Pay, 0); h.rows[1].Returned = 1 }, partial},
 		"only the coordinator is returned": {Accepted, func(h *hall) {
 			h.end(Pay, 0)
 			h.rows[0].State = "returned"
@@ -168,8 +157,8 @@ func TestWrongCartsAreReported(t *testing.T) {
 		"another revision is paid": {Accepted, func(h *hall) { h.change(Unknown); h.end(Pay, 1) }, lost},
 		"a refused cart exists":    {Refused, func(*hall) {}, duplicated},
 		"a row exists twice":       {Accepted, func(h *hall) { h.rows = append(h.rows, h.rows[1]) }, duplicated},
-		"above the pool's limit": {Accepted, func(h *hall) {
-			h.logChange(Accepted, Line{SKU: "A", Qty: 3}, Line{SKU: "B", Qty: 2})
+		"above a line's limit": {Accepted, func(h *hall) {
+			h.logChange(Accepted, Line{SKU: "A", Qty: 3}, Line{SKU: "B", Qty: 2}, Line{SKU: "venue", Qty: 5})
 			h.each(func(r *Record) { r.Revision = 2 })
 			h.rows[0].Qty, h.rows[2].Qty = 3, 5
 		}, Violations{LimitBroken: 1}},

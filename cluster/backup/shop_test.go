@@ -24,12 +24,12 @@ const (
 var (
 	shopTable = meta.Partitions(shopShards)
 	shopUsers = []string{"ann", "bob", "cy"}
-	// The SKUs a, b and c are on the shards 0, 1 and 2. d and the pool share a shard with a and b.
-	skuA    = shopSKU("a", 0)
-	skuB    = shopSKU("b", 1)
-	skuC    = shopSKU("c", 2)
-	skuD    = shopSKU("d", 0)
-	skuPool = shopSKU("p", 1)
+	// The SKUs a, b and c are on the shards 0, 1 and 2. d and the quota share a shard with a and b.
+	skuA     = shopSKU("a", 0)
+	skuB     = shopSKU("b", 1)
+	skuC     = shopSKU("c", 2)
+	skuD     = shopSKU("d", 0)
+	skuQuota = shopSKU("p", 1)
 )
 
 func shardOf(p stock.Partition) int { return int(shopTable[p]) - 1 }
@@ -86,7 +86,7 @@ func newShop(t *testing.T) *shop {
 		}
 		s.apply(logged{i, s.now, first})
 	}
-	for _, sku := range []string{skuA, skuB, skuC, skuD, skuPool} {
+	for _, sku := range []string{skuA, skuB, skuC, skuD, skuQuota} {
 		s.create(sku)
 	}
 	return s
@@ -155,23 +155,18 @@ func (s *shop) order(id stock.OrderID) stock.Order {
 
 type lines map[string]int64
 
-// plan lets the SKUs c and d draw from the pool.
+// plan adds a line for the quota that the SKUs c and d share.
 func (s *shop) plan(want lines) ledger.Plan {
 	p := ledger.Plan{HoldTTLMS: shopHoldMS, MaxHoldMS: 10 * shopHoldMS}
 	part := func(sku string, qty int64) stock.Part {
-		return stock.Part{Address: stock.Address{SKU: sku, Number: s.ledger(sku).Number()}, Qty: qty, Pool: sku == skuPool}
+		return stock.Part{Address: stock.Address{SKU: sku, Number: s.ledger(sku).Number()}, Qty: qty}
 	}
 	for sku, qty := range want {
 		p.Parts = append(p.Parts, part(sku, qty))
 	}
 	slices.SortFunc(p.Parts, func(a, b stock.Part) int { return strings.Compare(a.SKU, b.SKU) })
-	for i := range p.Parts {
-		if p.Parts[i].SKU == skuC || p.Parts[i].SKU == skuD {
-			p.Parts[i].Pools = []uint8{uint8(len(want))}
-		}
-	}
-	if pooled := want[skuC] + want[skuD]; pooled > 0 {
-		p.Parts = append(p.Parts, part(skuPool, pooled))
+	if shared := want[skuC] + want[skuD]; shared > 0 {
+		p.Parts = append(p.Parts, part(skuQuota, shared))
 	}
 	return p
 }

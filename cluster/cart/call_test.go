@@ -163,15 +163,15 @@ func TestCoordinatorChangesAfterItsCheck(t *testing.T) {
 			w.want(w.change(o, "a=2? b"), "ok a=1 b=1 -a:sold_out_pending")
 		})
 	})
-	t.Run("created again with a pool", func(t *testing.T) {
+	t.Run("created again", func(t *testing.T) {
 		threeSKUs(t, func(_ *testing.T, w *ledgers) {
 			w.once("BeginPlace", func(ctx context.Context, r ledger.Request) stock.Outcome {
 				w.commit(&ledger.Freeze{SKU: "a", Frozen: true})
 				w.want(w.commit(&ledger.Delete{SKU: "a"}), "ok")
-				w.create("a=1/c", func(*stock.Spec) {})
+				w.create("a=1", func(*stock.Spec) {})
 				return w.execute(ctx, r)
 			})
-			w.want(w.place("k", "a b"), "ok a=1 b=1 (c=1)")
+			w.want(w.place("k", "a b"), "ok a=1 b=1")
 		})
 	})
 }
@@ -278,7 +278,7 @@ func TestTimeoutIsNotExecutedOnlyAfterAnAbort(t *testing.T) {
 // resent executes the forwarder's second copy of a command, while the first has no outcome.
 func (w *ledgers) resent(ctx context.Context, r ledger.Request) stock.Outcome {
 	out := w.execute(ctx, r)
-	out.Resent = out.Transaction != nil || out.Code == stock.HasPools || out.Code == stock.Outdated
+	out.Resent = out.Transaction != nil || out.Code == stock.Outdated
 	return out
 }
 
@@ -373,7 +373,7 @@ func TestCrossingCartsSellTheLastUnits(t *testing.T) {
 func TestRandomFaults(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(longtest.Or(100, 10)) {
-		withLedgers(t, "a=6 b=4 p=6 s=4/p t=4/p", func(t *testing.T, w *ledgers) {
+		withLedgers(t, "a=6 b=4 p=6 s=4 t=4", func(t *testing.T, w *ledgers) {
 			var mu sync.Mutex
 			source := rand.New(rand.NewPCG(seed, 0))
 			draw := func(n int) int {
@@ -417,10 +417,10 @@ func TestRandomFaults(t *testing.T) {
 
 // randomBuyer places, changes and settles an order, and returns the outcome of the placement.
 func (w *ledgers) randomBuyer(key string, draw func(int) int) stock.Outcome {
-	carts := []string{"a b", "s t", "a s=2?", "b? t", "t", "a=2 b s"}
+	carts := []string{"a b", "p=2 s t", "a s=2?", "b? p t", "p t", "a=2 b p s"}
 	public := func(out stock.Outcome) stock.Outcome {
 		switch out.Code {
-		case stock.Busy, stock.HasPools, stock.Aborted, stock.Outdated:
+		case stock.Busy, stock.Aborted, stock.Outdated:
 			w.t.Errorf("the internal code %s has escaped", out.Code)
 		}
 		if out.Transaction != nil || out.Decision != nil {

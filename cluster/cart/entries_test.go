@@ -20,11 +20,10 @@ func ranked(s *stock.Spec) {
 
 func waved(s *stock.Spec) { s.Waves = stock.WavesOf(stock.Wave{Name: "all", Relative: true}) }
 
-// offers has a raffle, a SKU with waves and a SKU that can have a waitlist. Each is also a pool,
-// which was created after its seat.
+// offers has a raffle, a SKU with waves and a SKU that can have a waitlist.
 func offers(t *testing.T, test func(*testing.T, *ledgers)) {
 	t.Parallel()
-	withLedgers(t, "a=5 z=5 none=0 s1=5/raffle s2=5/waves s3=5/list", func(t *testing.T, w *ledgers) {
+	withLedgers(t, "a=5 z=5 none=0", func(t *testing.T, w *ledgers) {
 		w.create("raffle=5", ranked)
 		w.create("waves=5", waved)
 		w.create("list=2", closing)
@@ -49,12 +48,12 @@ func (w *ledgers) fillWaitlist() *stock.Order {
 	return w.enter("cy", "list", 2, ledger.PlaceOptions{Waitlist: true})
 }
 
-func TestLinesAndPoolsHaveNoRanksOrWaves(t *testing.T) {
+func TestLinesHaveNoRanksOrWaves(t *testing.T) {
 	t.Parallel()
 	for name, lines := range map[string]string{
 		"ranked participant": "a raffle", "ranked coordinator": "raffle z", "only line": "raffle", "added up": "raffle raffle",
-		"optional line": "a raffle?", "ranked pool": "s1", "pool of an optional line": "a s1?", "beside a refusal": "none raffle",
-		"participant with waves": "a waves", "only line with waves": "waves", "pool with waves": "s2",
+		"optional line": "a raffle?", "beside a refusal": "none raffle",
+		"participant with waves": "a waves", "only line with waves": "waves",
 	} {
 		t.Run(name, func(t *testing.T) {
 			offers(t, func(t *testing.T, w *ledgers) {
@@ -91,13 +90,11 @@ func TestSKUThatIsRecreatedWithRanksGetsNoLine(t *testing.T) {
 func TestLinesWaitBehindEntries(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct{ lines, want string }{
-		"participant":      {"a list", "entries_waiting list [list:entries_waiting]"},
-		"coordinator":      {"list z", "entries_waiting list [list:entries_waiting]"},
-		"only line":        {"list", "entries_waiting list [list:entries_waiting]"},
-		"pool":             {"s3", "entries_waiting list [list:entries_waiting]"},
-		"optional line":    {"a list?", "ok a=1 -list:entries_waiting"},
-		"optional in pool": {"a s3?", "ok a=1 -s3:entries_waiting"},
-		"a final refusal":  {"list none", "sold_out none [list:entries_waiting none:sold_out]"},
+		"participant":     {"a list", "entries_waiting list [list:entries_waiting]"},
+		"coordinator":     {"list z", "entries_waiting list [list:entries_waiting]"},
+		"only line":       {"list", "entries_waiting list [list:entries_waiting]"},
+		"optional line":   {"a list?", "ok a=1 -list:entries_waiting"},
+		"a final refusal": {"list none", "sold_out none [list:entries_waiting none:sold_out]"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			offers(t, func(_ *testing.T, w *ledgers) {
@@ -143,16 +140,5 @@ func TestChangesOfEntriesAndWinners(t *testing.T) {
 		w.want(w.change(inRaffle, "a raffle=2"), "invalid_value raffle lines")
 		w.want(w.change(inRaffle, "raffle"), "ok raffle=1")
 		w.want(w.change(waiting, "a list=2"), "ok a=1 list=2")
-	})
-}
-
-// An order with sku takes this way if it has a ticket that the SKU does not need.
-func TestSinglePlacementCanBecomeAnEntry(t *testing.T) {
-	offers(t, func(t *testing.T, w *ledgers) {
-		p := placement("k", "raffle")
-		p.Single = true
-		if o := w.want(w.Place(w.request(), p), "ok raffle=1"); o.State != stock.StateEntered {
-			t.Errorf("the order is %v", o.State)
-		}
 	})
 }

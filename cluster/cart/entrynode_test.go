@@ -63,34 +63,21 @@ func TestEvictedRowOfAReturnIsLogged(t *testing.T) {
 	})
 }
 
-func TestBatchWithPools(t *testing.T) {
+func TestBatchDeliversItsDecisions(t *testing.T) {
 	t.Parallel()
-	const orders = 2*maxBatchCarts + 1
-	withLedgers(t, "plain=1 pool=999 seat=999/pool late=1/none none=0", func(_ *testing.T, w *ledgers) {
-		order := func(sku string, key int) *ledger.Place {
-			return &ledger.Place{Meta: ledger.Meta{Caller: shop, Key: strconv.Itoa(key)}, SKU: sku, User: buyer, Qty: 1}
+	withLedgers(t, "a=999 b=999", func(_ *testing.T, w *ledgers) {
+		var batch []ledger.Request
+		for i := range 2*maxBatchCarts + 1 {
+			o := w.place(strconv.Itoa(i), "a b").Order
+			batch = append(batch, &ledger.Cancel{Meta: ledger.Meta{Caller: shop}, Order: o.ID})
 		}
-		batch := []ledger.Request{order("plain", 0), order("late", 0)}
-		for i := range orders {
-			batch = append(batch, order("seat", i))
-		}
-		w.on("Decide", w.slow(time.Millisecond))
+		w.on("Resolve b", w.slow(time.Millisecond))
 		var outs []stock.Outcome
 		w.takes(3*time.Millisecond, func() { outs = w.DoAll(w.request(), batch) })
-		w.want(outs[0], "ok plain=1")
-		w.want(outs[1], "sold_out none [none:sold_out]")
-		for _, out := range outs[2:] {
-			w.want(out, "ok (pool=1) seat=1")
+		for _, out := range outs {
+			w.want(out, "ok a=1 b=1")
 		}
-		w.want(w.Do(w.request(), batch[2]), "ok replayed (pool=1) seat=1")
 		w.idle()
-	})
-}
-
-func TestOrderKeepsItsTicketAsACart(t *testing.T) {
-	threeSKUs(t, func(_ *testing.T, w *ledgers) {
-		ticket := w.queues("q=1/a")("ann/q", "q", buyer)
-		w.want(w.Do(w.request(), &ledger.Place{SKU: "q", User: buyer, Qty: 1, Ticket: ticket}), "ok (a=1) q=1")
 	})
 }
 

@@ -44,7 +44,7 @@ type ledgers struct {
 }
 
 // withLedgers runs a test in virtual time and audits the ledgers afterwards. skus is like
-// "a=1 b=2/p/q": each SKU has its stock, and then its pools.
+// "a=1 b=2": each SKU has its stock.
 func withLedgers(t *testing.T, skus string, test func(t *testing.T, w *ledgers)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -62,11 +62,10 @@ func withLedgers(t *testing.T, skus string, test func(t *testing.T, w *ledgers))
 
 func (w *ledgers) create(text string, edit func(*stock.Spec)) {
 	w.t.Helper()
-	name, rest, _ := strings.Cut(text, "=")
-	fields := strings.Split(rest, "/")
+	name, units, _ := strings.Cut(text, "=")
 	spec := stock.DefaultSpec(name)
-	spec.Stock, _ = strconv.ParseInt(fields[0], 10, 64)
-	spec.MaxQty, spec.Pools = 100, stock.PoolsOf(fields[1:]...)
+	spec.Stock, _ = strconv.ParseInt(units, 10, 64)
+	spec.MaxQty = 100
 	edit(&spec)
 	w.want(w.commit(&ledger.Create{Spec: spec, Seed: stock.Hash{1}}), "ok")
 }
@@ -328,7 +327,7 @@ func (w *ledgers) change(o *stock.Order, lines string) stock.Outcome {
 	return w.Change(w.request(), changeOf(o, lines))
 }
 
-// show renders an outcome, such as "ok a=1 (p=1) -c:sold_out" or "sold_out b [b:sold_out]".
+// show renders an outcome, such as "ok a=1 -c:sold_out" or "sold_out b [b:sold_out]".
 func show(out stock.Outcome) string {
 	words := []string{out.Code.String()}
 	if out.Replayed {
@@ -336,7 +335,7 @@ func show(out stock.Outcome) string {
 	}
 	if o := out.Order; o != nil {
 		for _, part := range o.Parts() {
-			format := map[bool]string{false: "%s=%d", true: "(%s=%d)"}[part.Pool]
+			format := "%s=%d"
 			if part.Amount.Present() {
 				format += "$" + part.Amount.String()
 			}

@@ -10,16 +10,14 @@ import (
 	"holdfast/stock/ledger"
 )
 
-// catalogue has plain SKUs, seats in the pools row and hall, and SKUs that always refuse.
+// catalogue has plain SKUs, and SKUs that always refuse.
 func catalogue(t *testing.T, test func(*testing.T, *ledgers)) {
 	t.Parallel()
-	const skus = "a=5 b=5 c=5 none=0 one=1 hall=3 row=1 s1=9/hall s2=9/hall s3=9/hall/row s4=9/row lost=9/gone"
+	const skus = "a=5 b=5 c=5 none=0 one=1 s1=9 s2=9"
 	withLedgers(t, skus, func(t *testing.T, w *ledgers) {
 		w.create("now=5", func(s *stock.Spec) { s.Mode = stock.ModeOnOrder })
 		w.create("later=5", func(s *stock.Spec) { s.Mode = stock.ModeOnPayment })
 		w.create("pair=9", func(s *stock.Spec) { s.MaxQty, s.LimitPerUser = 1, 2 })
-		w.create("shoe=9/pair", func(*stock.Spec) {})
-		w.create("nested=9/s1", func(*stock.Spec) {})
 		test(t, w)
 		w.idle()
 	})
@@ -29,41 +27,29 @@ func TestPlacements(t *testing.T) {
 	t.Parallel()
 	const invalid = "invalid_value lines"
 	for name, c := range map[string]struct{ lines, want string }{
-		"sorted":                     {"c a=2 b", "ok a=2 b=1 c=1"},
-		"added up":                   {"a b=2 b=3", "ok a=1 b=5"},
-		"checked as a sum":           {"a b=3 b=3", "insufficient_stock b [b:insufficient_stock]"},
-		"one line":                   {"none", "sold_out none [none:sold_out]"},
-		"partly optional sum":        {"a b=3? b=3", "insufficient_stock b [b:insufficient_stock]"},
-		"optional lines":             {"a? b none? one=2? x?", "ok a=1 b=1 -none:sold_out -one:insufficient_stock -x:sku_not_found"},
-		"only the coordinator":       {"a none?", "ok a=1 -none:sold_out"},
-		"first final refusal":        {"a=6 none x", "sold_out none [a:insufficient_stock none:sold_out x:sku_not_found]"},
-		"first temporary refusal":    {"a b=6 c=6", "insufficient_stock b [b:insufficient_stock c:insufficient_stock]"},
-		"unknown coordinator":        {"A none", "sku_not_found A [A:sku_not_found none:sold_out]"},
-		"pools":                      {"s1 s3", "ok (hall=2) (row=1) s1=1 s3=1"},
-		"one line with a pool":       {"s1=2", "ok (hall=2) s1=2"},
-		"pool checked as a sum":      {"s1=2 s2=2", "insufficient_stock hall [hall:insufficient_stock]"},
-		"pool and line refuse":       {"none s1=4", "sold_out none [hall:insufficient_stock none:sold_out]"},
-		"pool drops optional lines":  {"s1=2 s2=2?", "ok (hall=2) s1=2 -s2:insufficient_stock"},
-		"pool refuses again":         {"s1=4 s2?", "insufficient_stock hall [hall:insufficient_stock]"},
-		"drop relieves another pool": {"a s3=4? s4?", "ok a=1 (row=1) s4=1 -s3:insufficient_stock"},
-		"deleted pool":               {"lost", "sku_not_found gone [gone:sku_not_found]"},
-		"pool without max_qty":       {"shoe=2", "ok (pair=2) shoe=2"},
-		"limit of a pool":            {"shoe=3", "limit_exceeded pair [pair:limit_exceeded]"},
-		"no line":                    {"", invalid},
-		"no required line":           {"a? b?", invalid},
-		"no units":                   {"a b=0", invalid},
-		"too many lines":             {strings.Repeat("a ", stock.MaxLines+1), invalid},
-		"overflow":                   {"a=9223372036854775807 a", invalid},
-		"SKU with its pool":          {"hall s1", invalid},
-		"pool with pools":            {"nested", invalid},
-		"participant not held":       {"a now", invalid},
-		"coordinator not held":       {"later one", invalid},
-		"one line in another mode":   {"now now", "ok now=2"},
+		"sorted":                   {"c a=2 b", "ok a=2 b=1 c=1"},
+		"added up":                 {"a b=2 b=3", "ok a=1 b=5"},
+		"checked as a sum":         {"a b=3 b=3", "insufficient_stock b [b:insufficient_stock]"},
+		"one line":                 {"none", "sold_out none [none:sold_out]"},
+		"partly optional sum":      {"a b=3? b=3", "insufficient_stock b [b:insufficient_stock]"},
+		"optional lines":           {"a? b none? one=2? x?", "ok a=1 b=1 -none:sold_out -one:insufficient_stock -x:sku_not_found"},
+		"only the coordinator":     {"a none?", "ok a=1 -none:sold_out"},
+		"first final refusal":      {"a=6 none x", "sold_out none [a:insufficient_stock none:sold_out x:sku_not_found]"},
+		"first temporary refusal":  {"a b=6 c=6", "insufficient_stock b [b:insufficient_stock c:insufficient_stock]"},
+		"unknown coordinator":      {"A none", "sku_not_found A [A:sku_not_found none:sold_out]"},
+		"above max_qty":            {"a pair=2", "qty_above_max pair [pair:qty_above_max]"},
+		"no line":                  {"", invalid},
+		"no required line":         {"a? b?", invalid},
+		"no units":                 {"a b=0", invalid},
+		"too many lines":           {strings.Repeat("a ", stock.MaxLines+1), invalid},
+		"overflow":                 {"a=9223372036854775807 a", invalid},
+		"participant not held":     {"a now", invalid},
+		"coordinator not held":     {"later one", invalid},
+		"one line in another mode": {"now now", "ok now=2"},
 
 		"amounts":                  {"a=2$70 b$0 c", "ok a=2$70 b=1$0 c=1"},
 		"gift shares a line":       {"a$70 a$0? b$5 b$6", "ok a=2$70 b=2$11"},
 		"one line with an amount":  {"a$70 a$0?", "ok a=2$70"},
-		"pool without an amount":   {"s1=2$70", "ok (hall=2) s1=2$70"},
 		"dropped amount":           {"a$70 none$5?", "ok a=1$70 -none:sold_out"},
 		"amount only in the first": {"a$0 a", invalid},
 		"amount only in the last":  {"a a$0", invalid},
@@ -85,19 +71,12 @@ func TestChanges(t *testing.T) {
 	for name, c := range map[string]struct{ placed, lines, want string }{
 		"only the increase is needed":   {"a=3 b=3", "a=5 b=5", "ok a=5 b=5"},
 		"single order rises":            {"a=3", "a=5", "ok a=5"},
-		"single order becomes a cart":   {"b", "a b s1", "ok a=1 b=1 (hall=1) s1=1"},
+		"single order becomes a cart":   {"b", "a b s1", "ok a=1 b=1 s1=1"},
 		"open order rises":              {"later", "later=2", "ok later=2"},
 		"coordinator's line removed":    {"a b", "b c", "ok b=1 c=1"},
 		"refusal":                       {"a b=2", "a=6 b none", "sold_out none [a:insufficient_stock none:sold_out]"},
 		"optional line keeps its units": {"a=2 b=2", "a=6? b=6? c", "ok a=2 b=2 c=1 -a:insufficient_stock -b:insufficient_stock"},
-		"optional line in a full pool":  {"s1 s2", "s1=2 s2=2?", "ok (hall=3) s1=2 s2=1 -s2:insufficient_stock"},
-		"lowered optional line stays":   {"s1 s2=2", "s1=3 s2?", "sold_out_pending hall [hall:sold_out_pending]"},
-		"swap in a full pool":           {"s1=3", "s2=3", "ok (hall=3) s2=3"},
-		"no line would remain":          {"a", "none? s1=4? s2?", "sold_out none [hall:insufficient_stock none:sold_out]"},
-		"pool becomes a line":           {"shoe", "pair", "ok pair=1"},
-		"max_qty of a former pool":      {"shoe=2", "pair=2", "qty_above_max pair [pair:qty_above_max]"},
-		"coordinator becomes a pool":    {"hall=2", "s1=3", "ok (hall=3) s1=3"},
-		"SKU with its stored pool":      {"s1", "s1 hall", "invalid_value lines"},
+		"no line would remain":          {"a", "none? b=6?", "sold_out none [b:insufficient_stock none:sold_out]"},
 		"coordinator not held":          {"later", "a", "invalid_value lines"},
 		"new line not held":             {"a", "now", "invalid_value lines"},
 		"no line":                       {"a", "", "invalid_value lines"},
@@ -109,9 +88,6 @@ func TestChanges(t *testing.T) {
 		"fall without an amount":          {"a=2$7", "a", "invalid_value a amount"},
 		"optional rise without an amount": {"a b$8", "a b=6?", "invalid_value b amount"},
 		"dropped line keeps its amount":   {"a$7 b", "a=6$42? b=6$9?", "ok a=1$7 b=1 -a:insufficient_stock -b:insufficient_stock"},
-		"amount in a full pool":           {"s1$7", "s1=4$28?", "ok (hall=1) s1=1$7 -s1:insufficient_stock"},
-		"new pool loses its amount":       {"hall$7", "s1$8", "ok (hall=1) s1=1$8"},
-		"former pool gets an amount":      {"s1$8", "hall$7", "ok hall=1$7"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			catalogue(t, func(_ *testing.T, w *ledgers) {
@@ -131,7 +107,7 @@ func TestChangeOfQty(t *testing.T) {
 			c.Qty = 3
 			return w.Change(w.request(), c)
 		}
-		w.want(setQty(w.place("seat", "s1").Order, ""), "ok (hall=3) s1=3")
+		w.want(setQty(w.place("seat", "s1").Order, ""), "ok s1=3")
 		cart := w.place("cart", "a b").Order
 		w.want(setQty(cart, ""), "invalid_value qty")
 		w.want(setQty(cart, "a"), "invalid_value lines")
@@ -150,10 +126,10 @@ func TestChangeOfAmount(t *testing.T) {
 		if out := set(first, "", 3, stock.NoAmount); out.Code != stock.InvalidValue || !out.Detail.FieldMissing() {
 			t.Errorf("a new quantity without an amount: %s", show(out))
 		}
-		second := w.want(set(first, "", 0, stock.AmountOf(0)), "ok (hall=2) s1=2$0")
+		second := w.want(set(first, "", 0, stock.AmountOf(0)), "ok s1=2$0")
 		w.want(set(first, "", 0, stock.AmountOf(1)), "revision_mismatch")
-		w.want(set(second, "", 3, stock.AmountOf(90)), "ok (hall=3) s1=3$90")
-		w.want(w.place("seat", "s1=2$70"), "ok replayed (hall=2) s1=2$70")
+		w.want(set(second, "", 3, stock.AmountOf(90)), "ok s1=3$90")
+		w.want(w.place("seat", "s1=2$70"), "ok replayed s1=2$70")
 		cart := w.place("cart", "a b").Order
 		w.want(set(cart, "", 0, stock.AmountOf(1)), "invalid_value amount")
 		w.want(set(cart, "a", 0, stock.AmountOf(1)), "invalid_value lines")
@@ -162,7 +138,7 @@ func TestChangeOfAmount(t *testing.T) {
 
 func TestRetryMustRepeatTheAmount(t *testing.T) {
 	catalogue(t, func(_ *testing.T, w *ledgers) {
-		for _, lines := range []string{"a", "a b", "s1"} {
+		for _, lines := range []string{"a", "a b"} {
 			w.place(lines, lines+"$0")
 			for _, other := range []string{"", "$1", "=2$1"} {
 				w.want(w.place(lines, lines+other), "idempotency_key_reused lines")
@@ -171,8 +147,8 @@ func TestRetryMustRepeatTheAmount(t *testing.T) {
 		single := func(amount stock.Amount) stock.Outcome {
 			return w.Do(w.request(), &ledger.Place{Meta: ledger.Meta{Caller: shop, Key: "k"}, SKU: "s2", User: buyer, Qty: 1, Amount: amount})
 		}
-		w.want(single(stock.AmountOf(7)), "ok (hall=1) s2=1$7")
-		w.want(single(stock.AmountOf(7)), "ok replayed (hall=1) s2=1$7")
+		w.want(single(stock.AmountOf(7)), "ok s2=1$7")
+		w.want(single(stock.AmountOf(7)), "ok replayed s2=1$7")
 		w.want(single(stock.NoAmount), "idempotency_key_reused amount")
 	})
 }
@@ -180,8 +156,8 @@ func TestRetryMustRepeatTheAmount(t *testing.T) {
 func TestMostSKUsOfAnOrder(t *testing.T) {
 	t.Parallel()
 	var skus, lines []string
-	for i := range stock.MaxLines / 2 {
-		skus, lines = append(skus, fmt.Sprintf("p%d=1 s%[1]d=1/p%[1]d", i)), append(lines, fmt.Sprintf("s%d", i))
+	for i := range stock.MaxLines {
+		skus, lines = append(skus, fmt.Sprintf("s%d=1", i)), append(lines, fmt.Sprintf("s%d", i))
 	}
 	withLedgers(t, "a=1 "+strings.Join(skus, " "), func(t *testing.T, w *ledgers) {
 		w.want(w.place("k", "a "+strings.Join(lines, " ")), "invalid_value lines")
@@ -197,9 +173,8 @@ func TestShortestHold(t *testing.T) {
 		holds := func(sku string, ttl, limit time.Duration) {
 			w.create(sku, func(s *stock.Spec) { s.HoldTTLMS, s.MaxHoldMS = ttl.Milliseconds(), limit.Milliseconds() })
 		}
-		holds("pool=9", time.Second, 0)
 		holds("gone=0", time.Second, 0)
-		holds("a=9/pool", 2*time.Minute, time.Hour)
+		holds("a=9", 2*time.Minute, time.Hour)
 		holds("b=9", 3*time.Minute, 5*time.Minute)
 		holds("flash=9", time.Minute, 0)
 		expires := func(o *stock.Order, want time.Duration) {
@@ -208,13 +183,13 @@ func TestShortestHold(t *testing.T) {
 				t.Errorf("expires in %v, want %v", got, want)
 			}
 		}
-		o := w.want(w.place("k", "a b gone?"), "ok a=1 b=1 (pool=1) -gone:sold_out")
+		o := w.want(w.place("k", "a b gone?"), "ok a=1 b=1 -gone:sold_out")
 		expires(o, 2*time.Minute)
 		extend := changeOf(o, "a=2 b")
 		extend.ExpiresAt = stock.TimeOf(time.Now().Add(6 * time.Minute))
 		w.want(w.Change(w.request(), extend), "hold_above_max")
 		extend.ExpiresAt = stock.TimeOf(time.Now().Add(5 * time.Minute))
-		o = w.want(w.Change(w.request(), extend), "ok a=2 b=1 (pool=2)")
+		o = w.want(w.Change(w.request(), extend), "ok a=2 b=1")
 		expires(o, 5*time.Minute)
 		expires(w.want(w.change(o, "b flash"), "ok b=1 flash=1"), time.Minute)
 
@@ -222,7 +197,7 @@ func TestShortestHold(t *testing.T) {
 		requested.HoldTTLMS = (6 * time.Minute).Milliseconds()
 		w.want(w.Place(w.request(), requested), "hold_above_max b [b:hold_above_max]")
 		requested.HoldTTLMS = (4 * time.Minute).Milliseconds()
-		expires(w.want(w.Place(w.request(), requested), "ok a=1 b=1 (pool=1)"), 4*time.Minute)
+		expires(w.want(w.Place(w.request(), requested), "ok a=1 b=1"), 4*time.Minute)
 	})
 }
 
@@ -231,7 +206,6 @@ func TestUnavailableSKU(t *testing.T) {
 	for name, c := range map[string]struct{ lines, check, want string }{
 		"optional line is not dropped": {"a b?", "Check b", "overloaded max-pending"},
 		"a refusal is more useful":     {"b none", "Check b", "sold_out none [none:sold_out]"},
-		"pool that would drop a line":  {"s4 s3=4?", "Check row", "overloaded max-pending"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			catalogue(t, func(_ *testing.T, w *ledgers) {
@@ -266,16 +240,14 @@ func TestTickets(t *testing.T) {
 	for name, c := range map[string]struct{ lines, want string }{
 		"one line":              {"q@ann/q", "ok q=1"},
 		"each line":             {"q@ann/q r@ann/r", "ok q=1 r=1"},
-		"ticket of the pool":    {"seat@ann/q", "ok (q=1) seat=1"},
 		"ticket of another SKU": {"q@ann/q r@ann/q", "ticket_required r [r:ticket_required]"},
-		"ticket of the line":    {"both@ann/both", "ticket_required q [q:ticket_required]"},
 		"another user":          {"q@bob/q r@ann/r", "ticket_required q [q:ticket_required]"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			withLedgers(t, "seat=1/q", func(_ *testing.T, w *ledgers) {
+			withLedgers(t, "", func(_ *testing.T, w *ledgers) {
 				p := placement("k", c.lines)
-				p.Verify = w.queues("q=1", "r=1", "both=1/q")
+				p.Verify = w.queues("q=1", "r=1")
 				w.want(w.Place(w.request(), p), c.want)
 			})
 		})
@@ -284,14 +256,13 @@ func TestTickets(t *testing.T) {
 
 func TestRetryIntervalOfAQueue(t *testing.T) {
 	t.Parallel()
-	withLedgers(t, "a=9 s1=9/q s2=9/q", func(_ *testing.T, w *ledgers) {
-		verify := w.queues("q=1", "r=0")
+	withLedgers(t, "a=9", func(_ *testing.T, w *ledgers) {
+		verify := w.queues("r=0")
 		place := func(key, lines string, retry bool) stock.Outcome {
 			p := placement(key, lines)
 			p.Verify, p.Retry = verify, retry
 			return w.Place(w.request(), p)
 		}
-		w.want(place("pool", "s1@ann/q s2?", false), "ok (q=1) s1=1 -s2:insufficient_stock")
 		w.want(place("first", "a r@ann/r", false), "sold_out r [r:sold_out]")
 		w.want(place("second", "a r@ann/r", false), "rate_limited r [r:rate_limited]")
 		w.want(place("second", "a r@ann/r", true), "sold_out r [r:sold_out]")

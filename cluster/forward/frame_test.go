@@ -53,7 +53,7 @@ func goldenFrames() (requests, response, listRequest, []stock.SKU) {
 		}}, response{
 			verdict: verdictAnswered, leader: route{"n2", "10.0.0.2:8082", 7}, clock: 1_700_000_000_123,
 			outcomes: []stock.Outcome{{Code: stock.OK, Replayed: true, SKU: &sku}, {Code: stock.SoldOut}},
-		}, listRequest{shards: []uint32{1, 300}, after: "shoe", limit: 101, filter: stock.SKUFilter{Shortfall: true, Pool: "venue"}}, []stock.SKU{sku}
+		}, listRequest{shards: []uint32{1, 300}, after: "shoe", limit: 101, filter: stock.SKUFilter{Shortfall: true}}, []stock.SKU{sku}
 }
 
 func TestGoldenFrames(t *testing.T) {

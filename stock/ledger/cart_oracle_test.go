@@ -63,16 +63,16 @@ var cartSituations = map[string]string{
 		"insufficient_stock qty_above_max deadline_exceeded erased without_coordinator",
 	"Prepare": "ok outdated frozen limit_exceeded too_many_unpaid sold_out_pending insufficient_stock ticket_required ticket_used " +
 		"sku_not_found invalid_value overloaded refused_by_admission",
-	"Decide":  "ok aborted outdated dropped pools without_coordinator",
+	"Decide":  "ok aborted outdated dropped without_coordinator",
 	"Resolve": "ok order_not_found lowers_shortfall for_deleted",
 	"Done":    "ok ignored",
 	"Repair":  "ok aborts undoes_sale",
-	"Place":   "busy has_pools refused_by_old_vote",
+	"Place":   "busy refused_by_old_vote",
 	"Pay":     "busy changed too_late_for_cart aborts cart_line",
 	"Confirm": "revision_mismatch payment_refused aborts cart_line",
-	"Amend":   "aborts hold_above_max pools cart_line",
-	"Cancel":  "aborts pools cart_line",
-	"Return":  "refunds replays_refund pools replayed invalid_value idempotency_key_reused without_coordinator cart_line",
+	"Amend":   "aborts hold_above_max cart_line",
+	"Cancel":  "aborts cart_line",
+	"Return":  "refunds replays_refund replayed invalid_value idempotency_key_reused without_coordinator cart_line",
 	"Expire":  "aborts",
 	"Fence":   "aborts",
 	"Delete":  "ok sku_in_use",
@@ -370,7 +370,6 @@ func (a *cartAudit) count(l *ledger.Ledger, c ledger.Command, out stock.Outcome,
 	}
 	if o := out.Order; o != nil && o.Cart != nil {
 		note("dropped", o.Cart.Dropped != nil)
-		note("pools", slices.ContainsFunc(o.Parts(), func(p stock.Part) bool { return p.Pool }))
 		note("without_coordinator", o.Qty == 0)
 		note("too_late_for_cart", refund.Reason == stock.RefundTooLate && a.book.Now() < o.ExpiredAt.Add(l.View().LatePaymentMS))
 	}

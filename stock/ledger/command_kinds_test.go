@@ -282,7 +282,7 @@ func (all observations) delayCopies(steps []stocktest.Step) {
 // undecided reports whether an outcome goes only to a node, which continues the request. R4 does
 // not apply to a vote against a commit, because a Resolve undoes a late yes; TestCarts checks that.
 func undecided(c ledger.Command, out stock.Outcome) bool {
-	internal := out.Code == stock.Busy || out.Code == stock.HasPools || out.Code == stock.Outdated
+	internal := out.Code == stock.Busy || out.Code == stock.Outdated
 	return internal || out.Transaction != nil || (c.Kind() == ledger.KindPrepare && out.Code != stock.OK)
 }
 

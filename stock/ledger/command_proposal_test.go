@@ -298,8 +298,8 @@ func everyCommand() Proposal {
 	settings := stock.Settings{RetentionMS: 24 * 3600 * 1000, MaxOpenOrders: 10_000_000, ExpiryBatch: 1024, EvictBatch: 16384}
 	retried := meta("k-retried")
 	retried.Retry = true
-	line, pool := stock.Part{Address: stock.Address{SKU: "cap", Number: 70_000}, Qty: 2, Pools: []uint8{1}}, stock.Part{Address: stock.Address{SKU: "hats", Number: 3}, Qty: 2, Pool: true}
-	plan := Plan{Contents: stock.Contents{Parts: []stock.Part{line, pool}, Dropped: []stock.DroppedLine{{SKU: "socks", Code: stock.SoldOut}}}, HoldTTLMS: ttl, MaxHoldMS: 2 * ttl}
+	line, other := stock.Part{Address: stock.Address{SKU: "cap", Number: 70_000}, Qty: 2}, stock.Part{Address: stock.Address{SKU: "hats", Number: 3}, Qty: 2}
+	plan := Plan{Contents: stock.Contents{Parts: []stock.Part{line, other}, Dropped: []stock.DroppedLine{{SKU: "socks", Code: stock.SoldOut}}}, HoldTTLMS: ttl, MaxHoldMS: 2 * ttl}
 	return Proposal{
 		Header: Header{Term: 7, Clock: 1_700_000_000_123, Incarnation: 0xfeedfacecafebeef, Sequence: 300},
 		Commands: []Command{
@@ -338,9 +338,9 @@ func everyCommand() Proposal {
 			&Delete{Meta: meta("k-delete"), SKU: "sneaker-42", Purge: true},
 			&BeginPlace{Meta: meta("k-cart"), SKU: "cap", User: "zoë", ClientRef: "basket-9", Lines: 1 << 63, Plan: plan},
 			&BeginChange{Meta: meta("k-change"), Order: id, Revision: 3, ExpiresAt: opens, Plan: Plan{Refusal: &stock.Refusal{SKU: "cap", Code: stock.SoldOut}}},
-			&Prepare{To: pool.Address, Ask: Ask{Order: id, User: "zoë", Qty: 2, Pool: true}, Seq: 5, Until: opens},
+			&Prepare{To: other.Address, Ask: Ask{Order: id, User: "zoë", Qty: 2}, Seq: 5, Until: opens},
 			&Decide{Order: id, Seq: 5, Commit: true},
-			&Resolve{Status: stock.Status{Order: id, Seq: 6, Until: opens, State: stock.StateHeld, Revision: 4, Rows: 2}, Part: pool},
+			&Resolve{Status: stock.Status{Order: id, Seq: 6, Until: opens, State: stock.StateHeld, Revision: 4, Rows: 2}, Part: other},
 			&Done{Order: id, Seq: 6},
 		},
 	}

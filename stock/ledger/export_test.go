@@ -29,12 +29,10 @@ func MakeValid(v any) {
 		v.Returned = 102
 		v.Discarded = 101
 	case *stock.Contents:
-		line, pool := v.Parts[0], v.Parts[0]
-		line.Pool, line.Pools = false, []uint8{1}
-		pool.SKU = line.SKU + "s"
-		pool.Pools = nil
-		pool.Amount = stock.NoAmount
-		v.Parts = []stock.Part{line, pool}
+		line, other := v.Parts[0], v.Parts[0]
+		other.SKU = line.SKU + "s"
+		other.Amount = stock.NoAmount
+		v.Parts = []stock.Part{line, other}
 	case *stock.DroppedLine:
 		v.Code = stock.SoldOut
 	case *stock.Refusal:

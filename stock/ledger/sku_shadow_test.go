@@ -91,8 +91,6 @@ func TestShadowSettingsMustFitTheKind(t *testing.T) {
 	}{
 		{"tea", "shadow_ttl_ms", stock.Patch{ShadowTTLMS: new(int64(1000))}},
 		{shadowTea, "shadow_ttl_ms", stock.Patch{ShadowTTLMS: new(int64(999))}},
-		{"tea", "pools", stock.Patch{Pools: new(stock.PoolsOf(shadowTea))}},
-		{shadowTea, "pools", stock.Patch{Pools: new(stock.PoolsOf("cup"))}},
 	} {
 		out := s.want(stock.InvalidValue, &ledger.Upsert{SKU: c.sku, Stock: new(int64(1)), Patch: c.patch})
 		if out.Detail.Field != c.field {

@@ -101,7 +101,7 @@ function row(f, now) {
   const [colour, label] = f.won ? ['held', 'Won'] : facts[f.type] ?? ['muted', refusal(f.type.replace(/^order\./, '').replace('.', '_'))];
   const details = f.code
     ? [refusal(f.code), f.count > 1 && `${number(f.count)} times since ${moment(f.first_at, now)}`, `on ${f.node}`]
-    : [f.cart_id && (f.pool ? `pool ${f.sku}` : f.sku), f.qty && plural(f.qty, 'unit'), f.expires_at && `until ${moment(f.expires_at, now)}`,
+    : [f.cart_id && f.sku, f.qty && plural(f.qty, 'unit'), f.expires_at && `until ${moment(f.expires_at, now)}`,
       f.score && `score ${number(f.score)}`, f.wave && `wave ${f.wave}`, f.incentive && `incentive ${number(f.incentive)}`,
       f.payment_id && `payment ${f.payment_id}`, f.owner && `key ${f.owner}`,
       f.late && 'late', f.reason && words(f.reason)];

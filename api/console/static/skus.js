@@ -103,9 +103,6 @@ export function stateOf(s, now) {
   return s.held > 0 ? 'sold_out_pending' : 'sold_out';
 }
 
-const poolsNote = (pools) => pools.length > 0
-  && h('div.note.pools', 'draws from ', pools.map((pool, i) => [i > 0 && ', ', h('a', { href: saleLink(pool) }, pool)]));
-
 export function autoFreezeNote(s) {
   const { min_orders: orders, max_abandoned_percent: abandoned, max_units_per_minute: units } = s.auto_freeze ?? {};
   const limits = [];
@@ -122,7 +119,7 @@ function row(state, s) {
   return h('tr',
     h('th', { scope: 'row' }, h('a', { href: saleLink(s.sku) }, s.sku), s.public && h('span.tag', 'public'),
       s.recovering === true && h('span.tag', 'recovering'),
-      s.entries > 0 && h('span.tag', `${number(s.entries)} entered`), poolsNote(s.pools), autoFreezeNote(s)),
+      s.entries > 0 && h('span.tag', `${number(s.entries)} entered`), autoFreezeNote(s)),
     h('td.state', { 'data-colour': colour }, h('span', { 'aria-hidden': 'true' }, symbol, ' '), label),
     units('Available', s.available), units('Held', s.held), units('Sold', s.sold),
     units('Shortfall', s.shortfall, !s.shortfall ? '–' : role === 'view' ? h('b', { 'data-colour': 'bad' }, short)
@@ -147,16 +144,13 @@ const create = (state) => ({
     h('div.pair',
       numberField('max_qty', 'Limit per order', '', { min: 1, value: 1 }),
       numberField('limit_per_user', 'Limit per user', '', { required: false, placeholder: 'none' })),
-    h('label', h('span', 'Pools ', h('span.note', 'up to 4 existing SKUs, separated by commas')),
-      h('input', { name: 'pools', placeholder: 'none', autocomplete: 'off', autocapitalize: 'none', spellcheck: 'false' })),
     checkbox('public', 'Public', 'Browsers can read the availability without an API key.'),
   ],
   noReason: true,
   button: 'Create SKU',
   errors: { sku_exists: () => 'A SKU with this name exists already. Choose another name, or count that SKU to change its stock.' },
-  async run({ sku, stock, max_qty: maxQty, limit_per_user: limit, public: open, pools }) {
+  async run({ sku, stock, max_qty: maxQty, limit_per_user: limit, public: open }) {
     const body = { stock: Number(stock), max_qty: Number(maxQty), limit_per_user: Number(limit), public: Boolean(open) };
-    body.pools = pools.split(',').map((name) => name.trim()).filter(Boolean);
     const created = await call('PUT', skuPath(sku), { body });
     show(state, { prefix: sku, cursors: [] });
     return `${sku} is in the catalogue, with ${plural(created.available, 'unit')} available.`;
@@ -191,7 +185,6 @@ async function count(state, sku) {
   };
 }
 
-// For the reason pool, the API's text stays, because it names a SKU that draws from the pool.
 const inUse = {
   unpaid_orders: 'The SKU has unpaid orders. Freeze it in the Sale view, and wait until they are paid, cancelled or expired.',
   selling: 'The SKU has had orders and is still on sale. Freeze it or end its sale in the Sale view first.',

@@ -85,8 +85,8 @@ func TestVerdictsAndSummaries(t *testing.T) {
 	}
 }
 
-// cartEvents parses "SECOND ROW TYPE QTY REVISION". A row has the name of its SKU, cap is the
-// coordinator, and venue is a pool.
+// cartEvents parses "SECOND ROW TYPE QTY REVISION". A row has the name of its SKU, and cap is the
+// coordinator.
 func cartEvents(rows int, text string) (facts []Fact) {
 	for line := range strings.SplitSeq(text, ",") {
 		f, at := Fact{User: "ada", CartID: "cap", CartRows: rows, Revision: 1}, 0
@@ -94,7 +94,6 @@ func cartEvents(rows int, text string) (facts []Fact) {
 		f.At = *second(at)
 		f.ExpiresAt = second(60)
 		f.SKU = f.Order
-		f.Pool = f.Order == "venue"
 		facts = append(facts, f)
 	}
 	return facts
@@ -108,7 +107,7 @@ func TestCartIsOneOrder(t *testing.T) {
 		warnings         int
 	}{
 		{cartEvents(3, held+"1 venue order.held 3"),
-			"held", "holds 2 units of cap, 1 unit of shoe until 20:01:00 UTC. From pools, it takes 3 units of venue.", 0},
+			"held", "holds 2 units of cap, 1 unit of shoe, 3 units of venue until 20:01:00 UTC.", 0},
 		{cartEvents(2, held+"3 cap order.expired 2"), // the participant lags behind
 			"expired", "expired unpaid at 20:00:03 UTC. It was for 2 units of cap, 1 unit of shoe.", 0},
 		{cartEvents(2, held+"2 cap order.changed 0 2,2 shoe order.changed 4 2"),

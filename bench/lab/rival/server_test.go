@@ -65,12 +65,13 @@ func testRedisCarts(t *testing.T, target *RedisOrders) {
 	ctx := t.Context()
 	s := shop{t, target, ""}
 	carts := target.Carts()
-	s.create(sale.SKU{Name: "pool", Stock: 10, LimitPerUser: 3})
+	s.create(sale.SKU{Name: "quota", Stock: 10, LimitPerUser: 3, HoldTTL: time.Hour})
 	for _, name := range []string{"a", "b", "c"} {
-		s.create(sale.SKU{Name: name, Stock: 2, Pools: []string{"pool"}, HoldTTL: time.Hour})
+		s.create(sale.SKU{Name: name, Stock: 2, HoldTTL: time.Hour})
 	}
 	lines := func(a, b, c int64) []sale.Line {
-		return []sale.Line{{SKU: "a", Qty: a}, {SKU: "b", Qty: b}, {SKU: "c", Qty: c}}
+		all := []sale.Line{{SKU: "a", Qty: a}, {SKU: "b", Qty: b}, {SKU: "c", Qty: c}, {SKU: "quota", Qty: a + b + c}}
+		return slices.DeleteFunc(all, func(line sale.Line) bool { return line.Qty == 0 })
 	}
 	cart := sale.Cart{Key: "k", User: "ann", Lines: lines(1, 1, 1)}
 	place := func(key, user string, lines []sale.Line) sale.Reply {
@@ -88,10 +89,10 @@ func testRedisCarts(t *testing.T, target *RedisOrders) {
 	for i, c := range []struct{ got, want sale.Reply }{
 		{place("k", "ann", cart.Lines), accepted},
 		{place("k", "ann", lines(2, 1, 1)), adapter.Refused("idempotency_key_reused")},
-		{place("l", "ann", cart.Lines[:1]), adapter.Refused("limit_exceeded")},
-		{place("m", "bob", lines(1, 2, 1)[:2]), adapter.Refused("insufficient_stock")},
+		{place("l", "ann", lines(1, 0, 0)), adapter.Refused("limit_exceeded")},
+		{place("m", "bob", lines(1, 2, 0)), adapter.Refused("insufficient_stock")},
 		{change(1, lines(2, 1, 1)), adapter.Refused("limit_exceeded")},
-		{change(1, lines(2, 1, 1)[:2]), accepted},
+		{change(1, lines(2, 1, 0)), accepted},
 		{change(1, cart.Lines), adapter.Refused("revision_mismatch")},
 		{update(sale.Return, 0), adapter.Refused("invalid_state")},
 		{update(sale.Pay, 1), adapter.Refused("revision_mismatch")},
@@ -106,7 +107,7 @@ func testRedisCarts(t *testing.T, target *RedisOrders) {
 	}
 	s.expectCounters("b", sale.Counters{Stock: 2, Available: 1, Sold: 1}, 0)
 	s.expectCounters("c", sale.Counters{Stock: 2, Available: 2}, 0)
-	s.expectCounters("pool", sale.Counters{Stock: 10, Available: 7, Sold: 3}, 0)
+	s.expectCounters("quota", sale.Counters{Stock: 10, Available: 7, Sold: 3}, 0)
 }
 
 func TestPostgresSellsCorrectlyAndCleansUp(t *testing.T) {

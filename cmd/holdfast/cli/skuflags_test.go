@@ -30,9 +30,6 @@ func exampleOf(s *stock.SKUSetting, spec stock.Spec) (argument, member, cell str
 	case *stock.AutoFreeze:
 		text = "min-orders=200,max-abandoned-percent=80,max-units-per-minute=5000"
 		return text, `{"min_orders":200,"max_abandoned_percent":80,"max_units_per_minute":5000}`, text
-	case *stock.Pools:
-		text = strings.Join(v.Names(), ",")
-		return text, `["` + strings.Join(v.Names(), `","`) + `"]`, text
 	case *stock.Time:
 		text = v.Std().Format(time.RFC3339Nano)
 		return text, `"` + text + `"`, showTime(new(v.Std()))

@@ -83,7 +83,7 @@ func TestImport(t *testing.T) {
 		"during a sale":       importDuringSale,
 		"count with faults":   importCountWithFaults,
 		"every setting":       importEverySetting,
-		"pools":               importPools,
+		"shortfall of a cart": checkShortfallOfCart,
 		"draws and waves":     importDrawsAndWaves,
 		"lost responses":      importWithLostResponses,
 	} {
@@ -311,41 +311,17 @@ func importDrawsAndWaves(t *testing.T, node importer, c *client.Client) {
 	node.imports(t, node.export(t, "d-"), cli.ExitOK, reportOf("holdfast", 0, 0, 2, 0))
 }
 
-// The seats sort before their pools, and one pool's name needs quotes inside the cell.
-func importPools(t *testing.T, node importer, c *client.Client) {
-	node.run(t, cli.ExitOK, "", "create", "p-venue", "--stock=9")
-	node.run(t, cli.ExitOK, "", "create", `p-stalls, "left" `, "--stock=5")
-	node.run(t, cli.ExitOK, "", "create", "p-F12", "--stock=1", `--pools=p-venue,"p-stalls, ""left"" "`)
-	node.run(t, cli.ExitOK, "", "create", "p-F13", "--stock=1", "--pools=p-venue")
-	export := node.export(t, "p-")
-	node.imports(t, export, cli.ExitOK, reportOf("holdfast", 0, 0, 4, 0))
-	renamed := strings.ReplaceAll(export, "p-", "q-")
-	node.imports(t, renamed, cli.ExitOK, reportOf("holdfast", 4, 0, 0, 0), "--dry-run")
-	node.imports(t, renamed, cli.ExitOK, reportOf("holdfast", 4, 0, 0, 0))
-	if got := node.export(t, "q-"); got != renamed {
-		t.Errorf("got\n%swant\n%s", got, renamed)
-	}
-	const bad = "sku,on_hand,pools\nq-venue,1,q-new\nq-G1,1,\"q-new, q-none\"\nq-G2,1,q-F12\nq-new,1,\n"
-	want := reportOf("holdfast", 1, 0, 0, 3,
-		remark(2, "q-venue", "sku_exists"), remark(3, "q-G1", "invalid_value"), remark(4, "q-G2", "invalid_value"))
-	node.imports(t, bad, cli.ExitFailed, want, "--dry-run")
-	node.imports(t, bad, cli.ExitFailed, want)
-	if _, errs := node.run(t, cli.ExitFailed, "", "delete", "q-venue"); !strings.Contains(errs, `a pool of "q-F12"`) {
-		t.Errorf("the deletion of a pool prints %s", errs)
-	}
-	checkShortfallOfPool(t, node, c)
-}
-
-func checkShortfallOfPool(t *testing.T, node importer, c *client.Client) {
+func checkShortfallOfCart(t *testing.T, node importer, c *client.Client) {
+	node.imports(t, "sku,on_hand\np-F13,1\np-venue,9\n", cli.ExitOK, reportOf("holdfast", 2, 0, 0, 0))
 	ctx := waittest.Context(t)
-	placed, err := c.PlaceOrder(ctx, "seat", client.NewOrder{SKU: "p-F13", User: "ada"})
+	placed, err := c.PlaceOrder(ctx, "seat", client.NewOrder{Lines: []client.NewLine{{SKU: "p-F13"}, {SKU: "p-venue"}}, User: "ada"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if _, err := c.CountSKU(ctx, "p-venue", client.Count{CountedAt: time.Now().Add(time.Second)}); err != nil {
 		t.Fatal(err)
 	}
-	waittest.Until(t, "the shortfall to list the order, and not the pool's row", func() bool {
+	waittest.Until(t, "the shortfall to list the order, and not the participant's row", func() bool {
 		out, _ := node.run(t, cli.ExitOK, "", "shortfall", "p-venue")
 		return strings.Contains(out, placed.ID+" ")
 	})

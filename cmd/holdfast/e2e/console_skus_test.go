@@ -65,7 +65,7 @@ func TestConsoleSKUs(t *testing.T) {
 		}
 	}
 	checkDelete(b, node, axe)
-	checkPools(b, node, axe)
+	checkCart(b, node)
 }
 
 func checkCreate(b *browser, axe string) {
@@ -146,36 +146,29 @@ func checkDelete(b *browser, node consoleNode, axe string) {
 	b.Await("main", "No name starts with")
 }
 
-// checkPools creates a seat, and follows its order from the pool's shortfall to the explanation.
-func checkPools(b *browser, node consoleNode, axe string) {
+// checkCart creates a seat, and follows its order from a line's shortfall to the explanation.
+func checkCart(b *browser, node consoleNode) {
 	ctx := waittest.Context(b.t)
 	b.Press("#create")
 	b.TypeInto("[name=sku]", "seat")
 	b.TypeInto("[name=stock]", "1")
-	b.TypeInto("[name=pools]", "shoe-01, shoe-02")
 	b.submitUntilDone("with 1 unit available")
-	b.Await("tbody .pools", "draws from shoe-01, shoe-02")
-	b.CheckAccessible(axe, "SKUs with pools")
 
-	placed, err := node.client.PlaceOrder(ctx, "seat", client.NewOrder{SKU: "seat", User: "ada"})
+	placed, err := node.client.PlaceOrder(ctx, "seat", client.NewOrder{Lines: []client.NewLine{{SKU: "seat"}, {SKU: "shoe-01"}, {SKU: "shoe-02"}}, User: "ada"})
 	b.Must(err)
-	pool, err := node.client.SKU(ctx, "shoe-01")
+	shoe, err := node.client.SKU(ctx, "shoe-01")
 	b.Must(err)
-	_, err = node.client.CountSKU(ctx, "shoe-01", client.Count{CountedAt: pool.CountedAt.Add(time.Millisecond)})
+	_, err = node.client.CountSKU(ctx, "shoe-01", client.Count{CountedAt: shoe.CountedAt.Add(time.Millisecond)})
 	b.Must(err)
-	b.Until("both pools have the order's row", func() bool {
+	b.Until("all SKUs have the order's row", func() bool {
 		x, err := operator.Explain(ctx, node.client, explain.Query{Order: placed.ID})
 		return err == nil && len(x.Facts) == 3
 	})
 	b.Open(node.url + "#skus/shoe-01")
 	b.Await(".shortfall", "1 short")
-	b.Press(".delete-sku")
-	b.Press("#submit")
-	b.Await("dialog .error", `a pool of "seat"`)
-	browsertest.Run(b.Browser, chromedp.KeyEvent(kb.Escape))
 	b.Press(".shortfall")
 	b.Await("dialog tbody a", placed.ID)
 	b.Press("dialog tbody a")
 	b.Await(".summary", "holds 1 unit of seat")
-	b.Await(".timeline", "pool shoe-02")
+	b.Await(".timeline", "shoe-02")
 }

@@ -33,12 +33,12 @@ func (s *cartShop) wantAmounts(o client.Order, err error, want string) {
 	}
 }
 
-// A cart with a pool, a gift and a line without an amount is changed, paid and returned in parts.
+// A cart with a gift and a line without an amount is changed, paid and returned in parts.
 func TestAmountsInResponsesEventsAndSQL(t *testing.T) {
 	t.Parallel()
 	f, ctx := fleetOf(t, 3, nil), t.Context()
 	s := &cartShop{T: t, api: f.client("n1").Retrying(client.RetryPolicy{})}
-	for _, spec := range []client.SKUSpec{{SKU: "cap"}, {SKU: "gift"}, {SKU: "pen"}, {SKU: "venue"}, {SKU: "seat", Pools: []string{"venue"}}} {
+	for _, spec := range []client.SKUSpec{{SKU: "cap"}, {SKU: "gift"}, {SKU: "pen"}, {SKU: "seat"}} {
 		spec.Stock = 9
 		spec.MaxQty = 9
 		spec.HoldTTLMS = 3_600_000
@@ -90,7 +90,7 @@ func TestAmountsInResponsesEventsAndSQL(t *testing.T) {
 				stored[r.SKU] = r.Amount.Int64
 			}
 		}
-		if len(rows) != 5 || !reflect.DeepEqual([]any{paid, refunded, stored}, []any{want, want, want}) {
+		if len(rows) != 4 || !reflect.DeepEqual([]any{paid, refunded, stored}, []any{want, want, want}) {
 			return errors.Join(err1, err2, fmt.Errorf("paid %v, refunded %v, stored %v; want %v", paid, refunded, stored, want))
 		}
 		return nil

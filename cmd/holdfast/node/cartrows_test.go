@@ -48,10 +48,10 @@ func (s *cartShop) await(event string, check func() error) {
 	})
 }
 
-func (s *cartShop) create(sku string, pools ...string) {
-	s.must(s.api.CreateSKU(s.Context(), client.SKUSpec{SKU: sku, Stock: 50, MaxQty: 50, HoldTTLMS: 3_600_000, Pools: pools}))
+func (s *cartShop) create(sku string) {
+	s.must(s.api.CreateSKU(s.Context(), client.SKUSpec{SKU: sku, Stock: 50, MaxQty: 50, HoldTTLMS: 3_600_000}))
 	// The SKU is mutable, because the log has no returns.
-	s.log.AddSKUs(sale.SKU{Name: sku, Stock: 50, Pools: pools, Mutable: true})
+	s.log.AddSKUs(sale.SKU{Name: sku, Stock: 50, Mutable: true})
 	s.skus = append(s.skus, sku)
 }
 
@@ -128,11 +128,9 @@ func TestCartRowsAndEvents(t *testing.T) {
 	t.Parallel()
 	f := fleetOf(t, 3, nil)
 	s := &cartShop{T: t, api: f.client("n1").Retrying(client.RetryPolicy{}), log: sale.NewLog(1)}
-	for _, sku := range []string{"cap", "hat", "mug", "pen", "toy", "venue"} {
+	for _, sku := range []string{"cap", "hat", "mug", "pen", "toy", "F1", "F2"} {
 		s.create(sku)
 	}
-	s.create("F1", "venue")
-	s.create("F2", "venue")
 	// The last event of these two SKUs is stock.released.
 	reserved := s.abort(f.node("n2"), "pen", "toy")
 
@@ -218,7 +216,6 @@ func (r *feedReplica) apply(change, sku string, e *client.OrderEventData) {
 	row.User = e.User
 	row.Cart = e.CartID
 	row.Rows = e.CartRows
-	row.Pool = e.Pool
 	row.Revision = e.Revision
 	switch change {
 	case "changed":
@@ -253,7 +250,7 @@ func (s *cartShop) compareDatabase(path string) error {
 	for _, r := range rows {
 		records = append(records, sale.Record{
 			ID: r.ID, Key: r.Key, SKU: r.SKU, User: r.User, Qty: r.Qty, Returned: r.ReturnedQty, State: r.State,
-			Cart: r.CartID, Rows: r.CartRows, Pool: r.Pool, Revision: r.Revision,
+			Cart: r.CartID, Rows: r.CartRows, Revision: r.Revision,
 		})
 	}
 	balances := make(map[string]sale.Counters)
@@ -277,7 +274,7 @@ func (s *cartShop) compare(rows []sale.Record, balances map[string]sale.Counters
 			order = rows[i]
 		}
 		for _, r := range rows {
-			if cmp.Or(r.Cart, r.ID) == id && r.Revision == order.Revision && !r.Pool && r.Qty > 0 {
+			if cmp.Or(r.Cart, r.ID) == id && r.Revision == order.Revision && r.Qty > 0 {
 				lines = append(lines, client.Line{SKU: r.SKU, Qty: r.Qty, ReturnedQty: r.Returned})
 			}
 		}

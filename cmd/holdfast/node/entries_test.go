@@ -143,9 +143,6 @@ func TestEntriesWithOtherFeatures(t *testing.T) {
 }
 
 func (o *boxOffice) forbiddenSettings() {
-	o.create("venue", 9, farClose)
-	o.create("ranked-venue", 9, farRaffle)
-	o.create("tiered-venue", 9, oneWave)
 	const drawAt, perUser = `"draw_at":"2099-01-01T00:00:00Z"`, `"limit_per_user":1`
 	for _, c := range []struct{ settings, field string }{
 		{farRaffle + `,"mode":"on_order"`, "allocation"},
@@ -153,10 +150,6 @@ func (o *boxOffice) forbiddenSettings() {
 		{oneWave + `,"mode":"on_payment"`, "waves"},
 		{farRaffle + `,"queue":true`, "queue"},
 		{oneWave + `,"queue":true,` + perUser, "queue"},
-		{farRaffle + `,"pools":["venue"]`, "pools"},
-		{oneWave + `,"pools":["venue"]`, "pools"},
-		{`"pools":["ranked-venue"]`, "pools"},
-		{`"pools":["tiered-venue"]`, "pools"},
 		{`"allocation":"raffle",` + drawAt + "," + farClose, "allocation"},
 		{`"allocation":"raffle",` + drawAt + "," + perUser, "allocation"},
 		{`"allocation":"score",` + farClose + "," + perUser, "allocation"},
@@ -183,7 +176,6 @@ func (o *boxOffice) forbiddenOrders() {
 	o.create("concert", 99, farClose+`,"max_qty":20`)
 	o.create("endless", 0, `"max_qty":1`)
 	o.create("queued", 0, farClose+`,"queue":true,"limit_per_user":1`)
-	o.create("seat", 0, farClose+`,"pools":["concert"]`)
 	for _, c := range []struct{ sku, more, field string }{
 		{"raffle", `,"score":1`, "score"},
 		{"concert", `,"score":1`, "score"},
@@ -194,7 +186,6 @@ func (o *boxOffice) forbiddenOrders() {
 		{"concert", `,"hold_ttl_ms":1000,"waitlist":true`, "hold_ttl_ms"},
 		{"endless", `,"waitlist":true`, "waitlist"},
 		{"queued", `,"waitlist":true`, "waitlist"},
-		{"seat", `,"waitlist":true`, "waitlist"},
 	} {
 		o.order(c.sku, c.more, 400, "code=invalid_value", "field="+c.field)
 	}

@@ -21,7 +21,6 @@ func TestRecoverySurvivesASecondRestore(t *testing.T) {
 	t.Parallel()
 	o := &boxOffice{t: t, n: open(t, config(t.TempDir()))}
 	o.create("cap", 9, `"hot":true,"max_qty":2`)
-	o.create("seat", 9, `"pools":["cap"]`)
 	o.create("shoe", 9, `"queue":true,"limit_per_user":1`)
 	o.create("before", 9, farClose)
 	o.create("meanwhile", 9, farClose)
@@ -38,10 +37,9 @@ func TestRecoverySurvivesASecondRestore(t *testing.T) {
 
 	ctx, buyer := waittest.Context(t), o.n.client(t).Retrying(client.RetryPolicy{})
 	lost := map[string]client.NewOrder{
-		"plain":  {User: "ada", SKU: "cap"},
-		"pooled": {User: "bob", SKU: "seat"},
-		"line":   {User: "cy", Lines: []client.NewLine{{SKU: "shoe", Qty: 1}}},
-		"cart":   {User: "dan", Lines: []client.NewLine{{SKU: "cap", Qty: 1}, {SKU: "shoe", Qty: 1}}},
+		"plain": {User: "ada", SKU: "cap"},
+		"line":  {User: "cy", Lines: []client.NewLine{{SKU: "shoe", Qty: 1}}},
+		"cart":  {User: "dan", Lines: []client.NewLine{{SKU: "cap", Qty: 1}, {SKU: "shoe", Qty: 1}}},
 	}
 	ids := map[string]string{}
 	for key, order := range lost {
@@ -57,14 +55,14 @@ func TestRecoverySurvivesASecondRestore(t *testing.T) {
 	if _, err := buyer.ForRecovery().UpdateOrder(ctx, ids["plain"], client.OrderPatch{Qty: 2}); err != nil {
 		t.Errorf("the lost change: %v", err)
 	}
-	o.want("GET admin/v1/skus/cap", "", 200, "held=4")
+	o.want("GET admin/v1/skus/cap", "", 200, "held=3")
 
 	for range 2 {
 		if done := reopen(t, o.n); !slices.Equal(done.LeftFrozen, []string{"before", "meanwhile"}) {
 			t.Errorf("the result is %+v", done)
 		}
 	}
-	o.order("seat", "", 201)
+	o.order("cap", "", 201)
 	o.order("before", "", 423)
 	_, err := buyer.ForRecovery().PlaceOrder(ctx, "jump", client.NewOrder{User: "eve", SKU: "shoe"})
 	if client.CodeOf(err) != "ticket_required" {

@@ -123,7 +123,8 @@ func (b *buyer) visit(open context.Context) (err error) {
 	case percent < 75:
 		err = b.placeCart(client.NewLine{SKU: c.sku("scarce"), Qty: 1, Optional: percent%2 == 0})
 	case percent < 87:
-		err = b.place("orders with pools", client.NewOrder{SKU: c.sku([]string{"stalls", "balcony"}[percent%2]), Qty: 1})
+		seat := c.sku([]string{"stalls", "balcony"}[percent%2])
+		err = b.place("orders with a quota", client.NewOrder{Lines: []client.NewLine{{SKU: seat, Qty: 1}, {SKU: c.sku("venue"), Qty: 1}}})
 	case percent < 94:
 		err = b.placeQuote()
 	default:

@@ -27,8 +27,8 @@ const (
 
 // catalogue is a set of SKUs that share no order with other SKUs, so it can be checked by itself.
 type catalogue struct {
-	name    string   // the prefix of its SKUs, up to the dot
-	skus    []string // pools first
+	name    string // the prefix of its SKUs, up to the dot
+	skus    []string
 	goods   []string // one on each shard, with ample stock
 	log     *sale.Log
 	opened  time.Time
@@ -57,7 +57,7 @@ func (s *soak) create(c *catalogue, spec client.SKUSpec) {
 	spec.HoldTTLMS = holdTime.Milliseconds()
 	c.skus = append(c.skus, spec.SKU)
 	c.log.AddSKUs(sale.SKU{
-		Name: spec.SKU, Stock: spec.Stock, LimitPerUser: spec.LimitPerUser, Pools: spec.Pools, Entries: spec.Allocation != "",
+		Name: spec.SKU, Stock: spec.Stock, LimitPerUser: spec.LimitPerUser, Entries: spec.Allocation != "",
 	})
 	c.log.RequireExpiry(spec.SKU)
 	if spec.SKU == c.sku("counted") {
@@ -77,8 +77,8 @@ func (s *soak) openRound(round int) *catalogue {
 	c, few := s.openCatalogue(fmt.Sprint("round-", round)), int64(*rate)
 	for _, spec := range []client.SKUSpec{
 		{SKU: c.sku("venue"), Stock: 2 * few, LimitPerUser: 2},
-		{SKU: c.sku("stalls"), Stock: 2 * few, Pools: []string{c.sku("venue")}},
-		{SKU: c.sku("balcony"), Stock: few / 2, Pools: []string{c.sku("venue")}},
+		{SKU: c.sku("stalls"), Stock: 2 * few},
+		{SKU: c.sku("balcony"), Stock: few / 2},
 		{SKU: c.sku("scarce"), Stock: 4 * few, LimitPerUser: 2, MaxQty: 2},
 		{SKU: c.sku("counted"), Stock: deliveries * delivery()},
 		{SKU: c.sku("coupon"), Stock: few},

@@ -151,10 +151,10 @@ func (s *soak) checkDatabase(c *catalogue) error {
 	var records []sale.Record
 	expired := 0
 	for _, r := range s.query(`select id, sku, user_id, idempotency_key, qty, returned_qty, state, payment_id,
-		cart_id, cart_rows, pool, revision from orders` + c.whereClause()) {
+		cart_id, cart_rows, revision from orders` + c.whereClause()) {
 		records = append(records, sale.Record{
 			ID: r.text(0), SKU: r.text(1), User: r.text(2), Key: r.text(3), Qty: r.number(4), Returned: r.number(5), State: r.text(6),
-			Payment: r.text(7), Cart: r.text(8), Rows: int(r.number(9)), Pool: r.number(10) == 1, Revision: r.number(11),
+			Payment: r.text(7), Cart: r.text(8), Rows: int(r.number(9)), Revision: r.number(10),
 		})
 		if r.text(6) == "expired" {
 			expired++

@@ -32,12 +32,4 @@ var counts = []mutant{
 		"stock/ledger", "(changes || c.Retry)", "changes", "stock/ledger", "TestUnchangedRetry"},
 	{"count-reserves-nothing", "orders for units that a count removes flood the log",
 		"stock/ledger", "if count == nil { return claim{} }", "if count != nil { return claim{} }", "stock/ledger", "TestAdmissionReservesTheReduction"},
-	{"pool-deleted", "a pool is deleted while SKUs draw from it",
-		"api", "if len(drawing) == 0 {", "if len(drawing) >= 0 {", "api", "TestPoolIsDeletedAfterItsSKUs"},
-	{"nested-pool", "a SKU draws from a pool whose pools it does not count",
-		"stock", "Feature: FeatureAsPool, Excludes: FeaturePools,", "", "api", "TestBadPools"},
-	{"late-payment-with-pools", "a late payment sells a seat without its pools",
-		"stock", "Excludes: FeatureLatePayment,", "", "api", "TestBadPools"},
-	{"deleted-sku-keeps-its-pool", "a pool cannot be deleted after its SKUs",
-		"actors", "d.pools.remove(l)", "", "actors", "TestListingByPool"},
 }

@@ -54,7 +54,6 @@ func TestReceiverAppliesEachPageOnce(t *testing.T) {
 	} {
 		body := fmt.Sprintf(`{"type":"feed.page","data":{"cursor":%q,"next_cursor":%q,"events":[
 			{"type":"order.confirmed","data":{"order":%q,"qty":1}},
-			{"type":"order.confirmed","data":{"order":"venue","qty":1,"pool":true}},
 			{"type":"order.confirmed","data":{"order":"removed line","qty":0}}]}}`, c.from, c.to, c.order)
 		signer, _ := webhooks.NewWebhookRaw([]byte(c.secret))
 		now := time.Now()

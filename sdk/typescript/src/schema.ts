@@ -484,7 +484,7 @@ export interface paths {
         post?: never;
         /**
          * Delete a SKU that is not in use, and free its name
-         * @description The call needs if_id if the name may have belonged to an earlier SKU, so it is safe to repeat. The reason of sku_in_use is unpaid_orders, selling or pool. The call needs a leader for every shard, because any of them may have a SKU that draws from this one.
+         * @description The call needs if_id if the name may have belonged to an earlier SKU, so it is safe to repeat. The reason of sku_in_use is unpaid_orders or selling.
          */
         delete: operations["deleteSku"];
         options?: never;
@@ -1492,7 +1492,6 @@ export interface components {
             qty?: components["schemas"]["PositiveCount"];
             /** @description What the buyer pays for all units. */
             amount?: components["schemas"]["Amount"];
-            /** @description For the SKU or one of its pools. */
             ticket?: components["schemas"]["Ticket"];
             /** @description If the line is refused, the order succeeds and lists it in dropped. The default is false. */
             optional?: boolean;
@@ -1624,8 +1623,7 @@ export interface components {
             max_unpaid?: number;
             /** @description The waiting-room listener serves the availability, without an API key. The default is false. */
             public?: boolean;
-            pools?: components["schemas"]["Pools"];
-            /** @description A ranked SKU needs mode hold, limit_per_user, closes_at, and either draw_at or window_ms. It cannot have a queue or pools. The default is first_come. */
+            /** @description A ranked SKU needs mode hold, limit_per_user, closes_at, and either draw_at or window_ms. It cannot have a queue. The default is first_come. */
             allocation?: components["schemas"]["Allocation"];
             /** @description The end of the entry period, after opens_at and at most closes_at. */
             draw_at?: components["schemas"]["TimeInput"];
@@ -1663,7 +1661,7 @@ export interface components {
              */
             max_units_per_minute?: number;
         };
-        /** @description Groups of buyers with unique names. Not with on_payment, a queue or pools. */
+        /** @description Groups of buyers with unique names. Not with on_payment or a queue. */
         NewWaves: components["schemas"]["NewWave"][];
         /** @description Has either opens_at or after_ms. */
         NewWave: {
@@ -1687,8 +1685,6 @@ export interface components {
             /** @description The value that the SKU's public_source names. */
             public_value: components["schemas"]["Name"];
         };
-        /** @description Other SKUs of which each ordered unit takes a unit too. They must exist first, be in mode hold and have no pools, ranks or waves. A SKU with pools must be in mode hold and cannot have late_payment_ms. The list cannot be changed, and its order has no meaning. */
-        Pools: components["schemas"]["SkuName"][];
         /** @description See CreateSku. null clears a time and leaves any other field unchanged. */
         UpdateSku: {
             /** Format: int64 */
@@ -1754,8 +1750,6 @@ export interface components {
             count?: components["schemas"]["CountSku"];
             /** @description Must match an existing SKU. */
             mode?: components["schemas"]["Mode"];
-            /** @description Must match an existing SKU. */
-            pools?: components["schemas"]["Pools"];
             /** @description Must match an existing SKU. */
             allocation?: components["schemas"]["Allocation"];
             /** @description Must match an existing SKU. */
@@ -1957,7 +1951,7 @@ export interface components {
             updated_at: components["schemas"]["Time"];
             as_of_index: components["schemas"]["LogIndex"];
             revision: components["schemas"]["Revision"];
-            /** @description Sorted by SKU, without pools. */
+            /** @description Sorted by SKU. */
             lines: components["schemas"]["Line"][];
             /** @description The optional lines that the placement or the latest change could not get. */
             dropped?: components["schemas"]["DroppedLine"][];
@@ -2042,7 +2036,6 @@ export interface components {
             think_ms: components["schemas"]["Count"];
             max_unpaid: components["schemas"]["Count"];
             public: boolean;
-            pools: components["schemas"]["Pools"];
             allocation: components["schemas"]["Allocation"];
             /** @description With window_ms, it is null until the first entry. */
             draw_at: components["schemas"]["NullableTime"];
@@ -2285,7 +2278,7 @@ export interface components {
             request_id: string;
             /** @description The field, parameter or header at fault. With invalid_value, duplicate_field, unknown_field, missing_field, idempotency_key_invalid. */
             field?: string;
-            /** @description What is wrong with the value; for a SKU in use, unpaid_orders, selling or pool. With invalid_value, sku_in_use, idempotency_key_invalid. */
+            /** @description What is wrong with the value; for a SKU in use, unpaid_orders or selling. With invalid_value, sku_in_use, idempotency_key_invalid. */
             reason?: string;
             /** @description The id of the promotion at fault. With invalid_value. */
             promotion?: string;
@@ -2356,7 +2349,7 @@ export interface components {
             checks_omitted?: components["schemas"]["Count"];
             /** @description The first entry of refused that is not retryable, or else the first entry. */
             sku?: components["schemas"]["SkuName"];
-            /** @description Every required line or pool that was found to fail, sorted by SKU. */
+            /** @description Every required line that was found to fail, sorted by SKU. */
             refused?: components["schemas"]["RefusedLine"][];
         };
         /** @description Has the optional fields of its code, like Problem. */
@@ -2741,8 +2734,6 @@ export interface components {
             /** @description The ID of the order, if order is one of its rows. */
             cart_id?: string;
             cart_rows?: components["schemas"]["Count"];
-            /** @description The row only backs other lines. */
-            pool?: boolean;
             revision?: components["schemas"]["Count"];
             /** @description The order belongs to a SKU that has been deleted. */
             sku_deleted?: boolean;
@@ -3254,10 +3245,8 @@ export interface components {
             amount?: components["schemas"]["Amount"];
             /** @description The order's ID. Absent if the order has only ever had one SKU. */
             cart_id?: components["schemas"]["OrderId"];
-            /** @description The order's current number of rows, including pools and the coordinator. */
+            /** @description The order's current number of rows, including the coordinator. */
             cart_rows: components["schemas"]["PositiveCount"];
-            /** @description The row only backs other lines, so do not ship it. */
-            pool: boolean;
             revision: components["schemas"]["Revision"];
         };
         UnpaidOrderData: components["schemas"]["OrderData"] & {
@@ -4688,7 +4677,6 @@ export interface operations {
                      *           "think_ms": 0,
                      *           "max_unpaid": 0,
                      *           "public": false,
-                     *           "pools": [],
                      *           "allocation": "first_come",
                      *           "draw_at": null,
                      *           "window_ms": 0,
@@ -4854,7 +4842,6 @@ export interface operations {
                      *       "think_ms": 0,
                      *       "max_unpaid": 0,
                      *       "public": false,
-                     *       "pools": [],
                      *       "allocation": "first_come",
                      *       "draw_at": null,
                      *       "window_ms": 0,
@@ -5025,7 +5012,6 @@ export interface operations {
                      *       "think_ms": 0,
                      *       "max_unpaid": 0,
                      *       "public": false,
-                     *       "pools": [],
                      *       "allocation": "first_come",
                      *       "draw_at": null,
                      *       "window_ms": 0,

@@ -130,8 +130,8 @@ func (s *scenario) payments() {
 
 func (s *scenario) carts() {
 	s.create("@hall", `"stock":50,"max_qty":5`)
-	s.create("@seat", `"stock":20,"max_qty":5,"pools":["@hall"]`)
-	s.place(`"sku":"@seat","user":"ada"`)
+	s.create("@seat", `"stock":20,"max_qty":5`)
+	s.place(`"user":"ada","lines":[{"sku":"@seat"},{"sku":"@hall"}]`)
 	cart := s.place(`"user":"bob","lines":[{"sku":"@seat","amount":700},{"sku":"@coupon"},{"sku":"@gift","optional":true}]`)
 	s.do(s.expand(asShop("PATCH", "orders/"+cart, `{"revision":1,"lines":[{"sku":"@seat","qty":2,"amount":1400},{"sku":"@coupon"}]}`)))
 	s.change(cart, "confirm", `{"payment_id":"@pay-3","revision":2}`)

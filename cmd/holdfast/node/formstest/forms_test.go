@@ -224,7 +224,6 @@ func testSQL(t *testing.T) {
 		without("Scored").    // decides whether the score is NULL
 		without("Cart")       // the lines are other rows
 	maps.Copy(want, fieldsOf(&o.Cart.Link).renamed("Cart", "cart_id").renamed("Rows", "cart_rows"))
-	want["Pool"] = "1"
 	mustKeep(t, "the table orders", want, selectOrder(t, path))
 }
 

@@ -78,7 +78,7 @@ func (w *twinSale) run(rehearse bool) {
 				shop.sell(fmt.Sprint(round, "-", i))
 			}
 		}
-		if rehearse && round < 3 { // the coordinator of the carts, a participant, and a pool
+		if rehearse && round < 3 { // the coordinator of the carts, and two participants
 			shops[0].must(&ledger.Delete{SKU: shops[0].skus[round]})
 			shops[0].payAll()
 		}
@@ -184,7 +184,7 @@ type twinShop struct {
 	*twinSale
 	shadow bool
 	random *rand.Rand
-	// skus has two lines and then the pools of the second. All names have the full length.
+	// skus has the lines of a cart. All names have the full length.
 	skus []string
 	held []stock.OrderID
 }
@@ -225,9 +225,6 @@ func (s *twinShop) open() {
 		spec.Stock = 30
 		spec.HoldTTLMS = time.Hour.Milliseconds()
 		spec.Hot = i%2 == 0
-		if i == 1 {
-			spec.Pools = stock.PoolsOf(s.skus[2:]...)
-		}
 		if s.shadow {
 			spec.ShadowTTLMS = twinTTL.Milliseconds()
 		}
@@ -236,8 +233,11 @@ func (s *twinShop) open() {
 }
 
 func (s *twinShop) sell(key string) {
-	lines := []cart.Line{{SKU: s.skus[0], Qty: 1}, {SKU: s.skus[1], Qty: 1}}
-	out := s.send(&cart.Placement{Meta: ledger.Meta{Key: key}, User: "user-" + key, Lines: lines[:1+s.random.IntN(2)]})
+	var lines []cart.Line
+	for _, sku := range pick(s.random, [][]string{s.skus[:1], s.skus}) {
+		lines = append(lines, cart.Line{SKU: sku, Qty: 1})
+	}
+	out := s.send(&cart.Placement{Meta: ledger.Meta{Key: key}, User: "user-" + key, Lines: lines})
 	if out.Code != stock.OK {
 		if out.Code != stock.SoldOut && out.Code != stock.SoldOutPending {
 			s.fail("order %s: %v %+v", key, out.Code, out.Detail)

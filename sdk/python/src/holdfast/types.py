@@ -40,7 +40,6 @@ class NewLine(TypedDict):
     amount: NotRequired[int]
     """What the buyer pays for all units."""
     ticket: NotRequired[str]
-    """For the SKU or one of its pools."""
     optional: NotRequired[bool]
     """If the line is refused, the order succeeds and lists it in dropped. The default is false."""
 
@@ -127,7 +126,7 @@ class Order(TypedDict):
     as_of_index: int
     revision: int
     lines: list[Line]
-    """Sorted by SKU, without pools."""
+    """Sorted by SKU."""
     dropped: NotRequired[list[DroppedLine]]
     """The optional lines that the placement or the latest change could not get."""
     cart_id: NotRequired[str]
@@ -205,8 +204,8 @@ class Problem(TypedDict):
     """The field, parameter or header at fault. With invalid_value, duplicate_field, unknown_field,
     missing_field, idempotency_key_invalid."""
     reason: NotRequired[str]
-    """What is wrong with the value; for a SKU in use, unpaid_orders, selling or pool. With
-    invalid_value, sku_in_use, idempotency_key_invalid."""
+    """What is wrong with the value; for a SKU in use, unpaid_orders or selling. With invalid_value,
+    sku_in_use, idempotency_key_invalid."""
     promotion: NotRequired[str]
     """The id of the promotion at fault. With invalid_value."""
     differs: NotRequired[list[str]]
@@ -274,7 +273,7 @@ class Problem(TypedDict):
     sku: NotRequired[str]
     """The first entry of refused that is not retryable, or else the first entry."""
     refused: NotRequired[list[RefusedLine]]
-    """Every required line or pool that was found to fail, sorted by SKU."""
+    """Every required line that was found to fail, sorted by SKU."""
 
 
 class OrderPage(TypedDict):
@@ -635,7 +634,6 @@ class SkuSettings(TypedDict):
     think_ms: int
     max_unpaid: int
     public: bool
-    pools: list[str]
     allocation: Allocation
     draw_at: str | None
     """With window_ms, it is null until the first entry."""
@@ -720,8 +718,6 @@ class SkuItem(TypedDict):
     """Applied to an existing SKU. A new SKU only stores it as its last count."""
     mode: NotRequired[Mode]
     """Must match an existing SKU."""
-    pools: NotRequired[list[str]]
-    """Must match an existing SKU."""
     allocation: NotRequired[Allocation]
     """Must match an existing SKU."""
     draw_at: NotRequired[datetime | str | None]
@@ -805,10 +801,9 @@ class CreateSku(TypedDict):
     public: NotRequired[bool]
     """The waiting-room listener serves the availability, without an API key. The default is
     false."""
-    pools: NotRequired[list[str]]
     allocation: NotRequired[Allocation]
     """A ranked SKU needs mode hold, limit_per_user, closes_at, and either draw_at or window_ms. It
-    cannot have a queue or pools. The default is first_come."""
+    cannot have a queue. The default is first_come."""
     draw_at: NotRequired[datetime | str | None]
     """The end of the entry period, after opens_at and at most closes_at."""
     window_ms: NotRequired[int]
@@ -973,9 +968,7 @@ class OrderData(TypedDict):
     cart_id: NotRequired[str]
     """The order's ID. Absent if the order has only ever had one SKU."""
     cart_rows: int
-    """The order's current number of rows, including pools and the coordinator."""
-    pool: bool
-    """The row only backs other lines, so do not ship it."""
+    """The order's current number of rows, including the coordinator."""
     revision: int
 
 

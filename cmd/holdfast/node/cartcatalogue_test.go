@@ -17,44 +17,42 @@ import (
 	"holdfast/storage"
 )
 
-// hall is a cluster in which the seats F12 and F13 draw from venue.
+// hall is a cluster whose seats F12 and F13 are each ordered with a unit of venue.
 type hall struct {
 	*client.Client
 	t *testing.T
 	f *fleet
 }
 
-func TestCatalogueWithCartsAndPools(t *testing.T) {
+func TestCatalogueWithCarts(t *testing.T) {
 	longtest.SkipOutsideGate(t, realCluster)
 	t.Parallel()
 	f := fleetOf(t, 3, nil)
 	h := hall{f.client("n1").Retrying(client.RetryPolicy{}), t, f}
 	for _, spec := range []client.SKUSpec{
-		{SKU: "venue", Stock: 2, Hot: true}, {SKU: "cap", Stock: 5},
-		{SKU: "F12", Stock: 1, Pools: []string{"venue"}}, {SKU: "F13", Stock: 1, Pools: []string{"venue"}, Hot: true},
+		{SKU: "venue", Stock: 2, MaxQty: 2, Hot: true}, {SKU: "cap", Stock: 5},
+		{SKU: "F12", Stock: 1}, {SKU: "F13", Stock: 1, Hot: true},
 	} {
 		spec.HoldTTLMS = 3_600_000
 		h.ok(h.CreateSKU(t.Context(), spec))
 	}
-	first := h.place("first", "F12", "F13", "cap")
+	first := h.place("first", "F12", "F13", "cap", "venue", "venue")
 	for _, q := range []explain.Query{{Order: first}, {SKU: "venue", User: "ada"}, {SKU: "F12", Key: "first"}} {
-		h.awaitSummary(q, "Order "+first+" of ada holds 1 unit of F12, 1 unit of F13, 1 unit of cap until", "2 units of venue")
+		h.awaitSummary(q, "Order "+first+" of ada holds 1 unit of F12, 1 unit of F13, 1 unit of cap, 2 units of venue until")
 	}
 	h.wantInUse("cap", "unpaid_orders")
 	h.coverShortfall(first)
 
-	_, err := h.PlaceOrder(t.Context(), "both", client.NewOrder{User: "bob", Lines: []client.NewLine{{SKU: "F12"}, {SKU: "F13"}}})
+	_, err := h.PlaceOrder(t.Context(), "both", client.NewOrder{User: "bob", Lines: []client.NewLine{{SKU: "F12"}, {SKU: "F13"}, {SKU: "venue", Qty: 2}}})
 	if client.CodeOf(err) != "insufficient_stock" {
 		t.Fatalf("two seats in a venue for one: %v", err)
 	}
 	h.awaitSummary(explain.Query{SKU: "venue", User: "bob"}, "insufficient_stock")
 
-	second := h.place("second", "F13", "cap")
+	second := h.place("second", "F13", "cap", "venue")
 	h.ok(h.Confirm(t.Context(), second, "payment"))
 	h.erase(7)
-	h.wantInUse("venue", "pool")
 	h.delete("F12")
-	h.wantInUse("venue", "pool")
 	h.delete("F13")
 	h.delete("venue")
 	h.awaitSummary(explain.Query{Order: first}, "It was for 1 unit of F12, 1 unit of F13, 1 unit of cap", "deleted SKU")
