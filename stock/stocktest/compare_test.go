@@ -89,7 +89,8 @@ func TestCompareNoticesEveryField(t *testing.T) {
 		func(o *stock.Outcome) { o.Code = stock.SoldOut }, func(o *stock.Outcome) { o.Replayed = true },
 		func(o *stock.Outcome) { o.Order = nil }, func(o *stock.Outcome) { o.SKU = nil }, func(o *stock.Outcome) { o.Detail = nil },
 		func(o *stock.Outcome) { o.Transaction = new(stock.Transaction) }, func(o *stock.Outcome) { o.Decision = new(stock.Decision) },
-		func(o *stock.Outcome) { o.Draw = new(stock.Draw) },
+		func(o *stock.Outcome) { o.Draw = new(stock.Draw) }, func(o *stock.Outcome) { o.Vote = new(stock.Vote) },
+		func(o *stock.Outcome) { o.Variant = new(stock.Variant) },
 	} {
 		other := full()
 		wrong(&other)

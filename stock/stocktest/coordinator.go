@@ -12,16 +12,17 @@ import (
 
 // cartState is what a row has besides its Order.
 type cartState struct {
-	// placing is set until the first commit, and participant for the row of another SKU's order.
-	placing, participant bool
-	seq                  uint64
-	until                stock.Time
-	// restocked counts the row's units in the SKU's ReturnedTotal.
-	restocked int64
-	// discarded counts a participant's units that were returned without restocking.
-	discarded int64
+	// placing is set until the first commit, and again for the stub of an evicted order.
+	placing, stub bool
+	// participant marks a reservation for the order with the ID of.
+	participant bool
+	of          stock.OrderID
+	seq         uint64
+	until       stock.Time
 
-	lines      uint64
+	// request has the lines of the placement. Of several SKUs, only their digest is known.
+	request    []ledger.Line
+	digest     uint64
 	lastChange string
 	// latest bounds the extensions, unless it is zero.
 	latest stock.Time
@@ -30,6 +31,9 @@ type cartState struct {
 	// decision although they are not in the order.
 	since  stock.Time
 	former []stock.Address
+	// windows has each SKU's late_payment_ms at its last vote. closesAt is the latest of all votes.
+	windows  map[stock.Address]int64
+	closesAt stock.Time
 }
 
 type transaction struct {
@@ -37,6 +41,10 @@ type transaction struct {
 	// change is the key of a change, and expiresAt its extension.
 	change    string
 	expiresAt stock.Time
+	// payment is set for a late payment.
+	payment string
+	// own has the coordinator's lines after its pick.
+	own []stock.Line
 }
 
 func (r *row) inProgress() bool { return r.open != nil || r.since != 0 }
@@ -45,53 +53,55 @@ func (r *row) address() stock.Address { return stock.Address{SKU: r.order.SKU, N
 
 func (s *sku) address() stock.Address { return stock.Address{SKU: s.row.SKU, Number: s.row.Number} }
 
-func partOf(parts []stock.Part, a stock.Address) stock.Part {
-	for _, p := range parts {
-		if p.Address == a {
-			return p
+// partOf adds up the lines of a ledger by variant.
+func partOf(lines []stock.Line, a stock.Address) stock.Part {
+	own := linesOf(lines, a)
+	for i := range own {
+		own[i].Ref = ""
+	}
+	p := stock.Part{Address: a}
+	for _, l := range merged(own) {
+		p.Units = append(p.Units, stock.Units{Variant: l.Variant, Qty: l.Qty, Returned: l.Returned, Discarded: l.Discarded})
+	}
+	return p
+}
+
+func planned(p *ledger.Plan, a stock.Address) []ledger.Line {
+	for _, part := range p.Parts {
+		if part.Address == a {
+			return part.Lines
 		}
 	}
-	return stock.Part{}
+	return nil
 }
 
-// parts returns the committed lines.
-func (r *row) parts() []stock.Part {
-	if r.placing {
-		return nil
-	}
-	return r.order.Parts()
-}
-
-// participants returns the parts on other ledgers.
-func (r *row) participants(parts []stock.Part) (others []stock.Part) {
-	for _, p := range parts {
-		if p.Address != r.address() {
-			others = append(others, p)
+// participants returns the other ledgers that have lines.
+func (r *row) participants() (others []stock.Address) {
+	for _, l := range r.lines() {
+		if l.Address != r.address() && !slices.Contains(others, l.Address) {
+			others = append(others, l.Address)
 		}
 	}
 	return others
 }
 
-func singleLine(sku string, qty int64, amount stock.Amount) uint64 {
-	return ledger.DigestLines([]ledger.Line{{SKU: sku, Qty: qty, Amount: amount}})
-}
+func (r *row) several() bool { return r.order.Cart != nil && r.participants() != nil }
 
 func (o *Oracle) beginPlace(s *sku, at stock.Position, c *ledger.BeginPlace) stock.Outcome {
 	if r := s.byKey(scopeOf(&c.Meta)); r != nil {
 		return replayLines(r, c)
 	}
 	return o.unlessRefused(s, at, c, func() stock.Outcome {
-		own := partOf(c.Plan.Parts, s.address())
-		d := s.demandOf(c.Caller, ledger.Ask{User: c.User, Qty: own.Qty, Ticket: c.Plan.Ticket})
+		d := s.demandOf(c.Caller, ledger.Ask{User: c.User, Lines: planned(&c.Plan, s.address()), Ticket: c.Plan.Ticket})
 		switch no := s.checkPlan(&c.Plan); {
 		case late(&c.Meta, at.Now):
 			return refuse(stock.DeadlineExceeded)
 		case no.Code != 0:
 			return no
-		case own.Qty == 0:
+		case d.qty() == 0:
 			return refuse(stock.Outdated)
-		case s.row.Mode != stock.ModeHold:
-			return notAllHeld()
+		case s.checkSeveral().Code != 0:
+			return s.checkSeveral()
 		}
 		if no := o.checkOwn(s, at, &c.Plan, d); no.Code != 0 {
 			return no
@@ -99,7 +109,7 @@ func (o *Oracle) beginPlace(s *sku, at stock.Position, c *ledger.BeginPlace) sto
 		order := stock.Order{SKU: c.SKU, User: c.User, Caller: c.Caller, Key: c.Key, ClientRef: c.ClientRef, Mode: stock.ModeHold}
 		r := s.add(o.issuer, order, false)
 		r.placing = true
-		r.lines = c.Lines
+		r.digest = c.Lines
 		d.order = r.order.ID
 		return s.begin(r, at, &transaction{Plan: c.Plan}, d)
 	})
@@ -108,7 +118,7 @@ func (o *Oracle) beginPlace(s *sku, at stock.Position, c *ledger.BeginPlace) sto
 func replayLines(r *row, c *ledger.BeginPlace) stock.Outcome {
 	differs := differing(
 		field{"user", c.User == r.order.User},
-		field{"lines", c.Lines == r.lines},
+		field{"lines", c.Lines == r.digest},
 		field{"client_ref", c.ClientRef == r.order.ClientRef})
 	switch {
 	case r.fence:
@@ -121,8 +131,15 @@ func replayLines(r *row, c *ledger.BeginPlace) stock.Outcome {
 	return replayOriginal(r)
 }
 
-func notAllHeld() stock.Outcome {
-	return invalidValue("lines", "can have several SKUs only if all are in mode hold")
+// checkSeveral returns zero if the SKU can share an order with others.
+func (s *sku) checkSeveral() stock.Outcome {
+	switch {
+	case s.row.Mode != stock.ModeHold:
+		return invalidValue("lines", "can have several SKUs only if all are in mode hold")
+	case hasRanksOrWaves(&s.row.Spec):
+		return invalidValue("lines", "cannot have a SKU with ranks or waves beside other SKUs; order that SKU by itself")
+	}
+	return stock.Outcome{}
 }
 
 func refusedBy(sku string, no stock.Outcome) stock.Outcome {
@@ -138,24 +155,17 @@ func (s *sku) checkPlan(p *ledger.Plan) stock.Outcome {
 		return refusedBy(p.Refusal.SKU, stock.Outcome{Code: p.Refusal.Code, Detail: p.Refusal.Detail})
 	case len(p.Parts) == 0:
 		return refuse(stock.Outdated)
-	case s.row.Mode != stock.ModeHold && (len(p.Parts) > 1 || p.Parts[0].Address != s.address()):
-		return notAllHeld()
-	case hasRanksOrWaves(&s.row.Spec) && (len(p.Parts) > 1 || p.Parts[0].Address != s.address()):
-		return refusedBy(s.row.SKU, notInCart())
+	case s.checkSeveral().Code != 0 && (len(p.Parts) > 1 || p.Parts[0].Address != s.address()):
+		return refusedBy(s.row.SKU, s.checkSeveral())
 	}
 	return stock.Outcome{}
 }
 
 // checkOwn decides the units that a plan needs of the coordinator.
 func (o *Oracle) checkOwn(s *sku, at stock.Position, p *ledger.Plan, d demand) stock.Outcome {
-	if d.units == 0 {
-		return stock.Outcome{}
-	}
-	switch no := o.refusal(s, at, d); {
+	switch _, no := o.decideDemand(s, at, d); {
 	case !no.Code.Refused():
 		return no
-	case o.waits(s, at.Now, d):
-		return refuse(stock.Busy)
 	case p.Optional:
 		return refuse(stock.Outdated)
 	default:
@@ -177,7 +187,7 @@ func (o *Oracle) beginChange(s *sku, r *row, at stock.Position, c *ledger.BeginC
 	switch no := s.checkPlan(&c.Plan); {
 	case !r.pending() || r.order.User == "":
 		return invalidState(r, 0)
-	case c.Revision != r.order.Link().Revision:
+	case c.Revision != r.order.Revision():
 		return revisionMismatch(r)
 	case s.row.Broken:
 		return refuse(stock.Frozen)
@@ -192,24 +202,23 @@ func (o *Oracle) beginChange(s *sku, r *row, at stock.Position, c *ledger.BeginC
 	case c.ExpiresAt > latest && c.ExpiresAt > r.shortenedBy(&c.Plan, at.Now):
 		return holdEndsBy(r, latest)
 	}
-	own := partOf(c.Plan.Parts, s.address())
-	d := s.demandOf(r.order.Caller, ledger.Ask{Order: c.Order, User: r.buyer, Qty: own.Qty, Ticket: c.Plan.Ticket})
+	d := s.demandOf(r.order.Caller, ledger.Ask{Order: c.Order, User: r.buyer, Lines: planned(&c.Plan, s.address()), Ticket: c.Plan.Ticket})
 	if no := o.checkOwn(s, at, &c.Plan, d); no.Code != 0 {
 		return no
 	}
 	for _, order := range []*stock.Order{&r.first, &r.order} {
-		order.Cart = cmp.Or(order.Cart, &stock.Cart{Link: order.Link(), Contents: stock.Contents{Parts: order.Parts()}})
+		order.Cart = cmp.Or(order.Cart, &stock.Cart{Revision: 1, Contents: stock.Contents{Lines: order.Lines()}})
 	}
 	return s.begin(r, at, &transaction{Plan: c.Plan, change: c.Key, expiresAt: c.ExpiresAt}, d)
 }
 
 func revisionMismatch(r *row) stock.Outcome {
-	return refuseWith(stock.RevisionMismatch, stock.Detail{Revision: r.order.Link().Revision})
+	return refuseWith(stock.RevisionMismatch, stock.Detail{Revision: r.order.Revision()})
 }
 
 // changedFrom reports whether a payment was made for another revision.
 func (r *row) changedFrom(revision int64) bool {
-	return revision != 0 && revision != r.order.Link().Revision
+	return revision != 0 && revision != r.order.Revision()
 }
 
 func (s *sku) latestDeadline(r *row) stock.Time {
@@ -232,23 +241,36 @@ func (s *sku) begin(r *row, at stock.Position, t *transaction, d demand) stock.O
 	r.seq++
 	r.open = t
 	r.until = at.Now + 5000
-	s.reserve(at, d, r.seq, r.until)
+	t.own = s.contents(d).Lines
+	s.reserve(at, d, record{seq: r.seq, until: r.until, late: t.payment != ""})
 	if out := r.join(); out.Transaction.Voters != nil {
 		return out
 	}
-	return s.commit(r, at)
+	return s.commit(r, at, nil)
 }
 
-// join returns the open transaction, whose voters follow from the stored lines (R32).
-func (r *row) join() stock.Outcome {
-	t := &stock.Transaction{Order: r.order.ID, Seq: r.seq, Until: r.until, Owner: r.order.Caller}
-	for _, p := range r.participants(r.open.Parts) {
-		if p.Qty > partOf(r.parts(), p.Address).Qty {
-			p.Amount = stock.NoAmount
-			t.Voters = append(t.Voters, p)
+// rises reports whether a part needs units that an order lacks.
+func rises(p stock.WantedPart, order []stock.Line) bool {
+	lines := named(p.Address, p.Lines)
+	return len(lines) < len(p.Lines) || beyond(lines, linesOf(order, p.Address)) != nil
+}
+
+// voters follow from the stored lines (R32).
+func (r *row) voters() (voters []stock.WantedPart) {
+	for _, p := range r.open.Parts {
+		if p.Address != r.address() && (r.open.payment != "" || rises(p, r.lines())) {
+			voters = append(voters, p)
 		}
 	}
-	return stock.Outcome{Code: stock.OK, Transaction: t}
+	return voters
+}
+
+// join returns the open transaction.
+func (r *row) join() stock.Outcome {
+	return stock.Outcome{Code: stock.OK, Transaction: &stock.Transaction{
+		Order: r.order.ID, Seq: r.seq, Until: r.until, Owner: r.order.Caller, User: r.order.User,
+		Late: r.open.payment != "", Voters: r.voters(),
+	}}
 }
 
 func (s *sku) byID(id stock.OrderID) *row {
@@ -269,28 +291,35 @@ func (s *sku) decide(at stock.Position, c *ledger.Decide) stock.Outcome {
 		return refuse(stock.Frozen)
 	case late(&c.Meta, at.Now):
 		return refuse(stock.DeadlineExceeded)
+	case r.open.payment != "":
+		return s.decideLate(r, at, c)
 	case s.due(r, at.Now):
 		s.release(r, at)
 	case c.Commit && at.Now < r.until:
-		return s.commit(r, at)
+		return s.commit(r, at, c.Votes)
 	default:
 		s.abort(r, at)
 	}
 	return stock.Outcome{Code: stock.Aborted, Decision: r.decision()}
 }
 
-func (s *sku) commit(r *row, at stock.Position) stock.Outcome {
+func (s *sku) commit(r *row, at stock.Position, votes []stock.Vote) stock.Outcome {
 	t := r.open
 	order := &r.order
-	own := partOf(t.Parts, s.address())
-	link := stock.Link{Cart: order.Link().Cart, Rows: 1 + len(r.participants(t.Parts)), Revision: max(order.Link().Revision, r.lostRevisions) + 1}
-	if link.Rows > 1 {
-		link.Cart = order.ID
+	lines := slices.Clone(t.own)
+	for _, vote := range votes {
+		lines = append(lines, vote.Lines...)
 	}
-	s.takeRecord(order.ID)
-	r.noteFormer(r.parts(), t.Parts)
+	for _, p := range t.Parts {
+		if linesOf(lines, p.Address) == nil {
+			lines = append(lines, named(p.Address, p.Lines)...)
+		}
+	}
+	revision := max(order.Revision(), r.lostRevisions) + 1
+	before := r.participants()
+	s.keepTerms(r, votes)
 	if r.placing {
-		link.Revision = 1
+		revision = 1
 		order.State = stock.StateHeld
 		order.CreatedAt = at.Now
 		order.ExpiresAt = at.Now.Add(t.HoldTTLMS)
@@ -301,9 +330,8 @@ func (s *sku) commit(r *row, at stock.Position) stock.Outcome {
 			r.latest = min(s.latestDeadline(r), at.Now.Add(t.MaxHoldMS))
 		}
 	}
-	s.setQty(r, at, own.Qty)
-	order.Amount = own.Amount
-	order.Cart = &stock.Cart{Link: link, Contents: t.Contents}
+	s.replaceUnits(r, at, s.takeRecord(order.ID), t.own)
+	setContents(order, revision, stock.Contents{Lines: merged(lines), Dropped: t.Dropped})
 	r.touch(at)
 	if r.placing {
 		r.first = r.order
@@ -311,49 +339,68 @@ func (s *sku) commit(r *row, at stock.Position) stock.Outcome {
 	r.placing = false
 	r.open = nil
 	r.lastChange = t.change
+	if !r.several() {
+		r.closesAt = 0
+	}
+	r.noteFormer(before...)
 	s.addDecision(r, at)
 	return r.outcome()
 }
 
-// setQty changes the quantity of an unpaid row. Additional units must have been prepared.
-func (s *sku) setQty(r *row, at stock.Position, qty int64) {
-	if qty < r.order.Qty {
-		s.freeUnits(r, at, r.order.Qty-qty)
+// keepTerms records the settings of the coordinator and the voters at a commit.
+func (s *sku) keepTerms(r *row, votes []stock.Vote) {
+	if r.windows == nil {
+		r.windows = map[stock.Address]int64{}
 	}
-	if qty > r.order.Qty && r.order.State == stock.StateHeld {
-		s.noteTaken(at, qty-r.order.Qty)
+	r.windows[s.address()] = s.row.LatePaymentMS
+	r.closesAt = max(r.closesAt, s.row.ClosesAt)
+	for i, voter := range r.voters() {
+		r.windows[voter.Address] = votes[i].LatePaymentMS
+		r.closesAt = max(r.closesAt, votes[i].ClosesAt)
 	}
-	r.order.Qty = qty
 }
 
-// noteFormer records the participants in old that are not in next.
-func (r *row) noteFormer(old, next []stock.Part) {
-	for _, p := range r.participants(old) {
-		if !slices.Contains(r.former, p.Address) {
-			r.former = append(r.former, p.Address)
+// replaceUnits releases what an unpaid row and its vote have beyond the next lines. Tickets and
+// auto_freeze see only the change of the sum.
+func (s *sku) replaceUnits(r *row, at stock.Position, vote record, next []stock.Line) {
+	rise := total(next) - r.order.Qty
+	s.giveBack(r, -rise)
+	if r.order.State == stock.StateHeld {
+		s.unhold(at, beyond(append(r.own(), vote.takes...), next))
+		s.noteTaken(at, max(0, rise))
+	}
+}
+
+// noteFormer records participants that need the next decision, unless they have lines.
+func (r *row) noteFormer(old ...stock.Address) {
+	for _, a := range old {
+		if !slices.Contains(r.former, a) {
+			r.former = append(r.former, a)
 		}
 	}
-	r.former = slices.DeleteFunc(r.former, func(a stock.Address) bool { return partOf(next, a).Qty > 0 })
+	r.former = slices.DeleteFunc(r.former, func(a stock.Address) bool { return linesOf(r.lines(), a) != nil })
 }
 
 // abort frees the key of a placement.
 func (s *sku) abort(r *row, at stock.Position) {
-	r.keyless = r.placing
+	r.keyless = r.keyless || r.placing
 	s.addDecision(r, at)
 }
 
 // addDecision must accompany every change of an order. It aborts an open transaction (R31).
 func (s *sku) addDecision(r *row, at stock.Position) {
-	if r.participant || r.seq == 0 {
+	if r.participant || (r.order.Cart == nil && !r.placing) {
 		return
 	}
 	if r.open != nil {
-		s.unhold(at, s.takeRecord(r.order.ID).units)
-		r.noteFormer(r.open.Parts, r.parts())
+		s.unhold(at, s.takeRecord(r.order.ID).takes)
+		for _, voter := range r.voters() {
+			r.noteFormer(voter.Address)
+		}
 		r.open = nil
 	}
 	r.seq++
-	if r.since == 0 && len(r.former)+len(r.participants(r.parts())) > 0 {
+	if r.since == 0 && len(r.former)+len(r.participants()) > 0 {
 		r.since = at.Now
 	}
 }
@@ -363,9 +410,9 @@ func (r *row) decision() *stock.Decision {
 	if r == nil || r.open != nil || r.since == 0 {
 		return nil
 	}
-	d := &stock.Decision{Status: r.status(), Owner: r.order.Caller, Since: r.since, To: r.participants(r.parts())}
-	for _, a := range r.former {
-		d.To = append(d.To, stock.Part{Address: a})
+	d := &stock.Decision{Status: r.status(), Owner: r.order.Caller, Since: r.since, Forget: r.stub}
+	for _, a := range append(r.participants(), r.former...) {
+		d.To = append(d.To, partOf(r.lines(), a))
 	}
 	return d
 }
@@ -373,13 +420,15 @@ func (r *row) decision() *stock.Decision {
 func (r *row) status() (s stock.Status) {
 	if o := &r.order; !r.placing {
 		s = stock.Status{
-			State: o.State, Revision: o.Link().Revision, Rows: o.Link().Rows, ClientRef: o.ClientRef, PaymentID: o.PaymentID,
-			CreatedAt: o.CreatedAt, ExpiresAt: o.ExpiresAt, ConfirmedAt: o.ConfirmedAt, EndedAt: max(o.CancelledAt, o.ExpiredAt, o.ReturnedAt),
+			State: o.State, Lines: len(o.Cart.Lines) + len(o.Cart.Dropped),
+			CreatedAt: o.CreatedAt, ConfirmedAt: o.ConfirmedAt, EndedAt: max(o.CancelledAt, o.ExpiredAt, o.ReturnedAt),
 		}
 	}
 	s.Order = r.order.ID
 	s.Seq = r.seq
-	s.Until = r.until
+	if !r.stub {
+		s.Until = r.until
+	}
 	return s
 }
 
@@ -389,7 +438,7 @@ func (s *sku) finish(at stock.Position, c *ledger.Done) stock.Outcome {
 	case late(&c.Meta, at.Now):
 		return refuse(stock.DeadlineExceeded)
 	case r.placing:
-		s.evict(r)
+		s.evict(r, at.Now)
 	default:
 		r.since = 0
 		r.former = nil

@@ -1,6 +1,8 @@
 package stocktest
 
 import (
+	"slices"
+
 	"holdfast/stock"
 	"holdfast/stock/balance"
 	"holdfast/stock/ledger"
@@ -9,20 +11,31 @@ import (
 func (o *Oracle) upsert(at stock.Position, c *ledger.Upsert) stock.Outcome {
 	s, out := o.owner(c.SKU, c)
 	switch {
+	case s != nil && s.isNotMeant(c, at.Now):
+		return refuse(stock.SKUReplaced)
 	case s != nil:
 		out = once(s.done, at, &c.Meta, func() stock.Outcome { return o.upsertExisting(s, at, c) })
-	case out.Code == stock.SKUNotFound && c.Stock != nil:
+	case out.Code == stock.SKUNotFound && creates(c):
 		out = o.upsertNew(at, c)
 		s, _ = o.find(c.SKU)
 	}
 	if out.Code == stock.OK {
 		out.SKU = new(s.row)
+		if len(c.Variants) == 1 {
+			out.Variant = s.shown(c.Variants[0].Name)
+		}
 	}
 	return out
 }
 
+func creates(c *ledger.Upsert) bool {
+	hasStock := slices.ContainsFunc(c.Variants, func(u ledger.UpsertVariant) bool { return u.Stock != nil })
+	return !c.MustExist && c.IfID == 0 && (c.Stock != nil || hasStock)
+}
+
 func (o *Oracle) upsertNew(at stock.Position, c *ledger.Upsert) stock.Outcome {
-	defaults := stock.Spec{SKU: c.SKU, Stock: *c.Stock, Mode: stock.ModeHold, HoldTTLMS: 600_000, MaxQty: 1}
+	defaults := stock.Spec{SKU: c.SKU, Mode: stock.ModeHold, HoldTTLMS: 600_000, MaxQty: 1}
+	set(&defaults.Stock, c.Stock)
 	setImmutable(&defaults, &c.Patch)
 	spec, no := patched(defaults, &c.Patch, o.settings.RetentionMS)
 	switch {
@@ -32,19 +45,41 @@ func (o *Oracle) upsertNew(at stock.Position, c *ledger.Upsert) stock.Outcome {
 		return no
 	case checkCreation(&spec, c.Seed).Code != 0:
 		return checkCreation(&spec, c.Seed)
-	case c.Count != nil && c.Count.At > at.Now+60_000:
+	case isAhead(c.Count, at.Now):
 		return countAhead()
 	}
-	o.create(at, &ledger.Create{Meta: c.Meta, Spec: spec, Seed: c.Seed})
+	var variants []stock.VariantSpec
+	for _, u := range c.Variants {
+		switch {
+		case u.Stock == nil:
+			return naming(u.Name, "", refuse(stock.VariantNotFound))
+		case isAhead(u.Count, at.Now):
+			return naming(u.Name, "", countAhead())
+		}
+		variants = append(variants, stock.VariantSpec{Name: u.Name, Group: u.Group, Stock: *u.Stock})
+	}
+	o.create(at, &ledger.Create{Meta: c.Meta, Spec: spec, Seed: c.Seed, Variants: variants})
 	s, _ := o.find(c.SKU)
-	if c.Count != nil {
-		s.lastCount = *c.Count
-		s.row.CountedAt = max(at.Now, c.Count.At)
+	s.keepCount("", c.Count)
+	for _, u := range c.Variants {
+		s.keepCount(u.Name, u.Count)
 	}
 	out := stock.Outcome{Code: stock.OK, Result: stock.Created}
 	s.done[scopeOf(&c.Meta)] = remember(out, c.Deadline)
 	return out
 }
+
+// keepCount makes a count, which may be nil, the last count of a variant.
+func (s *sku) keepCount(name string, c *balance.Count) {
+	if c != nil {
+		v := s.variant(name)
+		v.lastCount = *c
+		v.CountedAt = max(v.CountedAt, c.At)
+		s.addUp()
+	}
+}
+
+func isAhead(c *balance.Count, now stock.Time) bool { return c != nil && c.At > now+60_000 }
 
 func countAhead() stock.Outcome {
 	return invalidValue("counted_at", "is more than 60 s in the future; check the sender's clock and time zone")
@@ -64,12 +99,20 @@ func (o *Oracle) upsertExisting(s *sku, at stock.Position, c *ledger.Upsert) sto
 		return no
 	}
 	before := s.row
+	list := c.Variants
 	if c.Count != nil {
-		if no := s.count(at, *c.Count); no.Code != 0 {
-			return no
+		list = []ledger.UpsertVariant{{Count: c.Count}}
+	}
+	after := s.trial()
+	for _, u := range list {
+		if no := after.upsertVariant(at, u); no.Code != 0 {
+			return naming(u.Name, "", no)
 		}
 	}
-	changed := s.row.Available != before.Available || s.row.Shortfall != before.Shortfall
+	changed := !slices.EqualFunc(s.variants, after.variants, func(a, b variant) bool {
+		return a.Available == b.Available && a.Shortfall == b.Shortfall
+	})
+	*s = *after
 	if spec.Effective() != before.Spec.Effective() {
 		changed = true
 		spec.Stock = s.row.Stock
@@ -84,40 +127,37 @@ func (o *Oracle) upsertExisting(s *sku, at stock.Position, c *ledger.Upsert) sto
 }
 
 // count applies a count, or returns its refusal.
-func (s *sku) count(at stock.Position, c balance.Count) stock.Outcome {
-	unseen := s.row.SoldTotal - c.SoldSeen
+func (s *sku) count(at stock.Position, v *variant, c balance.Count) stock.Outcome {
+	owner := "SKU"
+	if s.hasVariants() {
+		owner = "variant"
+	}
+	unseen := v.SoldTotal - c.SoldSeen
 	back := int64(0)
 	if c.ReturnedSeen != nil {
-		back = s.row.ReturnedTotal - *c.ReturnedSeen
+		back = v.ReturnedTotal - *c.ReturnedSeen
 	}
-	left := c.OnHand - unseen + back - s.row.Held
-	switch last := s.lastCount; {
+	left := c.OnHand - unseen + back - v.Held
+	switch last := v.lastCount; {
 	case c.At == last.At && delivered(c) == delivered(last):
 		return stock.Outcome{}
-	case c.At > at.Now+60_000:
+	case isAhead(&c, at.Now):
 		return countAhead()
 	case unseen < 0:
-		return invalidValue("sold_seen", "is above the SKU's sold_total; read sold_total again before you count")
+		return invalidValue("sold_seen", "is above the "+owner+"'s sold_total; read sold_total again before you count")
 	case back < 0:
-		return invalidValue("returned_seen", "is above the SKU's returned_total; read returned_total again")
-	case c.At <= s.row.CountedAt:
-		return refuseWith(stock.StaleCount, stock.Detail{CountedAt: s.row.CountedAt})
-	case c.ReturnedSeen == nil && s.lastReturn > c.At:
-		return refuseWith(stock.StaleCount, stock.Detail{CountedAt: s.lastReturn})
-	case s.row.SoldTotal == stock.MaxStock:
+		return invalidValue("returned_seen", "is above the "+owner+"'s returned_total; read returned_total again")
+	case c.At <= v.CountedAt:
+		return refuseWith(stock.StaleCount, stock.Detail{CountedAt: v.CountedAt})
+	case c.ReturnedSeen == nil && v.lastReturn > c.At:
+		return refuseWith(stock.StaleCount, stock.Detail{CountedAt: v.lastReturn})
+	case v.SoldTotal == stock.MaxStock:
 		return invalidValue("sku", "has sold more units than sold_total can count")
-	case -left > stock.MaxStock, left+s.row.Held+s.row.Sold > stock.MaxStock:
+	case s.row.Shortfall-v.Shortfall-left > stock.MaxStock, s.row.Stock-v.Available+left > stock.MaxStock:
 		return overflow("on_hand")
 	}
-	s.lastCount = c
-	s.row.CountedAt = c.At
-	s.row.Available = left
-	s.row.Shortfall = 0
-	if left < 0 {
-		s.row.Available = 0
-		s.row.Shortfall = -left
-	}
-	s.row.Stock = s.row.Available + s.row.Held + s.row.Sold
+	s.keepCount(v.Name, &c)
+	s.book(at, v.Name, stock.Variant{Available: left - v.Available + v.Shortfall})
 	return stock.Outcome{}
 }
 
@@ -130,19 +170,6 @@ func delivered(c balance.Count) int64 {
 	return c.OnHand + kept
 }
 
-// coverShortfall runs after units were added to Available, and takes the missing units out again.
-func (s *sku) coverShortfall() {
-	n := min(s.row.Available, s.row.Shortfall)
-	s.row.Available -= n
-	s.row.Shortfall -= n
-	s.row.Stock -= n
-}
-
-func (s *sku) addSold(qty int64) {
-	s.row.Sold += qty
-	s.row.SoldTotal = min(s.row.SoldTotal+qty, stock.MaxStock)
-}
-
 // RandomCounts is like RandomPayments, but adds counts and the items of SKU batches.
 func RandomCounts(seed uint64, n int) []Step {
 	return generate(seeded(seed), n, mix{payments: true, counts: true})
@@ -152,8 +179,8 @@ func RandomCounts(seed uint64, n int) []Step {
 func (g *generator) upsert() ledger.Command {
 	c := &ledger.Upsert{Meta: g.nodeMeta(), SKU: g.sku()}
 	if g.roll(3) != 2 {
-		c.Count = g.count(c.SKU)
-		return c
+		c.Count = g.count(g.counters(c.SKU, ""))
+		return g.withVariants(c)
 	}
 	c.SKU = oneOf(g, g.skus()...)
 	spec := g.spec(c.SKU)
@@ -176,17 +203,16 @@ func (g *generator) upsert() ledger.Command {
 		g.addAllocation(&c.Patch, &spec)
 	}
 	if g.roll(2) == 1 {
-		c.Count = g.count(c.SKU)
+		c.Count = g.count(g.counters(c.SKU, ""))
 	}
-	return c
+	return g.withVariants(c)
 }
 
-// count draws a count near the SKU's balances, or the last count again.
-func (g *generator) count(name string) *balance.Count {
-	row := g.oracle.Counters(name)
-	if s, _ := g.oracle.find(name); s != nil && s.lastCount.At != 0 && g.roll(8) == 7 {
-		booked := min(s.lastCount.OnHand, stock.MaxStock-s.lastCount.SoldSeen, int64(g.roll(2)))
-		again := s.lastCount
+// count draws a count near a variant's counters, or the last count again.
+func (g *generator) count(row variant) *balance.Count {
+	if row.lastCount.At != 0 && g.roll(8) == 7 {
+		booked := min(row.lastCount.OnHand, stock.MaxStock-row.lastCount.SoldSeen, int64(g.roll(2)))
+		again := row.lastCount
 		again.OnHand -= booked
 		again.SoldSeen += booked
 		return &again

@@ -50,7 +50,8 @@ func (s *sku) hasKeys(now stock.Time) bool {
 	for _, r := range s.done {
 		until = max(until, r.until)
 	}
-	return len(s.rows) > 0 || len(s.adjusted) > 0 || now < until
+	keyed := slices.ContainsFunc(s.rows, func(r *row) bool { return !r.keyless })
+	return keyed || len(s.adjusted) > 0 || now < until
 }
 
 func (s *sku) isNotMeant(request ledger.Request, now stock.Time) bool {
@@ -115,6 +116,7 @@ func (o *Oracle) delete(s *sku, at stock.Position, c *ledger.Delete) stock.Outco
 		s.row.DeletedAt = at.Now
 		s.deletion = *c
 		s.queue = nil
+		s.dropUsers()
 		if c.Purge {
 			s.maybeSold = s.last
 		}
@@ -124,7 +126,7 @@ func (o *Oracle) delete(s *sku, at stock.Position, c *ledger.Delete) stock.Outco
 }
 
 func (s *sku) hasUnpaid() bool {
-	return s.waiting() > 0 || s.votes() > 0 || slices.ContainsFunc(s.rows, (*row).inProgress)
+	return s.waiting() > 0 || s.votes() > 0 || slices.ContainsFunc(s.rows, func(r *row) bool { return r.inProgress() && !r.stub })
 }
 
 // retentions returns how long a SKU keeps its keys, and its sold orders and paid refunds.
@@ -140,7 +142,7 @@ func (o *Oracle) removeDeleted(now stock.Time, c *ledger.FlushSpan) {
 	o.skus = slices.DeleteFunc(o.skus, func(s *sku) bool {
 		_, retention := o.retentions(s)
 		reached := c.First <= s.row.Number && s.row.Number <= c.Last
-		empty := !s.hasKeys(now) && len(s.refunds) == 0
+		empty := len(s.rows) == 0 && !s.hasKeys(now) && len(s.refunds) == 0
 		return s.deleted() && reached && empty && (s.shadow() || s.row.Version <= c.Index) && s.row.DeletedAt.Add(retention) <= now
 	})
 }
@@ -164,12 +166,13 @@ func (g *generator) deletionCommand() ledger.Command {
 	case k >= 10:
 		return &ledger.FlushSpan{Index: g.at.Index - uint64(g.roll(2)), First: 1, Last: math.MaxUint32}
 	case s.deleted() && k < 5:
-		return &ledger.Create{Meta: g.nodeMeta(), Spec: g.spec(name)}
+		return g.newSKU(g.nodeMeta(), name)
 	case s.deleted() && len(s.rows) > 0:
-		o := oneOf(g, s.rows...).first
-		o.Key = cmp.Or(o.Key, "k0") // A participant's row has no key.
+		r := oneOf(g, s.rows...)
+		o := r.first
+		o.Key = cmp.Or(o.Key, "k0") // A reservation has no key.
 		m := ledger.Meta{Caller: o.Caller, Key: o.Key, Deadline: g.deadline(), Retry: true}
-		return &ledger.Place{Meta: m, SKU: name, User: o.User, Qty: max(o.Qty, 1), ClientRef: o.ClientRef, Amount: o.Amount}
+		return r.withRequest(&ledger.Place{Meta: m, SKU: name, User: o.User, Qty: max(o.Qty, 1), ClientRef: o.ClientRef, Amount: o.Amount})
 	case s.deleted():
 		return g.repeat()
 	case s.earliest() != nil && k < 8:

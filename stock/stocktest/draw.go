@@ -107,7 +107,7 @@ func (g *generator) place() ledger.Command {
 	if g.entries {
 		c.Options = g.options(c.SKU)
 	}
-	return c
+	return g.withLines(c)
 }
 
 // amount returns an amount for about half of the lines. No decision about stock depends on it, so
@@ -200,7 +200,7 @@ func (g *generator) confirm() ledger.Command {
 
 // short reports whether an open order was or would be refused for lack of stock.
 func (g *generator) short(o *stock.Order) bool {
-	return open(o) && (o.Qty > g.oracle.Counters(o.SKU).Available || g.refused(o.ID) != nil)
+	return open(o) && (o.Qty > g.counters(o.SKU, o.Lines()[0].Variant).Available || g.refused(o.ID) != nil)
 }
 
 // refused lists the payment IDs that cannot buy the order.
@@ -233,7 +233,8 @@ func (g *generator) returnOrder() ledger.Command {
 
 func (g *generator) adjust() ledger.Command {
 	c := &ledger.Adjust{Meta: g.meta(), SKU: g.sku(), Reason: oneOf(g, "", "count")}
-	row := g.oracle.Counters(c.SKU)
+	c.Variant = g.variantOf(c.SKU)
+	row := g.counters(c.SKU, c.Variant)
 	switch g.roll(8) {
 	case 4, 5, 6:
 		c.Delta = -g.qty(row.Available)
@@ -255,8 +256,8 @@ func (g *generator) squeeze() ledger.Command {
 		return g.adjust()
 	}
 	o := g.oracle.Read(&ledger.GetOrder{Order: oneOf(g, ids...)}).Order
-	c := &ledger.Adjust{Meta: g.nodeMeta(), SKU: o.SKU, Delta: o.Qty}
-	if available := g.oracle.Counters(o.SKU).Available; available >= o.Qty {
+	c := &ledger.Adjust{Meta: g.nodeMeta(), SKU: o.SKU, Variant: o.Lines()[0].Variant, Delta: o.Qty}
+	if available := g.counters(o.SKU, c.Variant).Available; available >= o.Qty {
 		c.Delta = -oneOf(g, available, available-o.Qty+1)
 	}
 	return c
@@ -266,7 +267,7 @@ func (g *generator) squeeze() ledger.Command {
 func (g *generator) create() ledger.Command {
 	n := len(g.oracle.skus)
 	if n < len(g.skus()) && (n == 0 || g.roll(2) == 0) {
-		return &ledger.Create{Meta: g.nodeMeta(), Spec: g.spec(g.skus()[n])}
+		return g.newSKU(g.nodeMeta(), g.skus()[n])
 	}
 	spec := oneOf(g, g.oracle.skus...).creation
 	live, _ := g.oracle.find(spec.SKU)
@@ -274,9 +275,12 @@ func (g *generator) create() ledger.Command {
 		return &ledger.Create{Meta: g.nodeMeta(), Spec: spec}
 	}
 	spec = live.creation
+	if n := len(live.createdWith); n > 0 {
+		return &ledger.Create{Meta: g.nodeMeta(), Spec: spec, Variants: live.createdWith[:oneOf(g, n, n, n-1)]}
+	}
 	switch g.roll(6) {
 	case 3:
-		spec.Stock++
+		spec.Stock = (spec.Stock + 1) % (stock.MaxStock + 1)
 	case 4:
 		spec.HoldTTLMS = 77
 		spec.Hot = !spec.Hot

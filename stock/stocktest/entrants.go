@@ -119,13 +119,13 @@ func (g *generator) options(name string) *ledger.PlaceOptions {
 	case 36:
 		o.Waitlist = true
 	case 37:
-		o = ledger.PlaceOptions{Line: true}
+		o = ledger.PlaceOptions{}
 	case 38:
 		o.Wave = oneOf(g, "", "near", "other")
 	case 39:
 		o.Score++
 	}
-	if o == (ledger.PlaceOptions{}) {
+	if o.Score == 0 && o.Wave == "" && !o.Waitlist {
 		return nil
 	}
 	return &o
@@ -149,7 +149,7 @@ func (g *generator) entryCommand() ledger.Command {
 	name := s.row.SKU
 	switch k := g.roll(44); {
 	case s.deleted():
-		return &ledger.Create{Meta: g.nodeMeta(), Spec: g.spec(name)}
+		return g.newSKU(g.nodeMeta(), name)
 	case k < 24 && s.nextStep(g.at) != nil:
 		return &ledger.Expire{SKU: name}
 	case k == 43 && s.row.Entries > 0, k < 12 && s.row.Frozen && s.ended(g.at.Now):
@@ -170,7 +170,7 @@ func (g *generator) entryCommand() ledger.Command {
 	case k < 35:
 		return &ledger.Pay{Meta: g.nodeMeta(), Order: g.order(oneOf(g, onceEntered, expired, expired)), PaymentID: g.numbered("p", g.roll(3))}
 	case k < 37:
-		return &ledger.Adjust{Meta: g.nodeMeta(), SKU: name, Delta: 1 + int64(g.roll(3))}
+		return &ledger.Adjust{Meta: g.nodeMeta(), SKU: name, Variant: g.variantOf(name), Delta: 1 + int64(g.roll(3))}
 	case k < 39:
 		return &ledger.Return{Meta: g.meta(), Order: g.order(oneOf(g, sold, onceEntered)), Qty: int64(g.roll(2)), Restock: true}
 	case k < 41 && len(s.rows) > 0:
@@ -190,17 +190,17 @@ func (g *generator) enter(name string) ledger.Command {
 	case 19:
 		c.Qty = stock.MaxEntryQty + int64(g.roll(2))
 	}
-	return c
+	return g.withLines(c)
 }
 
 // placeAgain draws the retry of an order, which may have won since.
 func (g *generator) placeAgain(name string, r *row) ledger.Command {
 	o := r.first
-	return &ledger.Place{
+	return r.withRequest(&ledger.Place{
 		Meta: ledger.Meta{Caller: o.Caller, Key: cmp.Or(o.Key, "k0"), Deadline: g.deadline(), Retry: true},
 		SKU:  name, User: cmp.Or(o.User, "u0"), Qty: max(o.Qty, 1), ClientRef: o.ClientRef, Amount: o.Amount,
 		Options: &ledger.PlaceOptions{Score: r.entry().Score, Wave: r.entry().Wave, Waitlist: true},
-	}
+	})
 }
 
 // windUp draws the next step towards deleting a SKU that has ended.

@@ -116,35 +116,23 @@ func (s *sku) entries() []*row {
 	return all
 }
 
-// best returns the best entry that fits into a number of units and into its wave, or nil.
-func (s *sku) best(units int64) *row {
+// best returns a variant's best entry that fits into a number of units and into its wave, or nil.
+func (s *sku) best(variant string, units int64) *row {
 	for _, r := range s.entries() {
-		if r.order.Qty <= units && s.fitsWave(r.entry().Wave, r.order.Qty) {
+		if r.order.Variant == variant && r.order.Qty <= units && s.fitsWave(r.entry().Wave, r.order.Qty) {
 			return r
 		}
 	}
 	return nil
 }
 
-// keptForEntries reports whether no other order may take stock.
-func (s *sku) keptForEntries() bool {
+// keptForEntries reports whether no other order may take units of a variant.
+func (s *sku) keptForEntries(name string) bool {
 	if s.ranked() && !s.draw.decided() {
 		return true
 	}
-	return s.best(s.row.Available+s.row.Held) != nil
-}
-
-// lacksStock returns the refusal of an order that cannot take its units now, or zero.
-func (s *sku) lacksStock(wave string, units int64) stock.Outcome {
-	switch {
-	case s.row.Available < units:
-		return s.outOfStock()
-	case !s.fitsWave(wave, units):
-		return refuse(stock.WaveSoldOut)
-	case s.keptForEntries():
-		return refuse(stock.EntriesWaiting)
-	}
-	return stock.Outcome{}
+	v := s.variant(name)
+	return s.row.Entries > 0 && s.best(name, v.Available+v.Held) != nil
 }
 
 func forStock(code stock.Code) bool {
@@ -157,12 +145,14 @@ func (s *sku) checkOptions(now stock.Time, d demand) stock.Outcome {
 	spec := &s.row.Spec
 	wave := s.wave(d.Wave)
 	switch {
-	case hasRanksOrWaves(spec) && (!d.single || d.Line):
-		return checkLine(d)
+	case !d.single:
+		return s.checkStep(d)
 	case d.Score != 0 && spec.Allocation != stock.AllocationScore:
 		return invalidValue("score", "needs a SKU with the allocation score")
 	case d.Wave != "" && spec.Waves == "":
 		return invalidValue("wave", "is not allowed, because the SKU has no waves")
+	case s.checkPick(d).Code != 0:
+		return s.checkPick(d)
 	case wave.Name == "" && spec.Waves != "":
 		return invalidValue("wave", "must name one of the SKU's waves, which GET /v1/skus/{sku} lists")
 	case d.Waitlist && spec.Mode != stock.ModeHold:
@@ -176,7 +166,11 @@ func (s *sku) checkOptions(now stock.Time, d demand) stock.Outcome {
 	case !d.Waitlist && !s.entering(now):
 	case d.holdTTLMS != 0:
 		return invalidValue("hold_ttl_ms", "is not allowed on an order that could become an entry; a winner gets the SKU's hold")
-	case d.qty > 16:
+	case d.requested > 1:
+		return invalidValue("lines", "must be one line on an order that could become an entry; place an order for each line")
+	case d.anyOf().Qty > 0:
+		return invalidValue("any_of", "is not allowed on an order that could become an entry; name one variant")
+	case d.qty() > 16:
 		return refuseWith(stock.QtyAboveMax, stock.Detail{MaxQty: min(spec.MaxQty, 16)})
 	}
 	return stock.Outcome{}
@@ -186,19 +180,24 @@ func hasRanksOrWaves(spec *stock.Spec) bool {
 	return spec.Allocation != stock.AllocationFirstCome || spec.Waves != ""
 }
 
-// checkLine lets a cart take no units of a SKU with ranks or waves.
-func checkLine(d demand) stock.Outcome {
+// checkStep is checkOptions for a change, and for the placement of a cart.
+func (s *sku) checkStep(d demand) stock.Outcome {
 	switch {
-	case d.units == 0:
-		return stock.Outcome{}
-	case d.rise:
-		return invalidValue("qty", "cannot rise on a SKU with ranks or waves; place another order")
+	case d.several, !d.rise():
+		return s.checkSeveral()
+	case s.ranked() && d.units() > 0:
+		return invalidValue("qty", "cannot rise on a SKU with ranks; place another order")
+	case s.ranked():
+		return invalidValue("variant", "cannot change on a SKU with ranks; cancel the order and place another")
 	}
-	return notInCart()
+	return s.checkPick(d)
 }
 
-func notInCart() stock.Outcome {
-	return invalidValue("lines", "cannot have a SKU with ranks or waves; order that SKU by itself, with sku and qty")
+func (s *sku) checkPick(d demand) stock.Outcome {
+	if d.anyOf().Qty > 0 && s.row.Mode == stock.ModeOnPayment {
+		return invalidValue("any_of", "is not allowed in mode on_payment; name a variant")
+	}
+	return stock.Outcome{}
 }
 
 // entryOf returns what a new order records of its options, or nil.
@@ -211,11 +210,10 @@ func (s *sku) entryOf(c *ledger.Place, enters bool) *stock.Entry {
 	return &stock.Entry{Score: o.Score, Scored: scored, Wave: o.Wave, Incentive: s.wave(o.Wave).Incentive}
 }
 
-func (s *sku) enter(issuer stock.Issuer, at stock.Position, c *ledger.Place) stock.Outcome {
-	order := s.orderOf(at, c)
-	order.State = stock.StateEntered
-	order.Entry = s.entryOf(c, true)
-	r := s.add(issuer, order, false)
+func (s *sku) enter(r *row, at stock.Position, c *ledger.Place) stock.Outcome {
+	r.order.State = stock.StateEntered
+	r.order.Entry = s.entryOf(c, true)
+	r.first = r.order
 	if s.entering(at.Now) {
 		s.draw.entrants = append(s.draw.entrants, r)
 		s.row.DrawsAt = cmp.Or(s.row.DrawsAt, min(at.Now.Add(int64(s.row.WindowMS)), s.row.ClosesAt))
@@ -227,8 +225,7 @@ func (s *sku) enter(issuer stock.Issuer, at stock.Position, c *ledger.Place) sto
 
 func (s *sku) win(r *row, at stock.Position) {
 	s.row.Entries--
-	s.row.Available -= r.order.Qty
-	s.row.Held += r.order.Qty
+	s.hold(at, r.own())
 	s.noteTaken(at, r.order.Qty)
 	s.touch(at)
 	r.order.State = stock.StateHeld
@@ -248,24 +245,30 @@ func (s *sku) lose(r *row, at stock.Position) {
 // winner returns the entry that gets its units now, or nil. After closes_at, no entry waits for
 // held units.
 func (s *sku) winner(now stock.Time) *row {
-	r := s.best(s.row.Available + s.row.Held)
-	if s.losing(now) {
-		r = s.best(s.row.Available)
-	}
-	awaitsDraw := s.ranked() && !s.draw.decided()
-	if r == nil || r.order.Qty > s.row.Available || s.row.Frozen || awaitsDraw {
+	if s.row.Frozen || (s.ranked() && !s.draw.decided()) {
 		return nil
 	}
-	return r
+	for _, r := range s.entries() {
+		v := s.variant(r.order.Variant)
+		units := v.Available + v.Held
+		if s.losing(now) {
+			units = v.Available
+		}
+		if r.order.Qty <= v.Available && r == s.best(v.Name, units) {
+			return r
+		}
+	}
+	return nil
 }
 
 // unannounced returns the first wave whose event is due, or "".
 func (s *sku) unannounced(now stock.Time) string {
-	var wanted int64
+	var wanted []stock.Line
 	for _, r := range s.entries() {
-		wanted += r.order.Qty
+		wanted = append(wanted, r.own()...)
 	}
-	if s.row.Frozen || now < s.row.OpensAt || s.ended(now) || s.row.Available <= wanted {
+	spare := slices.ContainsFunc(s.variants, func(v variant) bool { return v.Available > qtyOf(wanted, v.Name) })
+	if s.row.Frozen || now < s.row.OpensAt || s.ended(now) || !spare {
 		return ""
 	}
 	for _, w := range s.waves() {

@@ -36,8 +36,7 @@ func (o *Oracle) erase(at stock.Position, c *ledger.EraseUser) stock.Outcome {
 }
 
 func (s *sku) countOrdersOf(user string, sum *stock.Erased) {
-	emptied := s.deleted() && len(s.rows) == 0
-	if slices.Contains(s.users, user) && !emptied {
+	if slices.Contains(s.users, user) {
 		sum.SKUs++
 	}
 	for _, r := range s.rows {
@@ -51,6 +50,13 @@ func (s *sku) countOrdersOf(user string, sum *stock.Erased) {
 		case stock.StateHeld, stock.StateOpen:
 			sum.Unpaid++
 		}
+	}
+}
+
+// dropUsers forgets the names in a deleted SKU that has no rows.
+func (s *sku) dropUsers() {
+	if s.deleted() && len(s.rows) == 0 {
+		s.users = nil
 	}
 }
 

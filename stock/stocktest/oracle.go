@@ -1,6 +1,6 @@
 // Package stocktest tests package stock against an independent implementation of its rules.
 //
-// [Oracle] implements R1 to R8, R22, R27 to R29, R31 to R37, R39 and R40 with loops over slices.
+// [Oracle] implements R1 to R8, R22, R27 to R29, R31 to R37 and R39 to R45 with loops over slices.
 // It has no indexes and shares no logic with package stock. [Random] and [Sequence] generate
 // commands that aim at edge cases, and [Compare] reports the first difference between two outcomes.
 //
@@ -164,9 +164,6 @@ func (o *Oracle) handle(at stock.Position, request ledger.Request) stock.Outcome
 	if s == nil {
 		return no
 	}
-	if _, changes := request.(ledger.Command); changes && r != nil && r.participant {
-		return cartLine()
-	}
 	if s.isNotMeant(request, o.now) {
 		return refuse(stock.SKUReplaced)
 	}
@@ -181,6 +178,8 @@ func (o *Oracle) handle(at stock.Position, request ledger.Request) stock.Outcome
 		return s.decide(at, c)
 	case *ledger.Resolve:
 		return o.follow(s, at, c)
+	case *ledger.Forget:
+		return s.forget(at, c)
 	case *ledger.Done:
 		return s.finish(at, c)
 	case *ledger.Repair:
@@ -217,10 +216,6 @@ func (o *Oracle) handle(at stock.Position, request ledger.Request) stock.Outcome
 		return s.keyOutcome(scope{c.Caller, c.Key})
 	}
 	return refuse(stock.Internal)
-}
-
-func cartLine() stock.Outcome {
-	return refuseWith(stock.InvalidState, stock.Detail{State: stock.StateCartLine})
 }
 
 // numbered returns the SKU with the ID's number, which may be deleted, or the refusal.
@@ -409,6 +404,8 @@ func Compare(want, got stock.Outcome) string {
 	return cmp.Or(
 		comparePointers("Order", want.Order, got.Order),
 		comparePointers("SKU", want.SKU, got.SKU),
+		comparePointers("Variant", want.Variant, got.Variant),
+		comparePointers("Vote", want.Vote, got.Vote),
 		comparePointers("Refund", want.Refund, got.Refund),
 		comparePointers("Transaction", want.Transaction, got.Transaction),
 		comparePointers("Decision", want.Decision, got.Decision),
@@ -435,6 +432,9 @@ func CompareOrders(want, got []stock.Order) string {
 
 // CompareSKUs returns the first difference between two SKUs, or "".
 func CompareSKUs(want, got stock.SKU) string { return comparePointers("SKU", &want, &got) }
+
+// CompareVariants returns the first difference between two variants, or "".
+func CompareVariants(want, got stock.Variant) string { return comparePointers("Variant", &want, &got) }
 
 func comparePointers[T any](name string, want, got *T) string {
 	if reflect.DeepEqual(want, got) {

@@ -3,12 +3,23 @@ package stocktest
 import (
 	"cmp"
 	"math"
-	"math/big"
 	"slices"
 
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 )
+
+// requested returns the lines of a Place.
+func requested(c *ledger.Place) []ledger.Line {
+	lines := slices.Clone(optionsOf(c).Lines)
+	if len(lines) == 0 {
+		lines = []ledger.Line{{Variant: c.Variant, Qty: c.Qty, Amount: c.Amount}}
+	}
+	for i := range lines {
+		lines[i].SKU = c.SKU
+	}
+	return lines
+}
 
 func (o *Oracle) place(s *sku, at stock.Position, c *ledger.Place) stock.Outcome {
 	if r := s.byKey(scopeOf(&c.Meta)); r != nil {
@@ -18,46 +29,49 @@ func (o *Oracle) place(s *sku, at stock.Position, c *ledger.Place) stock.Outcome
 		if late(&c.Meta, at.Now) {
 			return refuse(stock.DeadlineExceeded)
 		}
-		d := demand{
-			caller: c.Caller, buyer: c.User, qty: c.Qty, units: c.Qty, holdTTLMS: c.HoldTTLMS, ticket: c.Ticket,
-			PlaceOptions: optionsOf(c), single: true,
-		}
+		d := demand{caller: c.Caller, buyer: c.User, holdTTLMS: c.HoldTTLMS, ticket: c.Ticket, PlaceOptions: optionsOf(c), single: true}
+		d.Lines = requested(c)
+		d.requested = len(d.Lines)
 		undrawn := s.draw.state == stock.DrawEntering || s.draw.state == stock.DrawSealed
-		if s.recovers(d) && s.ranked() && undrawn && d.holdTTLMS == 0 && d.qty <= stock.MaxEntryQty {
+		couldEnter := d.holdTTLMS == 0 && d.qty() <= stock.MaxEntryQty && len(d.Lines) == 1 && d.anyOf().Qty == 0
+		if s.recovers(d) && s.ranked() && undrawn && couldEnter {
 			d.Waitlist = true
 		}
-		switch no := o.refusal(s, at, d); {
+		switch d, no := o.decideDemand(s, at, d); {
 		case no.Code == 0 && s.entering(at.Now), forStock(no.Code) && d.Waitlist:
-			return s.enter(o.issuer, at, c)
+			return s.enter(s.addOrder(o.issuer, at, c, d), at, c)
 		case no.Code == 0:
-			return s.accept(o.issuer, at, c)
-		case o.waits(s, at.Now, d):
-			return refuse(stock.Busy)
+			return s.accept(s.addOrder(o.issuer, at, c, d), at, c)
 		default:
 			return no
 		}
 	})
 }
 
+func simple(lines []ledger.Line) bool { return len(lines) == 1 && lines[0].Ref == "" }
+
 func replay(r *row, c *ledger.Place) stock.Outcome {
 	if r.fence {
 		return refuse(stock.Fenced)
 	}
-	single := r.lines == singleLine(c.SKU, r.first.Qty, r.first.Amount)
-	if r.placing || !single {
-		out := replayLines(r, &ledger.BeginPlace{User: c.User, ClientRef: c.ClientRef, Lines: singleLine(c.SKU, c.Qty, c.Amount)})
-		if out.Code != stock.OK {
-			return out
-		}
+	lines := requested(c)
+	fields := []field{{"user", c.User == r.order.User}}
+	if simple(lines) && simple(r.request) {
+		is := lines[0]
+		was := r.request[0]
+		fields = append(fields,
+			field{"qty", is.Qty == was.Qty},
+			field{"amount", is.Amount == was.Amount},
+			field{"variant", is.Variant == was.Variant},
+			field{"any_of", slices.Equal(is.AnyOf, was.AnyOf)})
+	} else {
+		fields = append(fields, field{"lines", ledger.DigestLines(lines) == r.digest})
 	}
-	differs := differing(
-		field{"user", c.User == r.order.User},
-		field{"qty", c.Qty == r.first.Qty || !single},
-		field{"amount", c.Amount == r.first.Amount || !single},
+	fields = append(fields,
 		field{"client_ref", c.ClientRef == r.order.ClientRef},
 		field{"score", optionsOf(c).Score == r.entry().Score},
 		field{"wave", optionsOf(c).Wave == r.entry().Wave})
-	if differs != nil {
+	if differs := differing(fields...); differs != nil {
 		return refuseWith(stock.IdempotencyKeyReused, stock.Detail{Differs: differs})
 	}
 	return replayOriginal(r)
@@ -67,19 +81,32 @@ func replayOriginal(r *row) stock.Outcome {
 	return stock.Outcome{Code: stock.OK, Replayed: true, Current: r.order.State, Order: new(r.first)}
 }
 
-// refusal checks a demand in the API's order of precedence. It returns zero if the demand fits.
-func (o *Oracle) refusal(s *sku, at stock.Position, d demand) stock.Outcome {
-	if no := s.checkSale(at.Now, d); no.Code != 0 {
+// decideDemand checks a demand in the API's order of precedence, with the results of fit.
+func (o *Oracle) decideDemand(s *sku, at stock.Position, d demand) (demand, stock.Outcome) {
+	batch := o.settings.ExpiryBatch
+	return s.fit(d, func(d demand) stock.Outcome {
+		if no := s.checkSale(at.Now, d); no.Code != 0 {
+			return no
+		}
+		no := o.blocked(s, at.Now, d)
+		for ; no.Code != 0 && no.Code != stock.InvalidValue && batch > 0 && s.releaseNext(at); batch-- {
+			no = o.blocked(s, at.Now, d)
+		}
+		switch {
+		case s.awaitsRelease(at.Now, d, no):
+			return refuse(stock.Busy)
+		case no.Code == 0, forStock(no.Code) && d.Waitlist:
+		case !d.votes && o.waits(s, at.Now, d):
+			return refuse(stock.Busy)
+		}
 		return no
-	}
-	no := o.blocked(s, at.Now, d)
-	for n := int64(0); no.Code != 0 && n < o.settings.ExpiryBatch && s.releaseNext(at); n++ {
-		no = o.blocked(s, at.Now, d)
-	}
-	return no
+	})
 }
 
 func (s *sku) checkSale(now stock.Time, d demand) stock.Outcome {
+	if no := s.checkNames(d); no.Code != 0 {
+		return no
+	}
 	spec := &s.row.Spec
 	ticket := s.checkTicket(d.ticket)
 	options := s.checkOptions(now, d)
@@ -96,9 +123,9 @@ func (s *sku) checkSale(now stock.Time, d demand) stock.Outcome {
 	switch {
 	case options.Code != 0:
 		return options
-	case ticket.Code != 0 && !d.rise:
+	case ticket.Code != 0 && !d.rise():
 		return ticket
-	case d.qty > spec.MaxQty:
+	case d.qty() > spec.MaxQty && d.units() > 0: // An order keeps its terms (R7).
 		return refuseWith(stock.QtyAboveMax, stock.Detail{MaxQty: spec.MaxQty})
 	case d.holdTTLMS != 0 && spec.Mode == stock.ModeOnOrder:
 		return invalidValue("hold_ttl_ms", "is not allowed in mode on_order")
@@ -112,24 +139,21 @@ func (s *sku) checkSale(now stock.Time, d demand) stock.Outcome {
 func (o *Oracle) blocked(s *sku, now stock.Time, d demand) stock.Outcome {
 	limit := s.row.LimitPerUser
 	used := s.used(d.buyer)
-	short := s.lacksStock(d.Wave, d.units)
-	if short.Code == stock.EntriesWaiting && s.recovers(d) && !d.Waitlist {
-		short = stock.Outcome{}
-	}
+	short := s.lacksStock(d)
 	switch {
-	case !d.rise && !s.recovers(d) && s.queue != nil && int(d.ticket.Cohort) < s.queue.gaveBack[d.buyer]:
+	case !d.rise() && !s.recovers(d) && s.queue != nil && int(d.ticket.Cohort) < s.queue.gaveBack[d.buyer]:
 		return refuse(stock.TicketUsed)
-	case !d.rise && s.row.Mode != stock.ModeOnOrder && s.waiting()+s.votes() >= o.settings.MaxOpenOrders:
+	case !d.rise() && s.row.Mode != stock.ModeOnOrder && s.waiting()+s.votes() >= o.settings.MaxOpenOrders:
 		return refuseWith(stock.Overloaded, stock.Detail{Bound: "max_open_orders_per_sku"})
-	case limit > 0 && d.units > limit-used:
+	case limit > 0 && d.units() > max(0, limit-used):
 		return refuseWith(stock.LimitExceeded, stock.Detail{Limit: limit, Used: used, Order: s.newestUnpaid(d)})
-	case !d.rise && s.row.MaxUnpaid > 0 && s.unpaid(d.buyer) >= int64(s.row.MaxUnpaid):
+	case !d.rise() && s.row.MaxUnpaid > 0 && s.unpaid(d.buyer) >= int64(s.row.MaxUnpaid):
 		return refuseWith(stock.TooManyUnpaid, stock.Detail{
 			Limit: int64(s.row.MaxUnpaid), Used: s.unpaid(d.buyer), Order: s.newestUnpaid(d),
 		})
 	case short.Code != 0 && !s.entering(now):
 		return short
-	case d.units > math.MaxInt64-used:
+	case d.units() > math.MaxInt64-used:
 		return overflow("qty")
 	}
 	return stock.Outcome{}
@@ -142,7 +166,7 @@ func (s *sku) newestUnpaid(d demand) (id stock.OrderID) {
 			continue
 		}
 		if r.unpaid() && r.order.Qty > 0 && r.order.Caller == d.caller {
-			id = cmp.Or(r.order.Link().Cart, r.order.ID)
+			id = cmp.Or(r.of, r.order.ID)
 		}
 		break
 	}
@@ -155,37 +179,41 @@ func invalidValue(field, reason string) stock.Outcome {
 	return refuseWith(stock.InvalidValue, stock.Detail{Field: field, Reason: reason})
 }
 
-func (s *sku) orderOf(at stock.Position, c *ledger.Place) stock.Order {
-	return stock.Order{
-		SKU: c.SKU, User: c.User, Caller: c.Caller, Key: c.Key, ClientRef: c.ClientRef, Qty: c.Qty, Amount: c.Amount,
+// addOrder adds the row of a Place, without a state.
+func (s *sku) addOrder(issuer stock.Issuer, at stock.Position, c *ledger.Place, d demand) *row {
+	contents := s.contents(d)
+	r := s.add(issuer, stock.Order{
+		SKU: c.SKU, User: c.User, Caller: c.Caller, Key: c.Key, ClientRef: c.ClientRef,
 		Mode: s.row.Mode, CreatedAt: at.Now, UpdatedAt: at.Now, Version: at.Index,
+	}, false)
+	r.request = requested(c)
+	r.digest = ledger.DigestLines(r.request)
+	setContents(&r.order, 1, contents)
+	if simple(r.request) && len(contents.Lines) == 1 {
+		r.order.Cart = nil
 	}
+	return r
 }
 
-func (s *sku) accept(issuer stock.Issuer, at stock.Position, c *ledger.Place) stock.Outcome {
-	order := s.orderOf(at, c)
+func (s *sku) accept(r *row, at stock.Position, c *ledger.Place) stock.Outcome {
+	order := &r.order
 	order.Entry = s.entryOf(c, false)
 	expires := at.Now.Add(cmp.Or(c.HoldTTLMS, s.row.HoldTTLMS))
 	switch order.Mode {
 	case stock.ModeHold:
 		order.State = stock.StateHeld
 		order.ExpiresAt = expires
-		s.row.Available -= c.Qty
-		s.noteTaken(at, c.Qty)
-		s.row.Held += c.Qty
-		s.touch(at)
+		s.hold(at, r.own())
+		s.noteTaken(at, order.Qty)
 	case stock.ModeOnOrder:
-		order.State = stock.StateConfirmed
-		order.ConfirmedAt = at.Now
-		s.row.Available -= c.Qty
-		s.noteTaken(at, c.Qty)
-		s.addSold(c.Qty)
-		s.touch(at)
+		s.hold(at, r.own())
+		s.sell(r, at, "")
 	case stock.ModeOnPayment:
 		order.State = stock.StateOpen
 		order.ExpiresAt = expires
 	}
-	return s.add(issuer, order, false).outcome()
+	r.first = r.order
+	return r.outcome()
 }
 
 func (o *Oracle) fence(s *sku, at stock.Position, c *ledger.Fence) stock.Outcome {
@@ -250,7 +278,6 @@ func (s *sku) confirm(r *row, at stock.Position, c *ledger.Confirm) stock.Outcom
 	case r.order.State == stock.StateOpen:
 		return s.payOpen(r, p, at)
 	}
-	s.row.Held -= r.order.Qty
 	return s.sell(r, at, c.PaymentID)
 }
 
@@ -259,22 +286,24 @@ func (s *sku) payOpen(r *row, p payment, at stock.Position) stock.Outcome {
 	if s.row.Frozen {
 		return s.frozen()
 	}
-	if s.row.Available < r.order.Qty {
+	if no := s.lacksStock(r.again()); no.Code != 0 {
 		s.decline(p, stock.RefundSoldOut)
-		return s.outOfStock()
+		return no
 	}
-	s.row.Available -= r.order.Qty
+	s.hold(at, r.own())
 	return s.sell(r, at, p.blank.PaymentID)
 }
 
+// sell confirms an order whose units are held.
 func (s *sku) sell(r *row, at stock.Position, payment string) stock.Outcome {
 	s.noteEnd(r, &s.history.paid)
 	if r.order.State != stock.StateHeld {
 		s.noteTaken(at, r.order.Qty)
 	}
 	s.addDecision(r, at)
-	s.addSold(r.order.Qty)
-	s.touch(at)
+	s.sellHeld(at, r.own())
+	s.touchIfHeld(r, at)
+	r.order.ExpiredAt = 0
 	r.order.State = stock.StateConfirmed
 	r.order.PaymentID = payment
 	r.order.ConfirmedAt = at.Now
@@ -307,7 +336,7 @@ func (s *sku) cancel(r *row, at stock.Position, c *ledger.Cancel) stock.Outcome 
 
 func (s *sku) markCancelled(r *row, at stock.Position, when stock.Time) {
 	s.addDecision(r, at)
-	s.freeUnits(r, at, r.order.Qty)
+	s.freeUnits(r, at)
 	if r.entered() {
 		s.row.Entries--
 		s.touch(at)
@@ -315,114 +344,4 @@ func (s *sku) markCancelled(r *row, at stock.Position, when stock.Time) {
 	r.order.State = stock.StateCancelled
 	r.order.CancelledAt = when
 	r.touch(at)
-}
-
-func (s *sku) applyReturn(r *row, at stock.Position, c *ledger.Return) stock.Outcome {
-	if known := s.returnByKey(scopeOf(&c.Meta)); known != nil {
-		return known.replay(c, r.order.State)
-	}
-	parts, lines, left := afterReturn(r.parts(), c)
-	switch {
-	case late(&c.Meta, at.Now):
-		return refuse(stock.DeadlineExceeded)
-	case s.row.Broken:
-		return refuse(stock.Frozen)
-	case lines == 0:
-		return invalidValue("sku", "is not a line of the order")
-	case lines > 1 && c.Qty > 0:
-		return invalidValue("sku", stock.ReasonMissing)
-	case r.order.State != stock.StateConfirmed:
-		return invalidState(r, 0)
-	case c.Qty > left, left == 0:
-		return invalidState(r, left)
-	}
-	before := partOf(r.parts(), s.address())
-	after := partOf(parts, s.address())
-	refund := refundAmount(r.parts(), parts)
-	whole := !slices.ContainsFunc(parts, func(p stock.Part) bool { return p.Returned < p.Qty })
-	if cart := r.order.Cart; cart != nil {
-		r.order.Cart = &stock.Cart{Link: cart.Link, Contents: stock.Contents{Parts: parts, Dropped: cart.Dropped}}
-	}
-	s.addDecision(r, at)
-	s.takeBack(r, at, after.Returned-before.Returned, after.Discarded-before.Discarded, whole)
-	r.returns = append(r.returns, returnRecord{*c, r.order, refund})
-	out := r.outcome()
-	out.RefundAmount = refund
-	return out
-}
-
-// refundAmount returns by how much a return raises the refunds of the lines that have an amount.
-func refundAmount(before, after []stock.Part) (sum stock.Amount) {
-	refunded := func(p stock.Part) int64 {
-		product := new(big.Int).Mul(big.NewInt(p.Amount.Value()), big.NewInt(p.Returned))
-		return product.Div(product, big.NewInt(p.Qty)).Int64()
-	}
-	for i, line := range before {
-		if line.Amount.Present() && line.Returned != after[i].Returned {
-			sum = stock.AmountOf(sum.Value() + refunded(after[i]) - refunded(line))
-		}
-	}
-	return sum
-}
-
-// afterReturn returns the parts after a return, the number of lines that it selects, and their
-// returnable units.
-func afterReturn(before []stock.Part, c *ledger.Return) (after []stock.Part, lines int, left int64) {
-	after = slices.Clone(before)
-	for i, line := range before {
-		if c.SKU != "" && c.SKU != line.SKU {
-			continue
-		}
-		lines++
-		left += line.Qty - line.Returned
-		units := cmp.Or(c.Qty, line.Qty-line.Returned)
-		after[i].Returned += units
-		if !c.Restock {
-			after[i].Discarded += units
-		}
-	}
-	return after, lines, left
-}
-
-func (s *sku) takeBack(r *row, at stock.Position, units, discarded int64, whole bool) {
-	s.row.Sold -= units
-	s.row.Stock -= discarded
-	s.row.Available += units - discarded
-	if units > discarded {
-		s.row.ReturnedTotal = min(s.row.ReturnedTotal+units-discarded, stock.MaxStock)
-		s.lastReturn = at.Now
-		r.restocked += units - discarded
-	}
-	s.coverShortfall()
-	s.touch(at)
-	s.giveBack(r, units)
-	r.order.ReturnedQty += units
-	if whole {
-		r.order.State = stock.StateReturned
-		r.order.ReturnedAt = at.Now
-	}
-	r.touch(at)
-}
-
-func (s *sku) returnByKey(k scope) *returnRecord {
-	for _, r := range s.rows {
-		for i := range r.returns {
-			if scopeOf(&r.returns[i].command.Meta) == k {
-				return &r.returns[i]
-			}
-		}
-	}
-	return nil
-}
-
-func (g *returnRecord) replay(c *ledger.Return, current stock.State) stock.Outcome {
-	differs := differing(
-		field{"order", c.Order == g.command.Order},
-		field{"sku", c.SKU == g.command.SKU},
-		field{"qty", c.Qty == g.command.Qty},
-		field{"restock", c.Restock == g.command.Restock})
-	if differs != nil {
-		return refuseWith(stock.IdempotencyKeyReused, stock.Detail{Differs: differs})
-	}
-	return stock.Outcome{Code: stock.OK, Replayed: true, Current: current, Order: new(g.order), RefundAmount: g.refund}
 }

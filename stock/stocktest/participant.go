@@ -17,22 +17,14 @@ type record struct {
 	until, at     stock.Time
 	voted         bool
 	caller, buyer string
-	units         int64
+	// takes are held. Only units, the rise of the order's sum, count for the user.
+	takes []stock.Line
+	units int64
+	// pick has the lines of the last vote, if that had any_of.
+	pick []stock.Line
+	late bool
 	// unpaid is set if the record counts towards MaxUnpaid.
 	unpaid bool
-}
-
-// demand is what an order lacks of one SKU.
-type demand struct {
-	order         stock.OrderID
-	caller, buyer string
-	qty, units    int64
-	holdTTLMS     int64
-	ticket        *stock.Ticket
-	rise          bool
-	// single is set for a Place, which alone has options and may become an entry.
-	single bool
-	ledger.PlaceOptions
 }
 
 func (s *sku) recordOf(id stock.OrderID) record {
@@ -59,13 +51,13 @@ func (s *sku) votes() (n int64) {
 	return n
 }
 
-// rowOf returns the order itself, or else the SKU's newest row for it, or else an empty row.
+// rowOf returns the order itself, or else its reservation, or else an empty row.
 func (s *sku) rowOf(id stock.OrderID) *row {
 	for _, r := range slices.Backward(s.rows) {
 		if r.order.ID == id {
 			return r
 		}
-		if r.participant && r.order.Cart.Cart == id {
+		if r.participant && r.of == id {
 			return r
 		}
 	}
@@ -73,21 +65,37 @@ func (s *sku) rowOf(id stock.OrderID) *row {
 }
 
 // units returns the units that the row has taken, including the returned ones.
-func (r *row) units() int64 {
+func (r *row) units() []stock.Line {
 	if r.pending() || r.sold() {
-		return r.order.Qty
+		return r.own()
 	}
-	return 0
+	return nil
+}
+
+// covers reports whether the reserved and prepared units of an order include those of a part.
+func (s *sku) covers(order stock.OrderID, p stock.Part) bool {
+	return beyond(unitsIn(p), append(s.rowOf(order).units(), s.recordOf(order).takes...)) == nil
+}
+
+// unitsIn returns a line for each variant of a part, without its returns.
+func unitsIn(p stock.Part) (lines []stock.Line) {
+	for _, u := range p.Units {
+		lines = append(lines, stock.Line{Address: p.Address, Variant: u.Variant, Qty: u.Qty})
+	}
+	return lines
 }
 
 func (s *sku) demandOf(caller string, a ledger.Ask) demand {
 	r := s.rowOf(a.Order)
 	v := s.recordOf(a.Order)
-	has := r.units() + v.units
-	d := demand{order: a.Order, caller: caller, buyer: a.User, qty: a.Qty, units: max(0, a.Qty-has), ticket: a.Ticket, rise: has > 0}
+	d := demand{
+		PlaceOptions: ledger.PlaceOptions{Lines: a.Lines, Wave: r.entry().Wave},
+		order:        a.Order, caller: caller, buyer: a.User, ticket: a.Ticket,
+		has: append(r.units(), v.takes...), counted: total(r.units()) + v.units,
+	}
 	if v.voted {
 		d.buyer = v.buyer
-	} else if d.rise {
+	} else if d.rise() {
 		d.buyer = r.buyer
 	}
 	return d
@@ -101,42 +109,58 @@ func (o *Oracle) Check(now stock.Time, q *ledger.Check) stock.Outcome {
 	}
 	d := s.demandOf(q.Caller, q.Ask)
 	d.holdTTLMS = q.HoldTTLMS
-	if no := s.checkSale(now, d); no.Code != 0 {
+	d.several = q.Several
+	d, no = s.fit(d, func(d demand) stock.Outcome {
+		if no := s.checkSale(now, d); no.Code != 0 {
+			return no
+		}
+		no := o.blocked(s, now, d)
+		switch next := s.earliest(); {
+		case no.Code == 0:
+		case s.awaitsRelease(now, d, no), o.waits(s, now, d):
+			return refuse(stock.Busy)
+		case no.Code == stock.InvalidValue, s.aboutVariants(no) && (len(d.Lines) == 1 || s.votes() == 0):
+		case next != nil && s.deadline(next) <= now:
+			return refuse(stock.Busy)
+		}
+		return no
+	})
+	if no.Code != 0 {
 		return no
 	}
-	if d.units == 0 {
-		return stock.Outcome{Code: stock.OK}
+	out := s.yes(nil)
+	if slices.ContainsFunc(q.Lines, func(l ledger.Line) bool { return l.Optional || len(l.AnyOf) > 0 }) {
+		out.Vote.Contents = s.contents(d)
 	}
-	no = o.blocked(s, now, d)
-	next := s.earliest()
-	switch {
-	case no.Code == 0:
-		return stock.Outcome{Code: stock.OK}
-	case next != nil && s.deadline(next) <= now, o.waits(s, now, d):
-		return refuse(stock.Busy)
-	default:
-		return no
-	}
+	return out
+}
+
+func (s *sku) yes(pick []stock.Line) stock.Outcome {
+	vote := stock.Vote{Contents: stock.Contents{Lines: pick}, ClosesAt: s.row.ClosesAt, LatePaymentMS: s.row.LatePaymentMS}
+	return stock.Outcome{Code: stock.OK, Vote: &vote}
 }
 
 // withoutPrepared returns a copy of the SKU in which the other orders have released the units that
-// they prepared in the last second.
-func (s *sku) withoutPrepared(now stock.Time, order stock.OrderID) *sku {
-	other := *s
-	other.records = slices.Clone(s.records)
+// they prepared after a time.
+func (s *sku) withoutPrepared(since stock.Time, order stock.OrderID) *sku {
+	other := s.trial()
 	for i := range other.records {
-		if v := &other.records[i]; v.order != order && now-v.at < 1000 {
-			other.unhold(stock.Position{}, v.units)
+		if v := &other.records[i]; v.order != order && v.at > since {
+			other.unhold(stock.Position{}, v.takes)
 			v.units = 0
 			v.unpaid = false
 		}
 	}
-	return &other
+	return other
 }
 
-// waits reports whether a refused demand would pass without recently prepared units (R35).
+// waits reports whether a refused demand would find its units without recently prepared ones (R35).
 func (o *Oracle) waits(s *sku, now stock.Time, d demand) bool {
-	return s.checkSale(now, d).Code == 0 && o.blocked(s.withoutPrepared(now, d.order), now, d).Code == 0
+	finds := func(s *sku) bool {
+		code := o.blocked(s, now, d).Code
+		return code == 0 || (code == stock.InvalidValue && d.anyOf().Qty > 0)
+	}
+	return s.votes() > 0 && !finds(s) && finds(s.withoutPrepared(now-1000, d.order))
 }
 
 func (o *Oracle) prepare(s *sku, at stock.Position, c *ledger.Prepare) stock.Outcome {
@@ -145,48 +169,57 @@ func (o *Oracle) prepare(s *sku, at stock.Position, c *ledger.Prepare) stock.Out
 	switch {
 	case s.deleted() || c.To != s.address():
 		return refuse(stock.SKUNotFound)
-	case s.row.Mode != stock.ModeHold:
-		return notAllHeld()
+	case s.checkSeveral().Code != 0:
+		return s.checkSeveral()
 	case s.row.Broken:
 		return refuse(stock.Frozen)
 	case c.Seq < seq, c.Until <= at.Now:
 		return refuse(stock.Outdated)
-	case c.Seq == seq && d.units == 0:
-		return stock.Outcome{Code: stock.OK}
+	case c.Seq == seq && s.recordOf(c.Order).voted:
+		return s.yes(s.recordOf(c.Order).pick)
 	case late(&c.Meta, at.Now):
 		return refuse(stock.DeadlineExceeded)
-	case d.units > 0:
-		if no := o.refusal(s, at, d); no.Code != 0 {
-			return no
-		}
+	case c.Late:
+		return o.voteLate(s, at, c)
 	}
-	s.reserve(at, d, c.Seq, c.Until)
-	return stock.Outcome{Code: stock.OK}
+	d.several = true
+	d.votes = true
+	switch _, no := o.decideDemand(s, at, d); {
+	case no.Code == stock.Busy:
+		return refuse(stock.Aborted)
+	case no.Code != 0:
+		return no
+	}
+	vote := record{seq: c.Seq, until: c.Until}
+	if d.anyOf().Qty > 0 {
+		vote.pick = s.contents(d).Lines
+	}
+	s.reserve(at, d, vote)
+	return s.yes(vote.pick)
 }
 
-func (s *sku) reserve(at stock.Position, d demand, seq uint64, until stock.Time) {
-	v := s.takeRecord(d.order)
+// reserve takes the units of a demand that fits, and completes its vote.
+func (s *sku) reserve(at stock.Position, d demand, vote record) {
+	takes := beyond(s.contents(d).Lines, d.has)
+	earlier := s.takeRecord(d.order)
+	vote.order = d.order
+	vote.at = at.Now
+	vote.voted = true
+	vote.caller = d.caller
+	vote.buyer = d.buyer
+	vote.takes = slices.Concat(earlier.takes, takes)
+	vote.units = earlier.units + d.units()
+	vote.unpaid = earlier.unpaid || (d.units() > 0 && !d.rise() && !vote.late)
+	s.records = append(s.records, vote)
 	s.hadOrders = true
 	s.users = append(s.users, d.buyer)
-	s.records = append(s.records, record{
-		order: d.order, seq: seq, until: until, at: at.Now, voted: true, caller: d.caller, buyer: d.buyer,
-		units: v.units + d.units, unpaid: v.unpaid || (d.units > 0 && !d.rise),
-	})
-	if s.row.Mode == stock.ModeHold && d.units > 0 {
-		s.row.Available -= d.units
-		s.row.Held += d.units
-		s.touch(at)
+	if s.row.Mode == stock.ModeHold {
+		s.hold(at, takes)
 	}
 }
 
-// unhold releases prepared units.
-func (s *sku) unhold(at stock.Position, units int64) {
-	if units > 0 {
-		s.row.Held -= units
-		s.row.Available += units
-		s.coverShortfall()
-		s.touch(at)
-	}
+func needsUnits(state stock.State) bool {
+	return state == stock.StateHeld || state == stock.StateConfirmed || state == stock.StateReturned
 }
 
 // follow applies a Resolve.
@@ -198,7 +231,7 @@ func (o *Oracle) follow(s *sku, at stock.Position, c *ledger.Resolve) stock.Outc
 		return refuse(stock.OrderNotFound)
 	case c.Seq <= max(r.seq, v.seq):
 		return stock.Outcome{Code: stock.OK}
-	case c.Part.Qty > r.units()+v.units:
+	case needsUnits(c.State) && !s.covers(c.Order, c.Part):
 		return refuse(stock.OrderNotFound)
 	case s.row.Broken:
 		return refuse(stock.Frozen)
@@ -211,24 +244,46 @@ func (o *Oracle) follow(s *sku, at stock.Position, c *ledger.Resolve) stock.Outc
 
 func (o *Oracle) applyStatus(s *sku, at stock.Position, c *ledger.Resolve) {
 	r := s.rowOf(c.Order)
+	lines := unitsIn(c.Part)
+	covered := lines != nil && s.covers(c.Order, c.Part)
 	v := s.takeRecord(c.Order)
-	s.unhold(at, v.units-max(0, c.Part.Qty-r.units()))
-	if c.Part.Qty > 0 && r.units() == 0 {
-		r = s.add(o.issuer, stock.Order{
-			SKU: s.row.SKU, User: v.buyer, Caller: v.caller, ClientRef: c.ClientRef, State: stock.StateHeld, Mode: stock.ModeHold,
-			CreatedAt: min(max(c.CreatedAt, s.row.CreatedAt), at.Now), Version: at.Index,
-		}, false)
-		r.participant = true
-		r.keyless = true
-		if strings.HasPrefix(v.buyer, erasedPrefix) {
-			r.order.User = ""
-		}
+	if len(v.takes) > 0 { // The feed reports the units now, even if they stay held.
+		s.touch(at)
 	}
-	if r.participant {
-		s.followOrder(r, at, c)
+	committed := covered && (needsUnits(c.State) || !v.late)
+	if committed && r.units() == nil {
+		r = o.addReservation(s, at, v)
+	}
+	if committed && r.pending() {
+		s.replaceUnits(r, at, v, lines)
+		setContents(&r.order, 0, stock.Contents{Lines: lines})
 	} else {
-		s.keepSeq(at.Now, c.Order, c.Seq, c.Until)
+		s.unhold(at, v.takes)
 	}
+	if !r.participant {
+		s.keepSeq(at.Now, c.Order, c.Seq, c.Until)
+		return
+	}
+	r.seq = c.Seq
+	r.until = c.Until
+	r.touch(at)
+	s.followOrder(r, at, c, v.late)
+	if lines == nil && !r.sold() {
+		s.evict(r, at.Now)
+	}
+}
+
+// addReservation adds a held row without units, which replaces an ended row.
+func (o *Oracle) addReservation(s *sku, at stock.Position, vote record) *row {
+	s.rows = slices.DeleteFunc(s.rows, func(r *row) bool { return r.of == vote.order })
+	r := s.add(o.issuer, stock.Order{SKU: s.row.SKU, User: vote.buyer, Caller: vote.caller, State: stock.StateHeld, Version: at.Index}, false)
+	r.participant = true
+	r.of = vote.order
+	r.keyless = true
+	if strings.HasPrefix(vote.buyer, erasedPrefix) {
+		r.order.User = ""
+	}
+	return r
 }
 
 // keepSeq keeps the sequence number of an order without a row, while a Prepare can arrive.
@@ -238,35 +293,64 @@ func (s *sku) keepSeq(now stock.Time, id stock.OrderID, seq uint64, until stock.
 	}
 }
 
-func (s *sku) followOrder(r *row, at stock.Position, c *ledger.Resolve) {
-	r.seq = c.Seq
-	r.until = c.Until
-	r.touch(at)
-	link := stock.Link{Cart: c.Order, Rows: c.Rows, Revision: c.Revision}
+func (s *sku) followOrder(r *row, at stock.Position, c *ledger.Resolve, paidLate bool) {
 	switch {
 	case !r.pending():
-	case c.Part.Qty == 0:
+	case len(c.Part.Units) == 0:
 		s.markCancelled(r, at, at.Now)
-	default:
-		r.order.Cart = &stock.Cart{Link: link}
-		r.order.ExpiresAt = c.ExpiresAt
-		s.setQty(r, at, c.Part.Qty)
-		r.order.Amount = c.Part.Amount
-	}
-	switch {
-	case !r.pending():
 	case c.State == stock.StateCancelled:
 		s.noteEnd(r, &s.history.abandoned)
 		s.markCancelled(r, at, c.EndedAt)
 	case c.State == stock.StateExpired:
 		s.release(r, at)
 	case c.State != stock.StateHeld:
-		s.row.Held -= r.order.Qty
-		s.sell(r, at, c.PaymentID)
-		r.order.ConfirmedAt = c.ConfirmedAt
+		if !paidLate { // Otherwise the order has counted as abandoned.
+			s.noteEnd(r, &s.history.paid)
+		}
+		s.sellHeld(at, r.own())
+		r.order.State = stock.StateConfirmed
 	}
-	if r.sold() && c.Part.Returned > r.order.ReturnedQty {
-		s.takeBack(r, at, c.Part.Returned-r.order.ReturnedQty, c.Part.Discarded-r.discarded, c.Part.Returned == c.Part.Qty)
-		r.discarded = c.Part.Discarded
+	if !r.sold() {
+		return
 	}
+	after := r.own()
+	for i, l := range after {
+		if u := c.Part.Of(l.Variant); u.Returned > l.Returned {
+			after[i].Returned = u.Returned
+			after[i].Discarded = u.Discarded
+		}
+	}
+	s.takeBack(r, at, after)
+}
+
+// Reservations returns the reservations in memory, by the number of their SKU and by order.
+func (o *Oracle) Reservations() (all []ledger.Reservation) {
+	for _, s := range o.skus {
+		start := len(all)
+		for _, r := range s.rows {
+			if r.participant {
+				all = append(all, ledger.Reservation{
+					Order: r.of, Owner: r.order.Caller, User: r.order.User, Seq: r.seq, State: r.order.State,
+					Units: partOf(r.lines(), s.address()).Units,
+				})
+			}
+		}
+		slices.SortFunc(all[start:], func(a, b ledger.Reservation) int { return a.Order.Compare(b.Order) })
+	}
+	return all
+}
+
+// Listed returns what a SKU lists for a user, the newest first. A reservation shows only the ID.
+func (o *Oracle) Listed(number uint32, reader ledger.Reader, user string) (all []stock.Order) {
+	s := o.skus[slices.IndexFunc(o.skus, func(s *sku) bool { return s.row.Number == number })]
+	for _, r := range slices.Backward(s.rows) {
+		switch {
+		case r.order.User != user, !reader.Admin && r.order.Caller != reader.Caller:
+		case r.participant:
+			all = append(all, stock.Order{ID: r.of})
+		case r.isOrder() && r.order.Qty > 0:
+			all = append(all, r.order)
+		}
+	}
+	return all
 }

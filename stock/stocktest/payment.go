@@ -2,7 +2,6 @@ package stocktest
 
 import (
 	"cmp"
-	"math"
 	"slices"
 
 	"holdfast/stock"
@@ -19,9 +18,6 @@ func (o *Oracle) handlePayment(at stock.Position, c ledger.Command, id stock.Ord
 	}
 	if s == nil {
 		return no
-	}
-	if r != nil && r.participant {
-		return cartLine()
 	}
 	p := s.payment(r, c.Head().Caller, id, payment)
 	pay, isPay := c.(*ledger.Pay)
@@ -157,7 +153,7 @@ func (o *Oracle) payOrder(s *sku, r *row, at stock.Position, c *ledger.Pay) (_ s
 		s.release(r, at)
 	}
 	lostWin := c.Recovery && s.row.Recovering && r.entered() && !r.changedFrom(c.Revision)
-	if lostWin && r.order.Qty <= s.row.Available && s.fitsWave(r.entry().Wave, r.order.Qty) {
+	if lostWin && r.order.Qty <= s.variant(r.order.Variant).Available && s.fitsWave(r.entry().Wave, r.order.Qty) {
 		s.win(r, at)
 	}
 	window := stock.Time(min(s.row.LatePaymentMS, o.settings.RetentionMS))
@@ -170,17 +166,20 @@ func (o *Oracle) payOrder(s *sku, r *row, at stock.Position, c *ledger.Pay) (_ s
 		return stock.RefundCancelled, out
 	case state == stock.StateEntered, state == stock.StateLost:
 		return stock.RefundNotWon, out
-	case state == stock.StateExpired && (s.lateBy(r, at.Now) >= window || r.order.Link().Cart != stock.OrderID{}):
+	case state == stock.StateExpired && r.several():
+		return o.payLate(s, r, at, c)
+	case state == stock.StateExpired && s.lateBy(r, at.Now) >= window:
 		return stock.RefundTooLate, out
 	case state == stock.StateHeld, state == stock.StateConfirmed:
 	case s.row.Frozen && (!c.Recovery || !s.row.Recovering):
 		return 0, s.frozen()
-	default:
-		reason := s.shortage(r)
-		for n := int64(0); reason != 0 && !r.pending() && n < o.settings.ExpiryBatch && s.releaseNext(at); n++ {
-			reason = s.shortage(r)
+	case state == stock.StateOpen:
+		if s.lacksStock(r.again()).Code != 0 {
+			return stock.RefundSoldOut, out
 		}
-		if reason != 0 && s.withoutPrepared(at.Now, r.order.ID).shortage(r) == 0 {
+	default:
+		reason, busy := o.retake(s, at, r.again(), at.Now-1000)
+		if busy {
 			return 0, refuse(stock.Busy)
 		}
 		if reason != 0 {
@@ -194,30 +193,16 @@ func (o *Oracle) payOrder(s *sku, r *row, at stock.Position, c *ledger.Pay) (_ s
 		r.order.PaymentID = c.PaymentID
 		r.touch(at)
 		return 0, r.outcome()
-	case state == stock.StateHeld:
-		s.row.Held -= r.order.Qty
-	default:
-		s.row.Available -= r.order.Qty
+	case state != stock.StateHeld:
+		s.hold(at, r.own())
 	}
-	r.order.ExpiredAt = 0
 	return 0, s.sell(r, at, c.PaymentID)
-}
-
-// shortage returns why an open or expired order cannot get its units, or 0.
-func (s *sku) shortage(r *row) stock.RefundReason {
-	switch limit := cmp.Or(s.row.LimitPerUser, math.MaxInt64); {
-	case !r.pending() && r.order.Qty > limit-s.used(r.buyer):
-		return stock.RefundLimitExceeded
-	case s.row.Available < r.order.Qty+s.queue.waiting(), s.lacksStock(r.entry().Wave, r.order.Qty).Code != 0:
-		return stock.RefundSoldOut
-	}
-	return 0
 }
 
 func (s *sku) markRefunded(r *row, p payment, at stock.Position, m *ledger.Meta) stock.Outcome {
 	switch {
 	case r != nil && r.order.PaymentID == p.blank.PaymentID:
-		return refuseWith(stock.PaymentBoughtOrder, stock.Detail{Returnable: r.order.Qty - r.order.ReturnedQty})
+		return refuseWith(stock.PaymentBoughtOrder, stock.Detail{Returnable: returnable(r.lines())})
 	case len(p.known) > 0:
 	case p.full:
 		return refuse(stock.TooManyRefunds)
@@ -363,15 +348,14 @@ func (g *generator) amend() ledger.Command {
 		last := (&row{order: *o}).holdStart().Add(spec.MaxHold())
 		c.ExpiresAt = oneOf(g, last, last+1, o.ExpiresAt+5, o.ExpiresAt-1)
 	}
-	if o == nil || o.Link().Rows > 1 || o.Qty == 0 || g.roll(2) == 0 {
+	if o == nil || several(o) || g.roll(2) == 0 {
 		return c
 	}
-	line := o.Parts()[0]
-	line.Qty = int64(1 + g.roll(3))
-	line.Returned = 0
-	line.Discarded = 0
+	had := o.Lines()[0]
+	lines := asWanted(o.Lines())
+	lines[0].Qty = int64(1 + g.roll(3))
 	return &ledger.BeginChange{
-		Meta: c.Meta, Order: c.Order, Revision: o.Link().Revision, ExpiresAt: c.ExpiresAt,
-		Plan: ledger.Plan{Contents: stock.Contents{Parts: []stock.Part{line}}},
+		Meta: c.Meta, Order: c.Order, Revision: o.Revision(), ExpiresAt: c.ExpiresAt,
+		Plan: ledger.Plan{Parts: []stock.WantedPart{{Address: had.Address, Lines: lines}}},
 	}
 }

@@ -124,7 +124,7 @@ func (g *generator) queueCommand() ledger.Command {
 		c := g.place().(*ledger.Place)
 		c.SKU = name
 		c.Ticket = &stock.Ticket{Queue: id, QueuePosition: g.near(q.serving)}
-		return c
+		return g.withLines(c)
 	case k < 17:
 		return &ledger.AdvanceQueue{
 			SKU: name, Queue: id, Cohort: uint32(max(0, len(q.sizes)-1-g.roll(6)/5)),

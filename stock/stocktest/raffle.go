@@ -35,7 +35,7 @@ func (d *draw) digest() []byte {
 	digest := hashOf(d.seed[:])
 	for _, r := range d.entrants {
 		e := r.drawEntry()
-		digest = hashOf(digest, fmt.Appendf(nil, "%v,%d,%d,%s", e.ID, e.Qty, e.Score, e.Wave))
+		digest = hashOf(digest, fmt.Appendf(nil, "%v,%d,%d,%s,%s", e.ID, e.Qty, e.Score, e.Wave, e.Variant))
 	}
 	return digest
 }
@@ -60,7 +60,7 @@ func (d *draw) allExamined() bool {
 func (d *draw) decided() bool { return d.state == stock.DrawDrawn && d.allExamined() }
 
 func (r *row) drawEntry() stock.DrawEntry {
-	e := stock.DrawEntry{ID: r.order.ID, Qty: r.first.Qty, Score: r.entry().Score, Wave: r.entry().Wave}
+	e := stock.DrawEntry{ID: r.order.ID, Qty: r.first.Qty, Score: r.entry().Score, Wave: r.entry().Wave, Variant: r.first.Variant}
 	switch {
 	case r.entered():
 		e.Result = stock.ResultEntered

@@ -19,21 +19,24 @@ func (o *Oracle) repair(s *sku, at stock.Position, c *ledger.Repair) stock.Outco
 	case c.Order.SKU == s.row.Number:
 		s.repairOrder(r, at, c)
 		return stock.Outcome{Code: stock.OK}
+	case c.Forget:
+		r.until = 0
+		return s.forget(at, &ledger.Forget{To: c.Part.Address, Order: c.Order})
 	}
 	step := &ledger.Resolve{Status: c.Status, Part: c.Part}
 	step.Until = 0
-	covered := c.Part.Qty <= r.units()+s.recordOf(c.Order).units
+	covered := s.covers(c.Order, c.Part) || !needsUnits(c.State)
 	switch {
 	case !r.sold():
 	case c.State == stock.StateHeld:
 		covered = covered && r.order.ReturnedQty == 0 && !s.deleted()
 	default:
-		covered = c.Part.Qty == r.order.Qty && (c.State == stock.StateConfirmed || c.State == stock.StateReturned)
+		covered = covered && total(unitsIn(c.Part)) == r.order.Qty && (c.State == stock.StateConfirmed || c.State == stock.StateReturned)
 	}
 	if !covered {
 		step.Part = stock.Part{Address: c.Part.Address}
 	}
-	if r.sold() && step.Part.Qty == 0 {
+	if r.sold() && step.Part.Units == nil {
 		s.undoSale(r, at, stock.StateCancelled)
 	} else if r.sold() && c.State == stock.StateHeld {
 		s.undoSale(r, at, stock.StateHeld)
@@ -62,40 +65,40 @@ func (s *sku) repairOrder(r *row, at stock.Position, c *ledger.Repair) {
 	r.since = 0
 	r.former = nil
 	if r.placing {
-		s.evict(r)
+		s.evict(r, at.Now)
 	}
 }
 
 // undoSale leaves returned units where they are.
 func (s *sku) undoSale(r *row, at stock.Position, to stock.State) {
+	for _, l := range r.own() {
+		delta := stock.Variant{Sold: l.Returned - l.Qty}
+		if to == stock.StateHeld {
+			delta.Held = -delta.Sold
+		} else {
+			delta.Available = -delta.Sold
+		}
+		if s.variant(l.Variant).SoldTotal < stock.MaxStock {
+			delta.SoldTotal = -l.Qty
+			delta.ReturnedTotal = l.Discarded - l.Returned
+		}
+		s.book(at, l.Variant, delta)
+	}
+	lines := slices.Clone(r.lines())
+	for i := range lines {
+		lines[i].Returned = 0
+		lines[i].Discarded = 0
+	}
+	r.setReturned(lines)
 	order := &r.order
-	cart := *r.order.Cart
-	units := order.Qty - order.ReturnedQty
-	s.row.Sold -= units
-	s.row.Held += units
-	if s.row.SoldTotal < stock.MaxStock {
-		s.row.SoldTotal -= order.Qty
-		s.row.ReturnedTotal -= r.restocked
-	}
-	cart.Parts = slices.Clone(cart.Parts)
-	for i := range cart.Parts {
-		cart.Parts[i].Returned = 0
-		cart.Parts[i].Discarded = 0
-	}
 	order.State = to
 	order.PaymentID = ""
-	order.ReturnedQty = 0
 	order.ConfirmedAt = 0
 	order.ReturnedAt = 0
-	order.Cart = &cart
 	r.returns = nil
-	r.discarded = 0
-	r.restocked = 0
 	if to == stock.StateCancelled {
 		order.CancelledAt = at.Now
-		s.unhold(at, units)
 	}
-	s.touch(at)
 	r.touch(at)
 }
 
@@ -105,7 +108,7 @@ func (g *generator) restore() ledger.Command {
 	var carts []*row
 	for _, s := range g.oracle.skus {
 		for _, r := range s.rows {
-			if r.seq > 0 && !r.participant && r.until <= g.at.Now && (r.open != nil || r.pending() || r.sold()) {
+			if r.seq > 0 && s.row.Mode == stock.ModeHold && !r.participant && r.until <= g.at.Now && (r.open != nil || r.stub || r.pending() || r.sold()) {
 				carts = append(carts, r)
 			}
 		}
@@ -115,29 +118,32 @@ func (g *generator) restore() ledger.Command {
 	}
 	r := oneOf(g, carts...)
 	status := r.status()
-	parts := r.participants(r.parts())
+	forget := r.stub
+	var parts []stock.Part
+	for _, a := range r.participants() {
+		parts = append(parts, partOf(r.lines(), a))
+	}
 	for _, other := range g.oracle.skus {
-		if other.address() != r.address() && partOf(parts, other.address()).Qty == 0 {
+		if other.address() != r.address() && linesOf(r.lines(), other.address()) == nil {
 			parts = append(parts, stock.Part{Address: other.address()})
 		}
 	}
-	if r.pending() && parts != nil && g.roll(2) == 1 { // A newer shard has the sale.
+	// A newer shard has the sale.
+	if (r.pending() || expired(&r.order)) && parts != nil && g.roll(2) == 1 {
 		sale := status
 		sale.State = stock.StateConfirmed
-		sale.PaymentID = "newer"
 		sale.ConfirmedAt = g.at.Now
 		g.emit(&ledger.Repair{Status: sale, Part: parts[0]})
 	}
 	if (r.pending() || sold(&r.order)) && g.roll(2) == 1 {
 		status.State = stock.StateCancelled
 		status.EndedAt = g.at.Now
-		status.PaymentID = ""
 		status.ConfirmedAt = 0
 	}
 	last := &ledger.Repair{Status: status, Part: stock.Part{Address: r.address()}}
 	for _, part := range parts {
 		g.emit(last)
-		last = &ledger.Repair{Status: status, Part: part}
+		last = &ledger.Repair{Status: status, Part: part, Forget: forget}
 	}
 	return last
 }

@@ -100,7 +100,7 @@ type generator struct {
 
 // mix selects optional groups of commands. A short sequence reaches the corners of a rule more
 // often if it has fewer kinds of commands.
-type mix struct{ payments, queues, counts, erasures, deletions, carts, entries, autoFreezes, shadows, recoveries bool }
+type mix struct{ payments, queues, counts, erasures, deletions, carts, entries, autoFreezes, shadows, recoveries, variants bool }
 
 // generate returns n steps: Init, Open, two Creates, then random commands.
 func generate(roll func(int) int, n int, m mix) []Step {
@@ -109,7 +109,7 @@ func generate(roll func(int) int, n int, m mix) []Step {
 	if m.carts {
 		opening = opening[:2]
 		for _, name := range g.skus() {
-			opening = append(opening, func() ledger.Command { return &ledger.Create{Meta: ledger.Meta{Key: name}, Spec: g.spec(name)} })
+			opening = append(opening, func() ledger.Command { return g.newSKU(ledger.Meta{Key: name}, name) })
 		}
 	}
 	for len(g.steps) < n {
@@ -153,6 +153,9 @@ func (g *generator) any() ledger.Command {
 	}
 	if g.autoFreezes && g.roll(12) == 11 {
 		return g.autoFreezeCommand()
+	}
+	if g.variants && g.roll(6) == 5 {
+		return g.variantCommand()
 	}
 	if g.entries && g.roll(5) < 3 && (!g.carts || g.roll(2) == 0) {
 		return g.entryCommand()
@@ -322,6 +325,9 @@ func (g *generator) repeat() ledger.Command {
 
 // alter changes one field that a client could change under the same key.
 func (g *generator) alter(c ledger.Command) {
+	if g.variants && g.alterLines(c) {
+		return
+	}
 	switch c := c.(type) {
 	case *ledger.Place:
 		if g.entries && g.roll(2) == 1 {

@@ -104,7 +104,7 @@ func (g *generator) shadowCommand() ledger.Command {
 	name := oneOf(g, g.skus()...)
 	s, _ := g.oracle.find(name)
 	if s == nil {
-		return &ledger.Create{Meta: g.nodeMeta(), Spec: g.spec(name)}
+		return g.newSKU(g.nodeMeta(), name)
 	}
 	c := &ledger.Delete{Meta: g.nodeMeta(), SKU: name}
 	switch g.roll(6) {

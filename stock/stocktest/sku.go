@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"holdfast/stock"
-	"holdfast/stock/balance"
 	"holdfast/stock/ledger"
 )
 
@@ -15,6 +14,9 @@ type sku struct {
 
 	row      stock.SKU
 	creation stock.Spec
+	// variants are in the order of their creation, and start with those in createdWith.
+	variants    []variant
+	createdWith []stock.VariantSpec
 	// last is the last assigned counter.
 	last uint64
 	// rows are the orders and fences in memory, in order of their counters.
@@ -32,10 +34,7 @@ type sku struct {
 	queue     *queue
 	// unpaidAfter is the last counter before MaxUnpaid was turned on.
 	unpaidAfter uint64
-	lastCount   balance.Count
-	// lastReturn is the time of the last return to the stock.
-	lastReturn stock.Time
-	hadOrders  bool
+	hadOrders   bool
 	// users has the name in each order or vote that the SKU has ever had, until its erasure.
 	users []string
 	// deletion is the command that deleted the SKU, or zero.
@@ -50,7 +49,7 @@ type sku struct {
 	evictedWaveUnits map[string]int64
 }
 
-// row is an order or a fence.
+// row is an order, a reservation or a fence.
 type row struct {
 	fence        bool
 	first, order stock.Order // as placed, and current
@@ -63,7 +62,7 @@ type row struct {
 	lostRevisions int64
 }
 
-func (r *row) isOrder() bool { return !r.fence && !r.placing }
+func (r *row) isOrder() bool { return !r.fence && !r.placing && !r.participant }
 
 type returnRecord struct {
 	command ledger.Return
@@ -75,6 +74,7 @@ type adjustment struct {
 	command ledger.Adjust
 	at      stock.Time
 	sku     stock.SKU
+	variant *stock.Variant
 }
 
 func (s *sku) add(issuer stock.Issuer, o stock.Order, fence bool) *row {
@@ -83,7 +83,6 @@ func (s *sku) add(issuer stock.Issuer, o stock.Order, fence bool) *row {
 	s.users = append(s.users, o.User)
 	o.ID = stock.OrderID{Issuer: issuer, Partition: stock.PartitionOf(s.row.SKU), SKU: s.row.Number, Counter: s.last}
 	r := &row{fence: fence, first: o, order: o, buyer: o.User}
-	r.lines = singleLine(o.SKU, o.Qty, o.Amount)
 	s.rows = append(s.rows, r)
 	return r
 }
@@ -165,32 +164,29 @@ func (s *sku) releaseNext(at stock.Position) bool {
 func (s *sku) release(r *row, at stock.Position) {
 	s.noteEnd(r, &s.history.abandoned)
 	s.addDecision(r, at)
-	s.freeUnits(r, at, r.order.Qty)
+	s.freeUnits(r, at)
 	r.order.State = stock.StateExpired
 	r.order.ExpiredAt = r.order.ExpiresAt
 	r.touch(at)
 }
 
-// freeUnits makes units of a held order available again.
-func (s *sku) freeUnits(r *row, at stock.Position, units int64) {
+// freeUnits makes the units of a held order available again.
+func (s *sku) freeUnits(r *row, at stock.Position) {
 	if r.order.State == stock.StateHeld {
-		s.unhold(at, units)
-		s.touch(at)
+		s.unhold(at, r.own())
+		s.touchIfHeld(r, at)
 	}
-	s.giveBack(r, units)
-}
-
-func (s *sku) outOfStock() stock.Outcome {
-	switch {
-	case s.row.Available > 0:
-		return refuseWith(stock.InsufficientStock, stock.Detail{Available: s.row.Available})
-	case s.row.Held > 0:
-		return refuseWith(stock.SoldOutPending, stock.Detail{Held: s.row.Held, NextReleaseAt: s.deadline(cmp.Or(s.earliest(), new(row)))})
-	}
-	return refuse(stock.SoldOut)
+	s.giveBack(r, r.order.Qty)
 }
 
 func (s *sku) touch(at stock.Position) { s.row.Version = at.Index }
+
+// touchIfHeld gives a plain SKU a version at the end of a hold, even if its line was removed.
+func (s *sku) touchIfHeld(r *row, at stock.Position) {
+	if r.order.State == stock.StateHeld && !s.hasVariants() {
+		s.touch(at)
+	}
+}
 
 func (s *sku) outcome() stock.Outcome {
 	return stock.Outcome{Code: stock.OK, SKU: new(s.row)}
@@ -233,17 +229,15 @@ func once(done map[scope]remembered, at stock.Position, m *ledger.Meta, run func
 func (o *Oracle) create(at stock.Position, c *ledger.Create) stock.Outcome {
 	s, no := o.owner(c.Spec.SKU, c)
 	if s != nil {
-		return once(s.done, at, &c.Meta, func() stock.Outcome { return s.createAgain(&c.Spec) })
+		return once(s.done, at, &c.Meta, func() stock.Outcome { return s.createAgain(&c.Spec, c.Variants) })
 	}
 	if no.Code != stock.SKUNotFound {
 		return no
 	}
 	s = &sku{
 		creation: c.Spec, evictedUnits: map[string]int64{}, refused: map[retryKey]remembered{}, done: map[scope]remembered{},
-		row: stock.SKU{
-			Spec: c.Spec, Available: c.Spec.Stock, CreatedAt: at.Now, CountedAt: at.Now, Version: at.Index,
-			DrawsAt: c.Spec.DrawAt,
-		},
+		row:              stock.SKU{Spec: c.Spec, CreatedAt: at.Now, Version: at.Index, DrawsAt: c.Spec.DrawAt},
+		createdWith:      c.Variants,
 		evictedWaveUnits: map[string]int64{},
 	}
 	if s.ranked() {
@@ -258,13 +252,19 @@ func (o *Oracle) create(at stock.Position, c *ledger.Create) stock.Outcome {
 			return no
 		}
 		o.add(s)
+		for _, v := range c.Variants {
+			s.addVariant(at, v)
+		}
+		if len(c.Variants) == 0 {
+			s.addVariant(at, stock.VariantSpec{Stock: c.Spec.Stock})
+		}
 		s.switchFeatures(at, &c.Spec)
 		return s.outcome()
 	})
 }
 
 // createAgain compares with the original spec, not the current one.
-func (s *sku) createAgain(spec *stock.Spec) stock.Outcome {
+func (s *sku) createAgain(spec *stock.Spec, variants []stock.VariantSpec) stock.Outcome {
 	was := &s.creation
 	differs := differing([]field{
 		{"stock", spec.Stock == was.Stock},
@@ -289,6 +289,7 @@ func (s *sku) createAgain(spec *stock.Spec) stock.Outcome {
 		{"delete_after_ms", spec.DeleteAfterMS == was.DeleteAfterMS},
 		{"auto_freeze", spec.AutoFreeze == was.AutoFreeze},
 		{"shadow_ttl_ms", shadowTTL(spec) == shadowTTL(was)},
+		{"variants", slices.Equal(variants, s.createdWith)},
 	}...)
 	if differs != nil {
 		return refuseWith(stock.SKUExists, stock.Detail{Differs: differs})
@@ -368,115 +369,45 @@ func (o *Oracle) adjust(s *sku, at stock.Position, c *ledger.Adjust) stock.Outco
 			return s.adjusted[i].replay(c)
 		}
 	}
+	v := s.variant(c.Variant)
 	switch {
 	case late(&c.Meta, at.Now):
 		return refuse(stock.DeadlineExceeded)
 	case s.row.Broken:
 		return refuse(stock.Frozen)
+	case v == nil:
+		return s.unknown(c.Variant, stock.ReasonNeedsVariant)
 	case c.Delta > stock.MaxStock-s.row.Stock:
-		return overflow("delta")
+		return naming(c.Variant, "", overflow("delta"))
 	}
-	o.releaseFor(s, at, c.Delta)
-	if s.row.Available+c.Delta < 0 {
-		return refuseWith(stock.InsufficientStock, stock.Detail{Available: s.row.Available})
-	}
-	s.row.Available += c.Delta
-	s.row.Stock += c.Delta
-	s.coverShortfall()
-	s.row.CountedAt = max(s.row.CountedAt, at.Now)
-	s.touch(at)
-	s.adjusted = append(s.adjusted, adjustment{*c, at.Now, s.row})
-	return s.outcome()
-}
-
-// releaseFor releases due holds until a negative delta fits.
-func (o *Oracle) releaseFor(s *sku, at stock.Position, delta int64) {
+	mayFit := func() bool { return v.Held > 0 && s.releaseDue(at.Now, []string{c.Variant}) }
 	for range o.settings.ExpiryBatch {
-		if s.row.Mode != stock.ModeHold || s.row.Available+delta >= 0 || !s.releaseNext(at) {
-			return
+		if v.Available+c.Delta >= 0 || !mayFit() || !s.releaseNext(at) {
+			break
 		}
 	}
+	switch {
+	case v.Available+c.Delta >= 0:
+	case s.hasVariants() && mayFit():
+		return refuse(stock.Busy)
+	default:
+		return refuseWith(stock.InsufficientStock, stock.Detail{Available: v.Available, Variant: c.Variant})
+	}
+	v.CountedAt = max(v.CountedAt, at.Now)
+	s.book(at, c.Variant, stock.Variant{Available: c.Delta})
+	out := s.outcome()
+	out.Variant = s.shown(c.Variant)
+	s.adjusted = append(s.adjusted, adjustment{*c, at.Now, s.row, out.Variant})
+	return out
 }
 
 func (a *adjustment) replay(c *ledger.Adjust) stock.Outcome {
 	differs := differing(
 		field{"delta", c.Delta == a.command.Delta},
-		field{"reason", c.Reason == a.command.Reason})
+		field{"reason", c.Reason == a.command.Reason},
+		field{"variant", c.Variant == a.command.Variant})
 	if differs != nil {
 		return refuseWith(stock.IdempotencyKeyReused, stock.Detail{Differs: differs})
 	}
-	return stock.Outcome{Code: stock.OK, Replayed: true, SKU: new(a.sku)}
-}
-
-// mark evicts settled rows, refunds and old adjustment keys (R27).
-func (o *Oracle) mark(at stock.Position, c *ledger.FlushSpan) {
-	for _, s := range o.skus {
-		if s.row.Broken || s.row.Recovering || s.row.Number < c.First || s.row.Number > c.Last {
-			continue
-		}
-		s.records = slices.DeleteFunc(s.records, func(v record) bool { return !v.voted && v.until <= at.Now })
-		for n, r := range o.settled(s, c.Early) {
-			if int64(n) >= o.settings.EvictBatch || !o.evictable(s, r, at.Now, c) {
-				break
-			}
-			if r.participant && s.rowOf(r.order.Cart.Cart) == r {
-				s.keepSeq(at.Now, r.order.Cart.Cart, r.seq, r.until)
-			}
-			s.evict(r)
-		}
-		o.evictRefunds(s, at.Now, c.Index)
-		for n := int64(0); n < o.settings.EvictBatch && len(s.adjusted) > 0; n++ {
-			if keys, _ := o.retentions(s); s.adjusted[0].at.Add(keys) > at.Now || at.Now < s.deletion.Deadline {
-				break
-			}
-			s.adjusted = slices.Delete(s.adjusted, 0, 1)
-		}
-	}
-}
-
-// keptUntil returns the end of a settled row's retention.
-func (o *Oracle) keptUntil(s *sku, r *row, early bool) stock.Time {
-	keys, sold := o.retentions(s)
-	if r.sold() && !early && !s.deleted() {
-		return r.order.UpdatedAt.Add(sold)
-	}
-	return r.order.UpdatedAt.Add(keys)
-}
-
-// settled returns settled orders and fences by the end of their retention.
-func (o *Oracle) settled(s *sku, early bool) []*row {
-	var rows []*row
-	for _, r := range s.rows {
-		if r.fence || (r.order.State.Settled() && !r.inProgress()) {
-			rows = append(rows, r)
-		}
-	}
-	slices.SortFunc(rows, func(a, b *row) int {
-		return cmp.Or(
-			cmp.Compare(o.keptUntil(s, a, early), o.keptUntil(s, b, early)),
-			cmp.Compare(a.order.ID.Counter, b.order.ID.Counter),
-		)
-	})
-	return rows
-}
-
-func (o *Oracle) evictable(s *sku, r *row, now stock.Time, c *ledger.FlushSpan) bool {
-	old := o.keptUntil(s, r, c.Early) <= now && s.deletion.Deadline <= now
-	durable := r.fence || s.shadow() || r.order.Version <= c.Index
-	over := s.row.ClosesAt == 0 || now >= s.row.ClosesAt
-	exported := !s.ranked() || s.deleted() || (s.row.Entries == 0 && now >= s.lastChance().Add(o.settings.RetentionMS))
-	return old && durable && over && exported
-}
-
-// evict drops a row with its keys. Its units still count toward the user's limit.
-func (s *sku) evict(r *row) {
-	if !r.fence && r.order.State == stock.StateConfirmed {
-		s.evictedUnits[r.buyer] += r.order.Qty - r.order.ReturnedQty
-		s.evictedWaveUnits[r.entry().Wave] += r.order.Qty - r.order.ReturnedQty
-	}
-	if r.sold() {
-		s.maybeSold = max(s.maybeSold, r.order.ID.Counter)
-	}
-	i := slices.Index(s.rows, r)
-	s.rows = slices.Delete(s.rows, i, i+1)
+	return stock.Outcome{Code: stock.OK, Replayed: true, SKU: new(a.sku), Variant: a.variant}
 }
