@@ -63,6 +63,13 @@ func (a Amount) share(units, qty int64) int64 {
 	return int64(quotient)
 }
 
+// SamePrice reports whether two lines with units cost the same per unit, or both have no amount. It
+// allows one minor unit, because a quote rounds each line's share of a discount.
+func (w *Wanted) SamePrice(o *Wanted) bool {
+	difference := w.Amount.Value()/w.Qty - o.Amount.Value()/o.Qty
+	return w.Amount.Present() == o.Amount.Present() && -1 <= difference && difference <= 1
+}
+
 // Amount encodes or decodes an amount of at most MaxAmount.
 func (c *Codec) Amount(a *Amount) { Uint(c, a, AmountOf(MaxAmount)) }
 

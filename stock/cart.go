@@ -1,14 +1,23 @@
+// This file has the lines of an order (R43).
+
 package stock
 
 import (
 	"cmp"
 	"math"
 	"slices"
+	"strings"
 )
 
 const (
 	// MaxLines bounds the lines of an order.
 	MaxLines = 100
+	// MaxRefBytes bounds the shop's label of a line.
+	MaxRefBytes = 64
+	// MaxAnyOf bounds the variants and groups from which a line is filled.
+	MaxAnyOf = 16
+	// MaxLineBytes exceeds the size of an encoded Line or DroppedLine.
+	MaxLineBytes = MaxLedgerNameBytes + MaxNameBytes + MaxRefBytes + 56
 	// MaxParticipants bounds the SKUs that must acknowledge an order's next decision. They include
 	// the removed lines whose shard has not answered yet.
 	MaxParticipants = 256
@@ -24,97 +33,132 @@ type Address struct {
 	Number uint32
 }
 
-// Part is one SKU of an order. A list of parts is sorted by SKU, and has each SKU once.
-type Part struct {
+// Line is a line of an order. SKU, Variant and Ref identify it.
+type Line struct {
 	Address
-	Qty int64
+	// Variant is empty for a SKU without variants. Ref is the shop's optional label.
+	Variant, Ref string
+	Qty          int64
 	// Returned units include the Discarded ones, which were returned without restocking.
 	Returned, Discarded int64
-	// Amount is what the buyer pays for all units of a line.
+	// Amount is what the buyer pays for all units of the line.
 	Amount Amount
 }
 
-// DroppedLine is an optional line that was refused.
-type DroppedLine struct {
-	SKU  string
-	Code Code
+// Compare sorts lines by their identity.
+func (l *Line) Compare(o *Line) int {
+	return cmp.Or(strings.Compare(l.SKU, o.SKU), strings.Compare(l.Variant, o.Variant), strings.Compare(l.Ref, o.Ref))
 }
 
-// Contents is what one revision of an order consists of.
+// Wanted is a line as the buyer requests it. SKU, Variant and Ref identify it.
+type Wanted struct {
+	SKU, Variant, Ref string
+	// AnyOf replaces Variant. It has the variants and groups that fill the quantity, in turn.
+	AnyOf  []string
+	Qty    int64
+	Amount Amount
+	// Optional drops the line if it is refused, instead of refusing the order.
+	Optional bool
+	// Had and HadAmount are the quantity and the amount before a change. An optional line keeps
+	// them if it is dropped.
+	Had       int64
+	HadAmount Amount
+}
+
+// Picks reports whether the ledger chooses the variants.
+func (w *Wanted) Picks() bool { return len(w.AnyOf) > 0 }
+
+// MayDrop is false for an optional line that does not rise, because nothing can refuse it.
+func (w *Wanted) MayDrop() bool { return w.Optional && w.Qty > w.Had }
+
+// DroppedLine is an optional line that was refused. A line with any_of has no Variant.
+type DroppedLine struct {
+	SKU, Variant, Ref string
+	Code              Code
+}
+
+// Contents is what one revision of an order consists of. Both lists are sorted by identity.
 type Contents struct {
-	Parts   []Part
+	Lines   []Line
 	Dropped []DroppedLine
 }
 
-// PartOf returns the part of a ledger, or a part without units.
-func (c *Contents) PartOf(a Address) Part {
-	i, found := slices.BinarySearchFunc(c.Parts, a.SKU, func(p Part, sku string) int { return cmp.Compare(p.SKU, sku) })
-	if !found || c.Parts[i].Address != a {
-		return Part{Address: a}
+// Sort restores the order of both lists.
+func (c *Contents) Sort() {
+	slices.SortFunc(c.Lines, func(a, b Line) int { return a.Compare(&b) })
+	slices.SortStableFunc(c.Dropped, func(a, b DroppedLine) int {
+		return cmp.Or(strings.Compare(a.SKU, b.SKU), strings.Compare(a.Variant, b.Variant), strings.Compare(a.Ref, b.Ref))
+	})
+}
+
+// LinesOf returns the lines of a ledger. They share the memory of c.Lines.
+func (c *Contents) LinesOf(a Address) []Line {
+	first, _ := slices.BinarySearchFunc(c.Lines, a.SKU, func(l Line, sku string) int { return strings.Compare(l.SKU, sku) })
+	end := first
+	for end < len(c.Lines) && c.Lines[end].Address == a {
+		end++
 	}
-	return c.Parts[i]
+	return c.Lines[first:end:end]
 }
 
-// Others returns the number of parts besides the coordinator's.
-func (c *Contents) Others(coordinator Address) int {
-	if c.PartOf(coordinator).Qty == 0 {
-		return len(c.Parts)
+// SumOf adds up the lines of a ledger. The sum has a Variant and a Ref only if there is one line.
+func (c *Contents) SumOf(a Address) Line {
+	lines := c.LinesOf(a)
+	if len(lines) == 1 {
+		return lines[0]
 	}
-	return len(c.Parts) - 1
-}
-
-// Link relates a row to its order. SQL rows and events carry it.
-type Link struct {
-	// Cart is the order's ID. It is zero if the order has only ever had one SKU.
-	Cart OrderID
-	// Rows counts the order's current rows. The coordinator's row counts even without units.
-	Rows     int
-	Revision int64
-}
-
-// CartID returns Cart as text, or "" if it is zero.
-func (k Link) CartID() string {
-	if k.Cart == (OrderID{}) {
-		return ""
+	sum := Line{Address: a}
+	for _, line := range lines {
+		sum.Qty += line.Qty
+		sum.Returned += line.Returned
+		sum.Discarded += line.Discarded
+		sum.Amount = sum.Amount.Add(line.Amount)
 	}
-	return k.Cart.String()
+	return sum
 }
 
-// SingleLink returns the Link of an order that has one SKU and was never changed.
-func SingleLink() Link { return Link{Rows: 1, Revision: 1} }
+// Addresses returns each ledger that has a line, sorted by name.
+func (c *Contents) Addresses() (all []Address) {
+	for i := range c.Lines {
+		if c.startsSKU(i) {
+			all = append(all, c.Lines[i].Address)
+		}
+	}
+	return all
+}
 
-// Cart is the part of an Order that an unchanged single order lacks. A participant's row has no
-// Contents.
+// Others returns the number of SKUs besides the coordinator.
+func (c *Contents) Others(coordinator Address) (n int) {
+	for i := range c.Lines {
+		if c.startsSKU(i) && c.Lines[i].Address != coordinator {
+			n++
+		}
+	}
+	return n
+}
+
+func (c *Contents) startsSKU(i int) bool { return i == 0 || c.Lines[i-1].SKU != c.Lines[i].SKU }
+
+// Cart is the part of an Order that an unchanged order of one line without a ref lacks.
 type Cart struct {
-	Link
+	Revision int64
 	Contents
 }
 
-// Link returns how the row relates to its order.
-func (o *Order) Link() Link {
+// Revision starts at 1, and rises with each change of the order's lines.
+func (o *Order) Revision() int64 {
 	if o.Cart == nil {
-		return SingleLink()
+		return 1
 	}
-	return o.Cart.Link
+	return o.Cart.Revision
 }
 
-// IsParticipant reports whether o is not an order, but a row of the order Link().Cart.
-func (o *Order) IsParticipant() bool { return o.Cart != nil && len(o.Cart.Parts) == 0 }
-
-// Parts returns the order's lines. A participant's row has only itself.
-func (o *Order) Parts() []Part {
-	if o.Cart != nil && !o.IsParticipant() {
-		return o.Cart.Parts
+// Lines returns all lines of the order.
+func (o *Order) Lines() []Line {
+	if o.Cart != nil {
+		return o.Cart.Lines
 	}
-	return []Part{{Address: Address{o.SKU, o.ID.SKU}, Qty: o.Qty, Returned: o.ReturnedQty, Amount: o.Amount}}
-}
-
-// Link encodes or decodes a row's link to its order.
-func (c *Codec) Link(k *Link) {
-	c.Array(3)
-	c.OrderID(&k.Cart)
-	Uint(c, &k.Rows, MaxLines+1)
-	c.Int(&k.Revision)
+	return []Line{{Address: Address{o.SKU, o.ID.SKU}, Variant: o.Variant, Qty: o.Qty, Returned: o.ReturnedQty, Amount: o.Amount}}
 }
 
 // Address encodes or decodes the name and number of a SKU.
@@ -124,43 +168,64 @@ func (c *Codec) Address(a *Address) {
 	Uint(c, &a.Number, math.MaxUint32)
 }
 
-// Part omits an absent amount, because rows keep their carts in memory in this encoding.
-func (c *Codec) Part(p *Part) {
-	const required = 4
-	fields := c.Len(required+int(bit(p.Amount.Present())), required+1)
-	c.Check(fields >= required, "wrong array length")
-	c.Address(&p.Address)
-	c.Int(&p.Qty)
-	c.Int(&p.Returned)
-	c.Int(&p.Discarded)
-	c.Check(0 <= p.Discarded && p.Discarded <= p.Returned && p.Returned <= p.Qty && p.Qty <= MaxStock, "invalid quantity")
-	if fields > required {
-		c.Amount(&p.Amount)
-		c.Check(p.Amount.Present(), "non-canonical amount")
-	}
+// Line encodes or decodes a line of an order.
+func (c *Codec) Line(l *Line) {
+	c.Array(7)
+	c.Address(&l.Address)
+	c.Text(&l.Variant, MaxNameBytes)
+	c.Text(&l.Ref, MaxRefBytes)
+	c.Int(&l.Qty)
+	c.Int(&l.Returned)
+	c.Int(&l.Discarded)
+	c.Check(0 <= l.Discarded && l.Discarded <= l.Returned && l.Returned <= l.Qty && l.Qty <= MaxStock, "invalid quantity")
+	c.Amount(&l.Amount)
 }
 
-// Contents encodes or decodes a cart's contents, and rejects inconsistent parts.
+// Wanted encodes or decodes a requested line.
+func (c *Codec) Wanted(w *Wanted) {
+	c.Array(9)
+	c.SKUName(&w.SKU)
+	c.Text(&w.Variant, MaxNameBytes)
+	c.Text(&w.Ref, MaxRefBytes)
+	for k := range Slice(c, &w.AnyOf, MaxAnyOf) {
+		c.Text(&w.AnyOf[k], MaxNameBytes)
+	}
+	c.Int(&w.Qty)
+	c.Amount(&w.Amount)
+	c.Bool(&w.Optional)
+	c.Int(&w.Had)
+	c.Amount(&w.HadAmount)
+}
+
+// Contents encodes or decodes a cart's contents, and rejects inconsistent lines.
 func (c *Codec) Contents(k *Contents) {
 	c.Array(2)
-	for i := range Slice(c, &k.Parts, MaxLines) {
-		c.Part(&k.Parts[i])
+	for i := range Slice(c, &k.Lines, MaxLines) {
+		c.Line(&k.Lines[i])
+		c.Check(k.validLine(i), "inconsistent lines")
 	}
-	c.Check(validParts(k.Parts), "inconsistent parts")
-	for i := range Slice(c, &k.Dropped, MaxLines) {
-		c.Array(2)
-		c.SKUName(&k.Dropped[i].SKU)
-		Uint(c, &k.Dropped[i].Code, MaxCode)
+	c.DroppedLines(&k.Dropped)
+}
+
+// DroppedLines encodes or decodes the optional lines that were refused.
+func (c *Codec) DroppedLines(lines *[]DroppedLine) {
+	for i := range Slice(c, lines, MaxLines) {
+		c.Array(4)
+		c.SKUName(&(*lines)[i].SKU)
+		c.Text(&(*lines)[i].Variant, MaxNameBytes)
+		c.Text(&(*lines)[i].Ref, MaxRefBytes)
+		Uint(c, &(*lines)[i].Code, MaxCode)
 	}
 }
 
-// validParts reports whether the parts are sorted and have units.
-func validParts(parts []Part) bool {
-	for i, p := range parts {
-		unsorted := i > 0 && parts[i-1].SKU >= p.SKU
-		if p.Qty < 1 || unsorted {
-			return false
-		}
+// validLine reports whether line i has units, is sorted, and has the number of its SKU's lines.
+func (c *Contents) validLine(i int) bool {
+	line := &c.Lines[i]
+	switch {
+	case line.Qty < 1:
+		return false
+	case i > 0 && c.Lines[i-1].Compare(line) >= 0:
+		return false
 	}
-	return true
+	return c.startsSKU(i) || c.Lines[i-1].Number == line.Number
 }

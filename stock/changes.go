@@ -11,7 +11,7 @@ type Erasure struct {
 type Erased struct {
 	// SKUs counts the SKUs that had the name. A SKU keeps it after the orders have left memory.
 	SKUs int64
-	// Orders counts a cart once for each of its SKUs.
+	// Orders counts a cart only at its coordinator.
 	Orders int64
 	// Of these orders, Entries are cancelled, and Unpaid stay open or held.
 	Entries, Unpaid int64
@@ -42,12 +42,16 @@ type Changes struct {
 	Orders  []Order
 	SKUs    []SKU
 	Refunds []Refund
+	// Variants has only the variants that changed, and none of a deleted SKU.
+	Variants []Variant
+	// DeletedVariants has the deleted SKUs whose variants storage must remove.
+	DeletedVariants []Address
 	// Erasures apply to the stored orders after these rows are written.
 	Erasures []Erasure
 }
 
 // Rows returns the number of rows.
-func (c *Changes) Rows() int { return len(c.Orders) + len(c.SKUs) + len(c.Refunds) }
+func (c *Changes) Rows() int { return len(c.Orders) + len(c.SKUs) + len(c.Refunds) + len(c.Variants) }
 
 // Progress describes how much a replica has changed, so that storage can estimate its backlog
 // without reading rows. It is not replicated state.

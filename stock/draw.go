@@ -122,11 +122,12 @@ type Draw struct {
 
 // DrawEntry is an order from the entry period. Qty is the quantity that was placed.
 type DrawEntry struct {
-	ID     OrderID
-	Qty    int64
-	Score  int32
-	Wave   string
-	Result EntryResult
+	ID      OrderID
+	Qty     int64
+	Score   int32
+	Wave    string
+	Variant string
+	Result  EntryResult
 }
 
 // EntryResult is what has become of an entry.
@@ -154,11 +155,12 @@ func (c *Codec) draw(d *Draw) {
 	c.Hash(&d.Digest)
 	for i := range Slice(c, &d.Entries, MaxDrawPage) {
 		e := &d.Entries[i]
-		c.Array(5)
+		c.Array(6)
 		c.OrderID(&e.ID)
 		c.Int(&e.Qty)
 		c.Int32(&e.Score)
 		c.Text(&e.Wave, MaxWaveNameBytes)
+		c.Text(&e.Variant, MaxNameBytes)
 		Uint(c, &e.Result, ResultCancelled)
 	}
 	Uint(c, &d.Next, math.MaxUint64)

@@ -27,6 +27,8 @@ type Event struct {
 	SKUDeleted bool
 	// The balances are those directly after the event.
 	Stock, Available, Held, Sold, Shortfall int64
+	// Variants has the new counters of the SKU's variants that the event has moved or created.
+	Variants []EventVariant
 
 	Order OrderID
 	// User and ClientRef are empty for a refund whose order has left memory.
@@ -37,14 +39,16 @@ type Event struct {
 	PaymentID string
 	// Owner is the key name that a refund belongs to.
 	Owner string
-	// Qty is the order's quantity, or the units of a return. Restocked units became available.
-	Qty, Restocked int64
-	ExpiresAt      Time
-	// Amount is that of the order's row, for all its units. RefundAmount is the row's part of the
-	// refund in an EventReturned. It is present if Amount is.
+	// Lines are the order's lines, or the returned lines in an EventReturned. An EventStockChanged
+	// has none, and neither has a refund whose order has left memory.
+	Lines    []EventLine
+	Revision int64
+	// Qty, Amount and RefundAmount are the sums over Lines.
+	Qty                  int64
 	Amount, RefundAmount Amount
-	// Link relates the row of an order event to its order.
-	Link Link
+	// Restocked units of SKU became available.
+	Restocked int64
+	ExpiresAt Time
 	// Late marks the confirmation of an expired order.
 	Late bool
 	// Reason is that of a refund or an adjustment. For a freeze that no operator requested, it is
@@ -63,9 +67,32 @@ type Event struct {
 
 	// Delta is the change of the stock by a count, or the units of an adjustment.
 	Delta int64
+	// Variant is the variant of a count or an adjustment.
+	Variant string
 	// Spec is the spec after a creation or an update. Changed lists the updated fields by API name.
 	Spec    *Spec
 	Changed []string
+}
+
+// EventLine is a line of an order in an event.
+type EventLine struct {
+	Address
+	Variant, Ref string
+	// Qty is the line's quantity, or the units of a return.
+	Qty int64
+	// Amount is for all units of the line. An EventReturned has RefundAmount if it has Amount.
+	Amount, RefundAmount Amount
+}
+
+// EventVariant has the counters of a variant directly after an event.
+type EventVariant struct {
+	Name, Group                             string
+	Stock, Available, Held, Sold, Shortfall int64
+}
+
+// Concerns reports whether the event belongs to a SKU, or has a line of it.
+func (e *Event) Concerns(sku string) bool {
+	return e.SKU == sku || slices.ContainsFunc(e.Lines, func(line EventLine) bool { return line.SKU == sku })
 }
 
 // ErrBadEvents means that ReadEvents got bytes that TakeEvents did not return.
@@ -136,13 +163,18 @@ type eventReader struct {
 // error, because skipping it would leave a gap in the feed that no consumer could notice.
 func (r *eventReader) event(e *Event) bool {
 	stored := EventType(r.byte())
-	e.Type = stored &^ EventAfterDeletion
+	e.Type = stored &^ (EventAfterDeletion | EventWithVariants)
 	e.SKUDeleted = stored&EventAfterDeletion != 0
 	net := r.number()
 	e.Available = max(0, net)
 	e.Shortfall = max(0, -net)
 	e.Held = r.number()
 	e.Sold = r.number()
+	if stored&EventWithVariants != 0 {
+		e.Shortfall = r.number()
+		e.Available = net + e.Shortfall
+		e.Variants = r.variants()
+	}
 	e.Stock = e.Available + e.Held + e.Sold
 	readPayload := e.Type.Info().payload
 	if readPayload == nil {
@@ -150,6 +182,20 @@ func (r *eventReader) event(e *Event) bool {
 	}
 	readPayload(r, e)
 	return !r.failed && r.rest == ""
+}
+
+// variants reads what eventBuffer.appendVariants writes.
+func (r *eventReader) variants() (list []EventVariant) {
+	for n := r.number(); n > 0 && !r.failed; n-- {
+		v := EventVariant{Name: r.text(), Group: r.text()}
+		v.Available = r.number()
+		v.Held = r.number()
+		v.Sold = r.number()
+		v.Shortfall = r.number()
+		v.Stock = v.Available + v.Held + v.Sold
+		list = append(list, v)
+	}
+	return list
 }
 
 // noPayload reads the payload of an event that has only its balances.
@@ -166,28 +212,45 @@ func skuPayload(r *eventReader, e *Event) {
 		e.Spec = new(Spec)
 		r.failed = r.failed || Decode((*Codec).Spec, []byte(spec), e.Spec) != nil
 	}
+	e.Variant = r.text()
 }
 
-// orderPayload reads what Ledger.recordOrder writes.
+// orderPayload reads what Ledger.recordChange writes.
 func orderPayload(r *eventReader, e *Event) {
 	rowPayload(r, e)
-	e.Link = SingleLink()
-	if r.rest != "" {
-		link := r.text()
-		if link != "" && Decode((*Codec).Link, []byte(link), &e.Link) != nil {
-			r.failed = true
-		}
-	}
+	linesPayload(r, e)
 	if r.rest != "" {
 		e.Won = r.byte() != 0 && e.Type == EventHeld
 		e.Score = int32(r.number())
 		wavePayload(r, e)
 	}
-	if r.rest != "" {
-		e.Amount = Amount(r.number())
-		e.RefundAmount = Amount(r.number())
+}
+
+// linesPayload reads what Ledger.appendLines writes. Without that, the order has one plain line.
+func linesPayload(r *eventReader, e *Event) {
+	own := Address{e.SKU, e.Number}
+	if r.rest == "" {
+		e.Revision = 1
+		e.Lines = []EventLine{{Address: own, Qty: e.Qty}}
+		return
 	}
-	e.Late = e.Late && e.Link.Cart == OrderID{} // A participant may follow after the deadline.
+	e.Revision = r.number()
+	e.Qty = 0
+	for n := r.number(); n > 0 && !r.failed; n-- {
+		line := EventLine{Address: own}
+		if sku := r.text(); sku != "" {
+			line.Address = Address{sku, uint32(r.number())}
+		}
+		line.Variant = r.text()
+		line.Ref = r.text()
+		line.Qty = r.number()
+		line.Amount = Amount(r.number())
+		line.RefundAmount = Amount(r.number())
+		e.Lines = append(e.Lines, line)
+		e.Qty += line.Qty
+		e.Amount = e.Amount.Add(line.Amount)
+		e.RefundAmount = e.RefundAmount.Add(line.RefundAmount)
+	}
 }
 
 // wavePayload reads what appendWave writes.
@@ -203,8 +266,15 @@ func drawPayload(r *eventReader, e *Event) {
 	e.PublicValue = r.text()
 }
 
-// releasePayload reads what Ledger.recordReleased writes.
-func releasePayload(r *eventReader, e *Event) { e.Qty = r.number() }
+// stockPayload reads what Ledger.recordStockChanged writes.
+func stockPayload(r *eventReader, e *Event) {
+	e.Order.Issuer = Issuer(r.number())
+	e.Order.Partition = Partition(r.number())
+	e.Order.SKU = uint32(r.number())
+	e.Order.Counter = uint64(r.number())
+	e.Restocked = r.number()
+	e.User = r.text()
+}
 
 // rowPayload reads the fields that the events of orders and refunds have in common.
 func rowPayload(r *eventReader, e *Event) {
@@ -226,7 +296,9 @@ func rowPayload(r *eventReader, e *Event) {
 func refundPayload(r *eventReader, e *Event) {
 	rowPayload(r, e)
 	e.Owner = r.text()
-	r.text() // EvictedOrderMark
+	if r.text() != EvictedOrderMark {
+		linesPayload(r, e)
+	}
 }
 
 func (r *eventReader) take(n uint64) (s string) {
@@ -249,7 +321,7 @@ func (r *eventReader) byte() (b byte) {
 func (r *eventReader) length() uint64 {
 	var b [EventLengthBytes]byte
 	copy(b[:], r.take(EventLengthBytes))
-	return uint64(binary.LittleEndian.Uint16(b[:]))
+	return uint64(binary.LittleEndian.Uint32(b[:]))
 }
 
 func (r *eventReader) number() int64 {
@@ -277,8 +349,10 @@ const (
 	EventRunHeaderBytes = 8
 	// EventAfterDeletion is the bit of an event's type byte that stores Event.SKUDeleted.
 	EventAfterDeletion EventType = 1 << 7
-	// EventLengthBytes suffices because the limits on client input keep an event far below 64 KiB.
-	EventLengthBytes = 2
+	// EventWithVariants is the bit of that byte for a SKU that has variants.
+	EventWithVariants EventType = 1 << 6
+	// EventLengthBytes covers an event with MaxNewVariants of the longest names.
+	EventLengthBytes = 4
 )
 
 // EvictedOrderMark is in the bytes of each event whose order has left memory. Such an event has no

@@ -33,7 +33,7 @@ const (
 	EventUnfrozen        EventType = 17
 	EventCounted         EventType = 18
 	EventDeleted         EventType = 19
-	EventReleased        EventType = 20
+	EventStockChanged    EventType = 20
 	EventEntered         EventType = 21
 	EventLost            EventType = 22
 	EventDrawn           EventType = 23
@@ -66,10 +66,10 @@ const (
 	FieldSeed         EventField = "seed"
 	FieldDigest       EventField = "digest"
 	FieldPublicValue  EventField = "public_value"
-	// These three are the fields of Event.Link.
-	FieldCartID   EventField = "cart_id"
-	FieldCartRows EventField = "cart_rows"
-	FieldRevision EventField = "revision"
+	FieldRevision     EventField = "revision"
+	FieldLines        EventField = "lines"
+	FieldVariant      EventField = "variant"
+	FieldVariants     EventField = "variants"
 	// FieldSettings expands to one member per setting of the SKU.
 	FieldSettings EventField = "the settings"
 )
@@ -89,10 +89,10 @@ type EventTypeInfo struct {
 	payload func(*eventReader, *Event)
 }
 
-// orderData returns the members of an event that the row of a cart can have, with its own.
+// orderData returns the members that most order events have, and the given ones.
 func orderData(own ...EventField) []EventField {
 	return slices.Concat([]EventField{FieldOrder, FieldUser, FieldClientRef, FieldQty, FieldAmount}, own,
-		[]EventField{FieldCartID, FieldCartRows, FieldRevision})
+		[]EventField{FieldRevision, FieldLines, FieldVariants})
 }
 
 var eventTypes = [...]EventTypeInfo{
@@ -103,12 +103,12 @@ var eventTypes = [...]EventTypeInfo{
 	},
 	EventEntered: {
 		Name: "order.entered", payload: orderPayload, State: StateEntered,
-		Data: []EventField{FieldOrder, FieldUser, FieldClientRef, FieldQty, FieldAmount, FieldScore, FieldWave, FieldIncentive},
+		Data: []EventField{FieldOrder, FieldUser, FieldClientRef, FieldQty, FieldAmount, FieldScore, FieldWave, FieldIncentive, FieldLines},
 		Help: "an order became an entry of a draw or a waitlist, and holds no units",
 	},
 	EventLost: {
 		Name: "order.lost", payload: orderPayload, State: StateLost,
-		Data: []EventField{FieldOrder, FieldUser, FieldClientRef, FieldQty, FieldAmount},
+		Data: []EventField{FieldOrder, FieldUser, FieldClientRef, FieldQty, FieldAmount, FieldLines},
 		Help: "an entry had not won when the sale closed",
 	},
 	EventOpened: {
@@ -124,7 +124,7 @@ var eventTypes = [...]EventTypeInfo{
 	EventChanged: {
 		Name: "order.changed", payload: orderPayload,
 		Data: orderData(FieldExpiresAt),
-		Help: "an unpaid order got another deadline, quantity, amount or revision",
+		Help: "an unpaid order got another deadline or other lines",
 	},
 	EventCancelled: {
 		Name: "order.cancelled", payload: orderPayload, State: StateCancelled,
@@ -164,29 +164,29 @@ var eventTypes = [...]EventTypeInfo{
 		Name: "stock.replenished", payload: noPayload,
 		Help: "units are available again",
 	},
-	EventReleased: {
-		Name: "stock.released", payload: releasePayload,
-		Data: []EventField{FieldQty},
-		Help: "units that were reserved for a cart are free, because the cart or its change failed",
+	EventStockChanged: {
+		Name: "stock.changed", payload: stockPayload,
+		Data: []EventField{FieldOrder, FieldRestocked, FieldVariants},
+		Help: "an order of several SKUs moved units of this SKU, and no order event has these counters",
 	},
 	EventCreated: {
 		Name: "sku.created", payload: skuPayload,
-		Data: []EventField{FieldSettings},
+		Data: []EventField{FieldSettings, FieldVariants},
 		Help: "a SKU was created",
 	},
 	EventUpdated: {
 		Name: "sku.updated", payload: skuPayload,
-		Data: []EventField{FieldSettings, FieldChanged},
-		Help: "the settings of a SKU changed",
+		Data: []EventField{FieldSettings, FieldChanged, FieldVariants},
+		Help: "the settings of a SKU changed, or it got further variants",
 	},
 	EventAdjusted: {
 		Name: "sku.adjusted", payload: skuPayload,
-		Data: []EventField{FieldDelta, FieldReason},
+		Data: []EventField{FieldDelta, FieldReason, FieldVariant, FieldVariants},
 		Help: "units were added to the stock or removed from it",
 	},
 	EventCounted: {
 		Name: "sku.counted", payload: skuPayload,
-		Data: []EventField{FieldDelta, FieldShortfall},
+		Data: []EventField{FieldDelta, FieldShortfall, FieldVariant, FieldVariants},
 		Help: "a count changed the stock or the shortfall",
 	},
 	EventFrozen: {

@@ -33,12 +33,16 @@ const (
 	FeatureWave        // an order with wave
 	FeatureWaitlist    // an order with waitlist
 	FeatureEntry       // an order that could become an entry of a draw or a waitlist
-	FeatureLines       // an order with lines
+	FeatureLines       // an order with several lines
 	FeatureSeveralSKUs // an order with several SKUs
 	FeatureRise        // a change that raises an order's quantity
+	FeatureSwap        // a change that replaces a variant by another
+	FeatureAnyOf       // a line with any_of
+	FeatureBatch       // an order in a batch
 	FeatureEntrants    // a change of a SKU that is ranked or has entries
 	FeatureShadow      // a SKU that a shadow key has created
 	FeatureShadowTTL   // a request with shadow_ttl_ms
+	FeatureRecovery    // a freeze that begins or ends the recovery from a restore
 
 	ranks        = FeatureRaffle | FeatureByScore
 	ranksOrWaves = ranks | FeatureWaves
@@ -61,7 +65,8 @@ const (
 	whyEntriesEnd = "Entries that have not won end when the sale closes."
 	whyOneOrder   = "Each of them decides who buys next."
 	whyCartsHold  = "The SKUs agree on an order while each of them holds its units."
-	whyOneSKU     = "A rank or a wave belongs to one SKU, but a cart is decided as a whole."
+	whyOneRanking = "An entry waits for one variant, and wins or loses as a whole."
+	whyOneSKU     = "A rank, a wave or a place on a waitlist belongs to one SKU, but an order is decided as a whole."
 )
 
 // exclusions is the table. A feature's rows are tried in turn. Spec.Check enforces the rows of
@@ -154,24 +159,51 @@ var exclusions = []Exclusion{
 		Field: "lines", Reason: "can have several SKUs only if all are in mode hold",
 	},
 	{
-		Feature: FeatureLines, Excludes: ranksOrWaves, Why: whyOneSKU,
-		Field: "lines", Reason: "cannot have a SKU with ranks or waves; order that SKU by itself, with sku and qty",
+		Feature: FeatureSeveralSKUs, Excludes: ranksOrWaves, Why: whyOneSKU,
+		Field: "lines", Reason: "cannot have a SKU with ranks or waves beside other SKUs; order that SKU by itself",
 	},
 	{
-		Feature: FeatureLines, Excludes: FeatureScore, Why: whyOneSKU,
-		Field: "lines", Reason: "cannot be combined with score; place a single order with sku",
+		Feature: FeatureSeveralSKUs, Excludes: FeatureScore, Why: whyOneSKU,
+		Field: "lines", Reason: "cannot be combined with score if they have several SKUs; order each SKU by itself",
 	},
 	{
-		Feature: FeatureLines, Excludes: FeatureWave, Why: whyOneSKU,
-		Field: "lines", Reason: "cannot be combined with wave; place a single order with sku",
+		Feature: FeatureSeveralSKUs, Excludes: FeatureWave, Why: whyOneSKU,
+		Field: "lines", Reason: "cannot be combined with wave if they have several SKUs; order each SKU by itself",
 	},
 	{
-		Feature: FeatureLines, Excludes: FeatureWaitlist, Why: whyOneSKU,
-		Field: "lines", Reason: "cannot be combined with waitlist; place a single order with sku",
+		Feature: FeatureSeveralSKUs, Excludes: FeatureWaitlist, Why: whyOneSKU,
+		Field: "lines", Reason: "cannot be combined with waitlist if they have several SKUs; order each SKU by itself",
 	},
 	{
-		Feature: FeatureRise, Excludes: ranksOrWaves, Why: "The further units would bypass the ranking or the wave's cap.",
-		Field: "qty", Reason: "cannot rise on a SKU with ranks or waves; place another order",
+		Feature: FeatureLines, Excludes: FeatureEntry, Why: whyOneRanking,
+		Field: "lines", Reason: "must be one line on an order that could become an entry; place an order for each line",
+	},
+	{
+		Feature: FeatureAnyOf, Excludes: FeatureEntry, Why: whyOneRanking,
+		Field: "any_of", Reason: "is not allowed on an order that could become an entry; name one variant",
+	},
+	{
+		Feature: FeatureAnyOf, Excludes: FeatureOnPayment, Why: "An open order reserves nothing, so all buyers would be given the same variant.",
+		Field: "any_of", Reason: "is not allowed in mode on_payment; name a variant",
+	},
+	{
+		Feature: FeatureRise, Excludes: ranks, Why: "The further units would bypass the ranking.",
+		Field: "qty", Reason: "cannot rise on a SKU with ranks; place another order",
+	},
+	{
+		Feature: FeatureSwap, Excludes: ranks, Why: "A buyer could enter for an unpopular size, win, and swap it.",
+		Field: "variant", Reason: "cannot change on a SKU with ranks; cancel the order and place another",
+	},
+	// General checks refuse the next two, as invalid_state and as unknown_field. The API explains
+	// those refusals with Reason.
+	{
+		Feature: FeatureRise | FeatureSwap, Excludes: FeatureOnOrder, Why: "The order is sold at once. Return it, and order again.",
+		Field: "lines", Reason: "cannot change once the order is sold, which in mode on_order is at once",
+	},
+	{
+		Feature: FeatureBatch, Excludes: FeatureLines | FeatureSeveralSKUs,
+		Why:   "A batch only saves requests. Send an order with lines by itself.",
+		Field: "lines", Reason: "cannot be in a batch; send this order to POST /v1/orders",
 	},
 
 	{
@@ -185,6 +217,10 @@ var exclusions = []Exclusion{
 	{
 		Feature: FeatureShadowTTL, Requires: FeatureShadow, Why: "It deletes the SKU even while that sells.",
 		Field: "shadow_ttl_ms", Reason: "is only for shadow SKUs; omit it, or use a shadow key",
+	},
+	{
+		Feature: FeatureRecovery, Excludes: FeatureShadow, Why: "A rehearsal has no real orders to recover.",
+		Field: "sku", Reason: "is a shadow SKU, which has no recovery",
 	},
 }
 

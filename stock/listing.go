@@ -19,7 +19,7 @@ const (
 	MaxRefundBytes = 768
 )
 
-// Page is the result of ListOrders, ListRefunds or FindRefunds.
+// Page is the result of ListOrders, ListVariants, ListRefunds or FindRefunds.
 type Page struct {
 	// SKU and Number identify the ledger that was read.
 	SKU    string
@@ -27,9 +27,10 @@ type Page struct {
 	// Next is the From of the next page, or 0 at the end.
 	Next uint64
 
-	Orders  []Order
-	Refunds []DueRefund
-	SKUs    []RefundSKU
+	Orders   []Order
+	Refunds  []DueRefund
+	SKUs     []RefundSKU
+	Variants []Variant
 }
 
 // DueRefund is an unpaid refund and its position among the refund records of its SKU.
@@ -47,7 +48,7 @@ type RefundSKU struct {
 
 // Page encodes or decodes a page of a listing.
 func (c *Codec) Page(p *Page) {
-	c.Array(6)
+	c.Array(7)
 	c.SKUName(&p.SKU)
 	Uint(c, &p.Number, math.MaxUint32)
 	Uint(c, &p.Next, math.MaxUint64)
@@ -64,6 +65,9 @@ func (c *Codec) Page(p *Page) {
 		Uint(c, &p.SKUs[i].Partition, Partitions-1)
 		Uint(c, &p.SKUs[i].Number, math.MaxUint32)
 		Uint(c, &p.SKUs[i].Records, math.MaxUint64)
+	}
+	for i := range Slice(c, &p.Variants, MaxPageSize) {
+		c.Variant(&p.Variants[i])
 	}
 }
 

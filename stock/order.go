@@ -35,13 +35,11 @@ const (
 	StateFence
 	// StatePlacing marks the row of a cart that is not committed. It is invisible like a fence.
 	StatePlacing
-	// StateCartLine occurs only in Detail.State: the ID names a participant's row, not an order.
-	StateCartLine
 )
 
 var stateNames = [...]string{
 	StateOpen: "open", StateHeld: "held", StateConfirmed: "confirmed",
-	StateCancelled: "cancelled", StateExpired: "expired", StateReturned: "returned", StateCartLine: "cart_line",
+	StateCancelled: "cancelled", StateExpired: "expired", StateReturned: "returned",
 	StateEntered: "entered", StateLost: "lost",
 }
 
@@ -102,6 +100,7 @@ func (t Time) Add(dMS int64) Time {
 type Order struct {
 	ID          OrderID
 	SKU         string
+	Variant     string
 	User        string
 	Caller      string
 	Key         string
@@ -109,7 +108,7 @@ type Order struct {
 	PaymentID   string
 	Qty         int64
 	ReturnedQty int64
-	// Amount is what the buyer pays for the Qty units of SKU. Returns do not lower it. Parts has
+	// Amount is what the buyer pays for the Qty units of SKU. Returns do not lower it. Lines has
 	// the amounts of all lines.
 	Amount Amount
 	State  State
@@ -121,8 +120,9 @@ type Order struct {
 	UpdatedAt Time
 	// Version is the log index of the last change.
 	Version uint64
-	// Cart is nil for an order that has one SKU and was never changed. Otherwise Qty and
-	// ReturnedQty are only the units of SKU, and Qty is 0 if that line was removed.
+	// Cart is nil for an unchanged order of one line without a ref. Otherwise SKU is the
+	// coordinator, and Qty, ReturnedQty and Amount are the sums of that SKU's lines, which may have
+	// been removed. Variant is then set only if that SKU has exactly one line.
 	Cart *Cart
 	// Entry is nil unless the order was an entry, or its SKU has scores or waves.
 	Entry *Entry
@@ -133,9 +133,10 @@ func (o *Order) PaidLate() bool { return o.ExpiresAt != 0 && o.ConfirmedAt >= o.
 
 // Order encodes or decodes the order in a forwarded outcome.
 func (c *Codec) Order(o *Order) {
-	c.Array(22)
+	c.Array(23)
 	c.OrderID(&o.ID)
 	c.SKUName(&o.SKU)
+	c.Text(&o.Variant, MaxNameBytes)
 	c.Text(&o.User, MaxUserBytes)
 	c.Text(&o.Caller, MaxNameBytes)
 	c.Text(&o.Key, MaxKeyBytes)
@@ -156,7 +157,7 @@ func (c *Codec) Order(o *Order) {
 	Uint(c, &o.Version, math.MaxUint64)
 	if Present(c, &o.Cart) {
 		c.Array(2)
-		c.Link(&o.Cart.Link)
+		c.Int(&o.Cart.Revision)
 		c.Contents(&o.Cart.Contents)
 	}
 	if Present(c, &o.Entry) {

@@ -23,6 +23,8 @@ type Outcome struct {
 	Result Result
 	Order  *Order
 	SKU    *SKU
+	// Variant is set by an Adjust, an Upsert or a GetShortfall of exactly one variant.
+	Variant *Variant `msgpack:"-"`
 	// Detail is set for the refusals whose Code mentions it.
 	Detail *Detail
 	// Erased is set by a successful EraseUser.
@@ -35,8 +37,10 @@ type Outcome struct {
 	Queue *QueueState `msgpack:"-"`
 	// Page is set by the queries in listing.go.
 	Page *Page `msgpack:"-"`
-	// Transaction is set by a BeginPlace or BeginChange that needs votes.
+	// Transaction is set by a BeginPlace, a BeginChange or a Pay that needs votes.
 	Transaction *Transaction `msgpack:"-"`
+	// Vote is set by a Check or a Prepare that returns OK.
+	Vote *Vote `msgpack:"-"`
 	// Decision is set by a command whose order has participants that must still follow it.
 	Decision *Decision `msgpack:"-"`
 	// RefundAmount is set by a Return, also by a replayed one. It is the sum over the returned
@@ -65,22 +69,36 @@ type Detail struct {
 	Order     OrderID
 	CountedAt Time
 	Revision  int64
-	// SKU is the line that refused a cart. The entry node lists them all in Refused.
-	SKU     string
+	// SKU, Variant and Ref name the line that was refused. A line with any_of has a Variant only
+	// for VariantNotFound.
+	SKU, Variant, Ref string
+	// OthersSell is set if variants lack units for the order while their SKU has some available.
+	OthersSell bool
+	// Refused is the entry node's list of all lines that refused a cart.
 	Refused []Refusal `msgpack:"-"`
 }
 
-// The values of Detail.Reason for InvalidValue if the order's state makes a field required.
+// The values of Detail.Reason for InvalidValue if the ledger's state makes a field required.
 const (
-	// ReasonMissing is for the field sku of a return.
+	// ReasonMissing is for the field sku, variant or ref of a return.
 	ReasonMissing = "is required, because the order has several lines"
+	// ReasonMissingVariant is for the field variant of an order or a line.
+	ReasonMissingVariant = "is required, because the SKU has variants; send variant or any_of"
+	// ReasonNeedsVariant is for the field variant of an adjustment, a count or a shortfall.
+	ReasonNeedsVariant = "is required, because the SKU has variants; GET /v1/skus/{sku}/variants lists them"
 	// ReasonMissingAmount is for the field amount of a change. Detail.SKU names the line.
 	ReasonMissingAmount = "is required, because the line has an amount and its quantity changes"
+	// ReasonReplacedAmount is the same for a line with a new variant or ref.
+	ReasonReplacedAmount = "is required, because the line replaces a line of its SKU that has an amount"
 )
 
 // FieldMissing reports whether an InvalidValue means that the request lacks d.Field.
 func (d *Detail) FieldMissing() bool {
-	return d.Reason == ReasonMissing || d.Reason == ReasonMissingAmount
+	switch d.Reason {
+	case ReasonMissing, ReasonMissingAmount, ReasonReplacedAmount, ReasonMissingVariant, ReasonNeedsVariant:
+		return true
+	}
+	return false
 }
 
 // Code classifies an outcome. The numbers are serialized, so a new code goes last. What a code
@@ -172,10 +190,10 @@ const (
 
 	// RevisionMismatch: the order has another revision, Detail.Revision.
 	RevisionMismatch
-	// Busy: the request depends on a transaction that is not decided; not executed. The forwarder
-	// repeats it (R35).
+	// Busy: the request depends on a transaction that is not decided (R35), or on a due hold that
+	// is not released yet (R3); not executed. The forwarder repeats it.
 	Busy
-	// Aborted: the Decide has aborted its transaction.
+	// Aborted: the Decide has aborted its transaction, or a vote is no for a cause that will pass.
 	Aborted
 	// Outdated: the step is based on a plan or transaction that no longer applies; not executed.
 	Outdated
@@ -191,6 +209,9 @@ const (
 	SKUReplaced
 	// SKUIDRequired: the deletion names no ID, and may have been meant for an earlier SKU.
 	SKUIDRequired
+
+	// VariantNotFound: the SKU has no variant Detail.Variant. Detail.Reason may have a hint.
+	VariantNotFound
 
 	endOfCodes
 	// MaxCode is the highest code.
@@ -266,6 +287,7 @@ var codes = [math.MaxUint8 + 1]struct {
 	WaveSoldOut:          {name: "wave_sold_out", effect: refused, temporary: true, forStock: true},
 	SKUReplaced:          {name: "sku_replaced", effect: refused},
 	SKUIDRequired:        {name: "sku_id_required", effect: refused},
+	VariantNotFound:      {name: "variant_not_found", effect: refused},
 	DrawExpired:          {name: "draw_expired", effect: refused},
 }
 
@@ -286,9 +308,11 @@ func (c Code) Refused() bool { return codes[c].effect == refused }
 // Temporary reports whether a SKU that refuses an order with the code may accept it later.
 func (c Code) Temporary() bool { return codes[c].temporary }
 
-// RefusesEveryone reports whether a SKU that refuses an order with the code sells nothing for now.
+// RefusesEveryone reports whether a SKU that refuses an order in this way sells nothing for now.
 // Followers can then refuse its orders (R38).
-func (c Code) RefusesEveryone() bool { return codes[c].everyone }
+func (o *Outcome) RefusesEveryone() bool {
+	return codes[o.Code].everyone && (o.Detail == nil || !o.Detail.OthersSell)
+}
 
 // ForStock reports whether an order is refused for lack of units, so that it may join a waitlist.
 func (c Code) ForStock() bool { return codes[c].forStock }
@@ -330,7 +354,7 @@ const (
 
 // Outcome encodes or decodes an outcome.
 func (c *Codec) Outcome(o *Outcome) {
-	c.Array(13)
+	c.Array(15)
 	Uint(c, &o.Code, MaxCode)
 	c.Check(o.Code != 0, "missing outcome code")
 	flags := bit(o.Replayed) | uint64(o.Result)<<1 | uint64(o.Current)<<3
@@ -346,6 +370,9 @@ func (c *Codec) Outcome(o *Outcome) {
 	if Present(c, &o.SKU) {
 		c.sku(o.SKU)
 	}
+	if Present(c, &o.Variant) {
+		c.Variant(o.Variant)
+	}
 	if Present(c, &o.Detail) {
 		c.Detail(o.Detail)
 	}
@@ -360,6 +387,9 @@ func (c *Codec) Outcome(o *Outcome) {
 	}
 	if Present(c, &o.Transaction) {
 		c.transaction(o.Transaction)
+	}
+	if Present(c, &o.Vote) {
+		c.Vote(o.Vote)
 	}
 	if Present(c, &o.Decision) {
 		c.decision(o.Decision)
@@ -378,7 +408,7 @@ const MaxDiffers = 32
 
 // Detail encodes or decodes the details of a refusal, except Refused.
 func (c *Codec) Detail(d *Detail) {
-	c.Array(21)
+	c.Array(24)
 	c.Time(&d.OpensAt)
 	c.Time(&d.ClosesAt)
 	c.Int(&d.MaxQty)
@@ -402,6 +432,9 @@ func (c *Codec) Detail(d *Detail) {
 	c.Time(&d.CountedAt)
 	c.Int(&d.Revision)
 	c.SKUName(&d.SKU)
+	c.Text(&d.Variant, MaxNameBytes)
+	c.Text(&d.Ref, MaxRefBytes)
+	c.Bool(&d.OthersSell)
 }
 
 // Result is what a successful Upsert did.

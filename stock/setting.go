@@ -336,7 +336,7 @@ func (c *Codec) Patch(p *Patch) {
 }
 
 func (c *Codec) sku(s *SKU) {
-	c.Array(18)
+	c.Array(19)
 	c.Spec(&s.Spec)
 	Uint(c, &s.Number, math.MaxUint32)
 	c.Int(&s.Available)
@@ -355,6 +355,7 @@ func (c *Codec) sku(s *SKU) {
 	c.Int(&s.Entries)
 	c.Hash(&s.Commitment)
 	c.Time(&s.DrawsAt)
+	c.Int(&s.Variants)
 }
 
 // AddToHash mixes the spec into a state hash.

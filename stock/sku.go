@@ -30,7 +30,7 @@ func DefaultSettings() Settings {
 	return Settings{RetentionMS: 24 * 3600 * 1000, MaxOpenOrders: 10_000_000, ExpiryBatch: 1024, EvictBatch: 4096}
 }
 
-// SKU is a SKU as operators and storage see it.
+// SKU is a SKU as operators and storage see it. With variants, its counters are their sums.
 // Invariant: Stock == Available + Held + Sold.
 type SKU struct {
 	Spec
@@ -43,7 +43,7 @@ type SKU struct {
 	// ReturnedTotal is the sold units that were ever returned to the stock.
 	ReturnedTotal int64
 	// Shortfall is the held and sold units that the last count did not cover. While it is positive,
-	// Available is 0.
+	// Available is 0, unless other variants have units.
 	Shortfall int64
 	// CountedAt is the latest time of the creation, an adjustment or a count. A new count must be
 	// later. It can rise without a new Version.
@@ -63,6 +63,8 @@ type SKU struct {
 	Commitment Hash
 	// DrawsAt is Spec.DrawAt, or the end of the window once the first entry has started it.
 	DrawsAt Time
+	// Variants is the number of variants, or 0 for a plain SKU.
+	Variants int64
 }
 
 // Effective is Spec.Effective with the times that follow from the SKU's history.
@@ -86,13 +88,15 @@ type Availability struct {
 	Recovering bool
 	// NotInCarts is set if the SKU's mode, ranks or waves keep it out of orders with other SKUs.
 	NotInCarts bool
-	// Allocating is set if the available units are kept for entries.
+	// Allocating is set if all available units are kept for entries.
 	Allocating bool
 	// Draw is 0 unless the SKU is ranked.
 	Draw                  DrawState
 	Available, Held, Sold int64
 	Shortfall             int64
 	Entries               int64
+	// Variants is the number of variants, or 0 for a plain SKU.
+	Variants int64
 	// OpensAt is the start of the first wave if that is later than the setting.
 	OpensAt, ClosesAt Time
 	DrawAt            Time
@@ -125,7 +129,7 @@ func (a *Availability) entering(now Time) bool {
 	return a.Draw == DrawEntering && (a.DrawAt == 0 || now < a.DrawAt)
 }
 
-// Limits on client input. MaxNameBytes applies to SKUs and callers.
+// Limits on client input. MaxNameBytes applies to SKUs, variants, groups and callers.
 const (
 	MaxNameBytes   = 128
 	MaxKeyBytes    = 255

@@ -1,5 +1,5 @@
 // Package balance owns the counters that Holdfast exists to guard. The fields of a [Balance] are
-// private, so this file has every statement that changes them.
+// private, so this package has every statement that changes them.
 //
 // Each unit of the stock is in one [Account]. Orders [Balance.Move] units between the accounts:
 //
@@ -14,8 +14,8 @@
 // The API, the feed and the database rely on Available never being negative. So units that may be
 // sold before they exist, such as backorders, belong into a Balance beside that of the real stock.
 //
-// A Balance has no orders, users or settings. Package ledger has those, and gives each SKU one
-// Balance; see stock/ledger/units.go.
+// A Balance has no orders, users or settings. Package ledger has those, and gives each variant of a
+// SKU one Balance; see stock/ledger/variant.go.
 package balance
 
 import (

@@ -125,10 +125,7 @@ func (first *Flight) join(f *Flight, c *Place) (Action, stock.Outcome) {
 	if !ok {
 		return Reply, refuse(stock.Busy)
 	}
-	options := place.Options.orZero()
-	undecided := stock.Order{Entry: &stock.Entry{Score: options.Score, Wave: options.Wave}}
-	place.copyTo(&undecided)
-	if d := c.differs(&undecided); d != nil {
+	if d := c.differs(place.keyed()); d != nil {
 		return Reply, refuseWith(stock.IdempotencyKeyReused, stock.Detail{Differs: d})
 	}
 	first.joined = append(first.joined, f)
@@ -155,7 +152,8 @@ func (a *Admission) decideOrder(l *Ledger, clock stock.Time, f *Flight, behind b
 	if c.Retry {
 		return a.admitRetry(l, clock, c, use)
 	}
-	d := c.demand()
+	var d demand
+	c.demand(&d)
 	out := l.checkSale(&d, clock)
 	switch {
 	// Only log time ends a sale, because the next leader's clock may be behind (R9).
@@ -163,19 +161,19 @@ func (a *Admission) decideOrder(l *Ledger, clock stock.Time, f *Flight, behind b
 		return Propose, stock.Outcome{}
 	case out.Code != 0:
 		return Reply, out
-	case l.spec.Queue && a.leadQueue(l, clock).retriesTooSoon(c.User, clock):
+	case l.spec.Queue && a.leadQueue(l, clock).retriesTooSoon(c.User, &d, clock):
 		return Reply, refuse(stock.RateLimited)
 	}
 	d.user, d.known = l.userAt(c.User)
 	d.entry = l.wouldEnter(&d)
 	if code := l.checkCapacity(&d, inFlight{}); code != 0 {
 		switch {
-		case l.releaseMayHelp(code, clock):
+		case l.releaseMayHelp(code, &d, clock):
 			return Park, stock.Outcome{}
 		case l.waitsForPrepared(&d, clock):
 			return Reply, refuse(stock.Busy)
 		case l.spec.Queue:
-			a.queue.noteRefusal(c.User, code, clock)
+			a.queue.noteRefusal(c.User, d.variant, code, clock)
 		}
 		return Reply, l.explain(code, &d)
 	}
@@ -204,7 +202,8 @@ func (m *Meta) coveredBy(until, clock stock.Time) bool {
 // through the log, which remembers the refusal (R4). If no more refusals can be remembered, the
 // reply is Overloaded and the order stays undecided.
 func (a *Admission) admitRetry(l *Ledger, clock stock.Time, c *Place, use callerUse) (Action, stock.Outcome) {
-	d := c.demand()
+	var d demand
+	c.demand(&d)
 	d.user, d.known = l.userAt(c.User)
 	d.entry = l.wouldEnter(&d)
 	open := l.checkSale(&d, clock).Code == 0
@@ -229,7 +228,8 @@ func tooManyRemembered() stock.Outcome {
 }
 
 func (a *Admission) reserveOrder(l *Ledger, f *Flight, c *Place) {
-	d := c.demand()
+	var d demand
+	c.demand(&d)
 	d.entry = l.wouldEnter(&d)
 	a.reserveDemand(l, f, &d)
 }
@@ -260,9 +260,6 @@ func (a *Admission) admitCommand(l *Ledger, clock stock.Time, f *Flight, c Comma
 	m := c.Head()
 	if !l.mayAddress(m, c.Target()) {
 		return Reply, refuse(stock.OrderNotFound)
-	}
-	if l.isCartLine(c.Target()) {
-		return Reply, refuseCartLine()
 	}
 	if step, ok := c.(admitter); ok {
 		return step.admit(a, l, clock, f)

@@ -69,14 +69,18 @@ func (c *Place) admitAtFollower(l *Ledger, clock stock.Time) (Action, stock.Outc
 	if c.Options.orZero().Waitlist || entersDraw {
 		return 0, stock.Outcome{}
 	}
-	if l.passesQueue(c.demand(), clock) {
+	var d demand
+	c.demand(&d)
+	if l.passesQueue(d, clock) {
 		return 0, stock.Outcome{}
 	}
 	return new(Admission).decideOrder(l, clock, &Flight{Req: c}, false)
 }
 
 func (q *Check) expectsRefusal(a *stock.Availability, now stock.Time) bool {
-	return !q.Retry && cannotSell(a, q.Qty, now)
+	var d demand
+	d.want(q.Lines)
+	return !q.Retry && cannotSell(a, d.qty, now)
 }
 
 func (q *Check) admitAtFollower(l *Ledger, clock stock.Time) (Action, stock.Outcome) {

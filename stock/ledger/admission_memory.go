@@ -20,7 +20,8 @@ const (
 	RaisedPressure
 	// HighPressure refuses new orders and fences.
 	HighPressure
-	// CriticalPressure also refuses returns, new SKUs and new refund records of settled orders.
+	// CriticalPressure also refuses returns, new SKUs and variants, and new refund records of
+	// settled orders.
 	CriticalPressure
 )
 
@@ -115,5 +116,5 @@ func (l *Ledger) MemoryBytes() int64 {
 	packed := l.rows.bytes + l.users.bytes
 	spare := packed / 8
 	return ledgerBytes + packed + spare + int64(l.rows.live())*rowBytes + int64(l.users.len())*userBytes +
-		records*recordBytes + links*linkBytes
+		records*recordBytes + links*linkBytes + l.variantsBytes()
 }

@@ -42,29 +42,14 @@ func (l *Ledger) applyOnce(c Command) stock.Outcome {
 	}
 	rule := c.(ledgerCommand)
 	switch {
-	case l.isCartLine(c.Target()):
-		return refuseCartLine()
 	case l.isForAnotherSKU(c, l.now):
 		return refuse(stock.SKUReplaced)
 	case TraitsOf(c).duplicates == rememberOutcome:
-		return l.withSKU(l.rememberingOutcome(rule))
+		return l.withSKU(c, l.rememberingOutcome(rule))
 	case l.remembersRefusal(c):
 		return l.rememberingRefusal(rule)
 	}
 	return rule.apply(l)
-}
-
-// isCartLine reports whether the target is a participant's row, which only a Resolve changes (R31).
-func (l *Ledger) isCartLine(t Target) bool {
-	if !t.IsOrder() {
-		return false
-	}
-	r := l.order(t.Order)
-	return r.participant()
-}
-
-func refuseCartLine() stock.Outcome {
-	return refuseWith(stock.InvalidState, stock.Detail{State: stock.StateCartLine})
 }
 
 // rememberingOutcome repeats any outcome until the deadline. So a delayed copy of a freeze cannot
@@ -116,7 +101,7 @@ func (l *Ledger) checkInvariants() {
 	if l.broken {
 		return
 	}
-	if l.balance.Check() != nil || l.waiting < 0 {
+	if !l.balancesValid() || l.waiting < 0 {
 		l.broken = true
 		l.touch()
 		l.recordSKU(stock.EventFrozen, skuChange{reason: "broken"})

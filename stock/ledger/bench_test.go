@@ -15,23 +15,30 @@ import (
 
 // BenchmarkApply measures one order in one ledger, including key, limit and hash.
 func BenchmarkApply(b *testing.B) {
+	place := func(i int) *Place { return order("shoe", fmt.Sprint("user-", i), fmt.Sprint("key-", i), 1) }
 	for _, c := range []struct {
-		name string
-		make func(i int) Command
+		name   string
+		ledger func() *Ledger
+		make   func(i int) Command
 	}{
-		{"work=place", func(i int) Command { return order("shoe", fmt.Sprint("user-", i), fmt.Sprint("key-", i), 1) }},
-		{"work=replay", func(int) Command { return order("shoe", "user-0", "key-0", 1) }},
-		{"work=refused", func(i int) Command { return order("shoe", "user-0", fmt.Sprint("other-", i), 1) }},
+		{"work=place", bigLedger, func(i int) Command { return place(i) }},
+		{"work=replay", bigLedger, func(int) Command { return place(0) }},
+		{"work=refused", bigLedger, func(i int) Command { return order("shoe", "user-0", fmt.Sprint("other-", i), 1) }},
+		{"work=sizes", sizesLedger, func(i int) Command { return withLines(place(i), Line{Variant: fmt.Sprint(i % 12)}) }},
+		{"work=seats", seatsLedger, func(i int) Command { return withLines(place(i), Line{AnyOf: []string{"stalls"}}) }},
 	} {
 		b.Run(c.name, func(b *testing.B) {
 			const ahead = 1 << 16
-			l := bigLedger()
-			l.Apply(stock.Position{Index: 1, Now: 1}, order("shoe", "user-0", "key-0", 1))
+			var l *Ledger
 			commands := make([]Command, ahead)
 			b.ReportAllocs()
 			for i := 0; b.Loop(); i++ {
 				if i%ahead == 0 {
 					b.StopTimer()
+					if l == nil || l.balance.Takeable() < ahead {
+						l = c.ledger()
+						l.Apply(stock.Position{Index: 1, Now: 1}, place(0))
+					}
 					for k := range commands {
 						commands[k] = c.make(i + k + 1)
 					}
@@ -49,6 +56,21 @@ func bigLedger() *Ledger {
 	settings.MaxOpenOrders = math.MaxInt64
 	l := newLedger(spec, 1, 0, stock.MaxIssuer, &settings, NewBook().journal)
 	l.balance = balance.New(spec.Stock, 0)
+	return l
+}
+
+func sizesLedger() *Ledger { return bigLedgerOf(12, "", stock.MaxStock/12) }
+
+func seatsLedger() *Ledger { return bigLedgerOf(1<<16, "stalls", 1) }
+
+// bigLedgerOf has variants whose names count from 0.
+func bigLedgerOf(variants int, group string, units int64) *Ledger {
+	l := bigLedger()
+	l.balance = balance.New(int64(variants)*units, 0)
+	l.startVariants(0)
+	for i := range variants {
+		l.variants.push(fmt.Sprint(i), group, variantRow{balance: balance.New(units, 0)})
+	}
 	return l
 }
 
@@ -286,10 +308,14 @@ func uuidKeys(kind string, i int) string {
 // filledLedger has perUser orders of each user, optionally paid a minute later.
 func filledLedger(b testing.TB, orders, perUser int, paid bool, text func(kind string, i int) string) *Ledger {
 	b.Helper()
-	l := bigLedger()
+	return fillLedger(b, bigLedger(), Line{}, orders, perUser, paid, text)
+}
+
+func fillLedger(b testing.TB, l *Ledger, line Line, orders, perUser int, paid bool, text func(kind string, i int) string) *Ledger {
+	b.Helper()
 	l.spec.LimitPerUser = int64(perUser)
 	for i := range orders {
-		l.Apply(stock.Position{Index: uint64(i + 1), Now: stock.Time(i)}, order("shoe", text("user", i/perUser), text("key", i), 1))
+		l.Apply(stock.Position{Index: uint64(i + 1), Now: stock.Time(i)}, withLines(order("shoe", text("user", i/perUser), text("key", i), 1), line))
 	}
 	for i := 0; paid && i < orders; i++ {
 		id := stock.OrderID{Issuer: l.issuer, Partition: l.partition, SKU: l.number, Counter: uint64(i + 1)}

@@ -1,5 +1,5 @@
-// This file has the state of a cart: an order with several SKUs, or an order that was changed. The
-// SKUs may be on different shards, so they agree by two-phase commit (ADR 84, R31 to R36):
+// This file has the state of a cart: an order that has lines or was changed. If it has several
+// SKUs, they may be on different shards, so they agree by two-phase commit (ADR 84, R31 to R36):
 //
 //	1 Check                    every SKU that rises  cart_prepare.go  refuses without a log entry
 //	2 BeginPlace, BeginChange  coordinator           cart_begin.go    opens a transaction
@@ -8,8 +8,14 @@
 //	5 Resolve                  participants          cart_resolve.go  follows the decision
 //	6 Done                     coordinator           cart_decide.go   ends the delivery
 //
-// Each SKU has an ordinary row for its units. The coordinator's row is the order; it also stores
-// the parts. Package cluster/cart sends the steps.
+// Only the coordinator has the order. A participant has a reservation: a row that no client, event
+// or database sees. Package cluster/cart sends the steps. A late payment takes the place of step 2
+// (cart_payment.go), and cart_evict.go ends the order. These invariants hold for each variant:
+//
+//   - A participant has at least the units of a held or sold order, reserved or prepared, until the
+//     order is evicted or the participant is deleted.
+//   - Once the order's last decision is acknowledged, it has exactly these units.
+//   - While a participant has units, the coordinator has a row with that participant's address.
 
 package ledger
 
@@ -24,7 +30,7 @@ import (
 )
 
 // maxCartBytes exceeds the largest encoded cart.
-const maxCartBytes = 160 << 10
+const maxCartBytes = 512 << 10
 
 func addressTarget(a stock.Address) Target { return ledgerTarget(stock.PartitionOf(a.SKU), a.Number) }
 
@@ -33,16 +39,18 @@ func (l *Ledger) address() stock.Address { return stock.Address{SKU: l.spec.SKU,
 // cart is the decoded form of row.cart. Storing it in the row gives it the row's hash, snapshots
 // and eviction.
 type cart struct {
+	// participant marks a reservation. Only that has order and orderLines, which is Status.Lines.
 	participant bool
-	stock.Link
+	order       stock.OrderID
+	orderLines  int
 	// seq rises with every transaction and decision. A participant has the seq of its last Resolve.
 	seq uint64
 	// until is the deadline of the order's latest transaction.
 	until stock.Time
-	// discarded is Part.Discarded of a participant. Only the coordinator has the remaining fields.
-	discarded int64
-
+	// A reservation has one line for each variant. Only an order has the remaining fields.
 	stock.Contents
+
+	Revision int64
 	// placed is the first revision, for replays. It is nil until the order is changed.
 	placed *stock.Contents
 	// request is the digest of the placement's lines, and change that of the latest change's key.
@@ -51,14 +59,78 @@ type cart struct {
 	latest stock.Time
 	open   *transaction
 	// unresolvedSince is the time of the oldest decision that lacks its Done, or zero. Until then,
-	// decisions go to the parts and to formerParts: removed lines, and voters of aborted attempts.
+	// decisions also go to formerParts: removed SKUs, and voters of aborted attempts.
 	unresolvedSince stock.Time
 	formerParts     []stock.Address
+
+	// windows has Spec.LatePaymentMS of each of Addresses(), so that a removed line no longer
+	// shortens the order's window. It is empty unless a line belongs to another SKU.
+	windows []int64
+	// closesAt is the latest closes_at of the votes, until a flush mark finds it passed (R44).
+	closesAt stock.Time
+	// keyExpired is set if the order has outlived the keys of its deleted coordinator.
+	keyExpired bool
+	// evicted marks a stub.
+	evicted bool
 }
 
-// transaction is an open placement or change, with the number cart.seq.
+// The second byte of an order's encoded cart has flags, which save decoding the rest.
+const (
+	flagSeveral uint8 = 1 << iota
+	flagClosing
+	flagKeyExpired
+	flagEvicted
+)
+
+func (k *cart) flags() uint8 {
+	return flagSeveral*uint8(bit(len(k.windows) > 0)) | flagClosing*uint8(bit(k.closesAt != 0)) |
+		flagKeyExpired*uint8(bit(k.keyExpired)) | flagEvicted*uint8(bit(k.evicted))
+}
+
+func (r *row) hasFlag(flag uint8) bool { return len(r.cart) > 1 && r.cart[1]&flag != 0 }
+
+// several reports whether the row is an order with a line of another SKU.
+func (r *row) several() bool { return r.hasFlag(flagSeveral) }
+
+// hasKey reports whether Ledger.keys has the row. A reservation, a stub and an aborted placement
+// have no key.
+func (r *row) hasKey() bool {
+	return len(r.cart) == 0 || (len(r.key) > 0 && !r.hasFlag(flagKeyExpired))
+}
+
+// newCart returns the cart of a new order with one SKU. request is the result of DigestLines.
+func newCart(contents stock.Contents, request uint64) *cart {
+	return &cart{Contents: contents, Revision: 1, request: request}
+}
+
+// others returns the participants that have lines.
+func (k *cart) others(coordinator stock.Address) []stock.Address {
+	return without(k.Addresses(), coordinator)
+}
+
+func addressesOf(parts []stock.WantedPart) (all []stock.Address) {
+	for _, p := range parts {
+		all = append(all, p.Address)
+	}
+	return all
+}
+
+// union and without reuse the memory of their first argument.
+func union(all, more []stock.Address) []stock.Address {
+	return append(all, without(slices.Clone(more), all...)...)
+}
+
+func without(all []stock.Address, removed ...stock.Address) []stock.Address {
+	return slices.DeleteFunc(all, func(a stock.Address) bool { return slices.Contains(removed, a) })
+}
+
+// transaction is an open placement, change or late payment, with the number cart.seq.
 type transaction struct {
+	// Contents is the next revision without the lines of the voters.
 	stock.Contents
+	voters []stock.WantedPart
+	// paymentID is set for a late payment, whose order is expired and keeps its lines.
+	paymentID string
 	// change is the digest of a change's key.
 	change uint64
 	// holdTTLMS and maxHoldMS are those of the Plan, and expiresAt is that of the BeginChange.
@@ -66,7 +138,7 @@ type transaction struct {
 	expiresAt            stock.Time
 }
 
-// participant reports whether the row belongs to an order of another ledger, without decoding it.
+// participant reports whether the row is a reservation, without decoding it.
 func (r *row) participant() bool { return len(r.cart) > 0 && r.cart[0] == msgpcode.True }
 
 // coordinator reports whether the row is an order with a cart.
@@ -83,15 +155,14 @@ func (r *row) loadCart() *cart {
 	return k
 }
 
-// link decodes only the start of the cart, because every event of the row needs it.
-func (r *row) link() (k stock.Link) {
+// revision decodes only the start of an order's cart.
+func (r *row) revision() (revision int64) {
 	if len(r.cart) == 0 {
-		return stock.SingleLink()
+		return 1
 	}
-	c := stock.NewDecoder(r.cart)
-	c.Bool(new(bool)) // cart.participant
-	c.Link(&k)
-	return k
+	const from, longest = 2, 9
+	stock.NewDecoder(r.cart[from:min(from+longest, len(r.cart))]).Int(&revision)
+	return revision
 }
 
 // cartOf returns the cart of a row. For an unchanged single order, it returns an equivalent cart.
@@ -99,8 +170,7 @@ func (l *Ledger) cartOf(r *row) *cart {
 	if len(r.cart) > 0 {
 		return r.loadCart()
 	}
-	own := stock.Part{Address: l.address(), Qty: r.qty, Returned: r.returned, Amount: r.amount}
-	return &cart{Link: stock.SingleLink(), Contents: stock.Contents{Parts: []stock.Part{own}}, request: singleLineDigest(l.spec.SKU, r.qty, r.amount)}
+	return newCart(stock.Contents{Lines: []stock.Line{l.onlyLine(r)}}, l.requestOf(r))
 }
 
 // setCart puts a cart into a row. Call it between edit and save.
@@ -113,14 +183,24 @@ func (l *Ledger) setCart(counter uint64, r *row, k *cart) {
 	l.indexCart(counter, k)
 }
 
+// storeCart replaces the cart of a row in a way that clients and storage cannot see.
+func (l *Ledger) storeCart(counter uint64, r *row, k *cart) {
+	l.edit(counter, r)
+	l.setCart(counter, r, k)
+	l.store(counter, r)
+}
+
 // indexCart updates the derived tables for a row's cart.
 func (l *Ledger) indexCart(counter uint64, k *cart) {
+	if l.carts == nil && (k.participant || k.flags() != 0) {
+		l.carts = new(cartQueues)
+	}
 	switch {
 	case k.participant:
 		if l.cartRows == nil {
 			l.cartRows = make(map[stock.OrderID]uint32)
 		}
-		l.cartRows[k.Cart] = max(l.cartRows[k.Cart], uint32(counter))
+		l.cartRows[k.order] = uint32(counter)
 	case k.open != nil || k.unresolvedSince != 0:
 		if l.inProgress == nil {
 			l.inProgress = make(map[uint64]bool)
@@ -132,29 +212,29 @@ func (l *Ledger) indexCart(counter uint64, k *cart) {
 }
 
 // asPlaced returns the cart as the first response showed it.
-func (k *cart) asPlaced(coordinator stock.Address) *stock.Cart {
-	first := &stock.Cart{Link: stock.SingleLink(), Contents: *cmp.Or(k.placed, &k.Contents)}
-	for i := range first.Parts {
-		first.Parts[i].Returned = 0
-		first.Parts[i].Discarded = 0
-	}
-	if others := first.Others(coordinator); others > 0 {
-		first.Cart = k.Cart
-		first.Rows = 1 + others
+func (k *cart) asPlaced() *stock.Cart {
+	first := &stock.Cart{Revision: 1, Contents: *cmp.Or(k.placed, &k.Contents)}
+	for i := range first.Lines {
+		first.Lines[i].Returned = 0
+		first.Lines[i].Discarded = 0
 	}
 	return first
 }
 
 func codeCart(c *stock.Codec, k *cart) {
 	c.Bool(&k.participant)
-	c.Link(&k.Link)
+	flags := k.flags()
+	stock.Uint(c, &flags, math.MaxInt8)
+	c.Int(&k.Revision)
 	stock.Uint(c, &k.seq, math.MaxUint64)
 	c.Time(&k.until)
+	c.Contents(&k.Contents)
 	if k.participant {
-		c.Int(&k.discarded)
+		c.OrderID(&k.order)
+		stock.Uint(c, &k.orderLines, 2*stock.MaxLines)
+		c.Check(flags == 0, "flags of a reservation")
 		return
 	}
-	c.Contents(&k.Contents)
 	if stock.Present(c, &k.placed) {
 		c.Contents(k.placed)
 	}
@@ -163,6 +243,8 @@ func codeCart(c *stock.Codec, k *cart) {
 	c.Time(&k.latest)
 	if stock.Present(c, &k.open) {
 		c.Contents(&k.open.Contents)
+		c.WantedParts(&k.open.voters)
+		c.Text(&k.open.paymentID, stock.MaxPaymentIDBytes)
 		stock.Uint(c, &k.open.change, math.MaxUint64)
 		c.Int(&k.open.holdTTLMS)
 		c.Int(&k.open.maxHoldMS)
@@ -172,4 +254,11 @@ func codeCart(c *stock.Codec, k *cart) {
 	for i := range stock.Slice(c, &k.formerParts, stock.MaxParticipants) {
 		c.Address(&k.formerParts[i])
 	}
+	for i := range stock.Slice(c, &k.windows, stock.MaxLines) {
+		c.Int(&k.windows[i])
+	}
+	c.Time(&k.closesAt)
+	k.keyExpired = flags&flagKeyExpired != 0
+	k.evicted = flags&flagEvicted != 0
+	c.Check(flags == k.flags(), "inconsistent flags")
 }

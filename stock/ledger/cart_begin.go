@@ -12,41 +12,20 @@ import (
 	"holdfast/stock"
 	"holdfast/stock/internal/deadline"
 	"holdfast/stock/internal/hashindex"
-	"holdfast/stock/internal/statehash"
 )
-
-// Line is a line as the buyer requests it.
-type Line struct {
-	SKU      string
-	Qty      int64
-	Amount   stock.Amount
-	Optional bool
-}
-
-// DigestLines identifies the lines of a placement for replays. They must be sorted and distinct.
-func DigestLines(lines []Line) uint64 {
-	var d statehash.Digest
-	for _, line := range lines {
-		d.Texts(line.SKU)
-		d.Words(uint64(line.Qty), bit(line.Optional)|uint64(line.Amount)<<1)
-	}
-	return uint64(d)
-}
-
-func singleLineDigest(sku string, qty int64, amount stock.Amount) uint64 {
-	return DigestLines([]Line{{SKU: sku, Qty: qty, Amount: amount}})
-}
 
 // Plan is the result of step 1. With neither parts nor a refusal, the Begin returns the outcome
 // of its key or revision, and otherwise Outdated.
 type Plan struct {
-	stock.Contents
-	// HoldTTLMS and MaxHoldMS are the shortest of the lines that are new to the order, or 0 if no
-	// line is new. For a placement, HoldTTLMS is the requested hold, if there is one.
+	// Parts has all SKUs of the next revision, without the Dropped lines.
+	Parts   []stock.WantedPart
+	Dropped []stock.DroppedLine
+	// HoldTTLMS and MaxHoldMS are the shortest of the SKUs that are new to the order, or 0 if no
+	// SKU is new. For a placement, HoldTTLMS is the requested hold, if there is one.
 	HoldTTLMS, MaxHoldMS int64
 	// Ticket is for the coordinator.
 	Ticket *stock.Ticket
-	// Optional is set if the coordinator's units are for optional lines. If they do not fit, the
+	// Optional is set if a line of the coordinator was optional. If its lines do not fit, the
 	// outcome is Outdated instead of a refusal.
 	Optional bool
 	// Refusal, if set, replaces the other fields. It becomes the outcome unless the key, the state
@@ -55,9 +34,9 @@ type Plan struct {
 }
 
 func codePlan(c *stock.Codec, p *Plan) {
-	c.Array(6)
-	c.Contents(&p.Contents)
-	c.Check(!slices.ContainsFunc(p.Parts, func(p stock.Part) bool { return p.Returned != 0 }), "returned units in a plan")
+	c.Array(7)
+	c.WantedParts(&p.Parts)
+	c.DroppedLines(&p.Dropped)
 	c.Int(&p.HoldTTLMS)
 	c.Int(&p.MaxHoldMS)
 	c.Check(0 <= p.HoldTTLMS && p.HoldTTLMS <= p.MaxHoldMS && p.MaxHoldMS <= stock.MaxHoldTTLMS, "invalid hold")
@@ -66,8 +45,10 @@ func codePlan(c *stock.Codec, p *Plan) {
 	}
 	c.Bool(&p.Optional)
 	if stock.Present(c, &p.Refusal) {
-		c.Array(3)
+		c.Array(5)
 		c.SKUName(&p.Refusal.SKU)
+		c.Text(&p.Refusal.Variant, stock.MaxNameBytes)
+		c.Text(&p.Refusal.Ref, stock.MaxRefBytes)
 		stock.Uint(c, &p.Refusal.Code, stock.MaxCode)
 		c.Check(p.Refusal.Code != 0 && !p.Refusal.Code.Executed(), "not a refusal")
 		if stock.Present(c, &p.Refusal.Detail) {
@@ -91,21 +72,24 @@ func refusedBy(sku string, out stock.Outcome) stock.Outcome {
 
 // ownDemand returns what the plan needs of the coordinator, or the outcome of a plan that fails.
 func (p *Plan) ownDemand(l *Ledger, order stock.OrderID, caller, user string) (demand, stock.Outcome) {
-	own := p.PartOf(l.address())
-	switch {
+	ask := Ask{Order: order, User: user, Ticket: p.Ticket}
+	several := false
+	for _, part := range p.Parts {
+		if part.Address == l.address() {
+			ask.Lines = part.Lines
+		} else {
+			several = true
+		}
+	}
+	switch excluded := l.conflict(stock.FeatureSeveralSKUs.If(several)); {
 	case p.Refusal != nil:
 		return demand{}, refusedBy(p.Refusal.SKU, stock.Outcome{Code: p.Refusal.Code, Detail: p.Refusal.Detail})
 	case len(p.Parts) == 0:
 		return demand{}, refuse(stock.Outdated)
-	case p.Others(l.address()) > 0:
-		if e := l.conflict(stock.FeatureSeveralSKUs); e != nil {
-			return demand{}, e.Refusal()
-		}
-		if e := l.conflict(stock.FeatureLines); e != nil {
-			return demand{}, refusedBy(l.spec.SKU, e.Refusal())
-		}
+	case excluded != nil:
+		return demand{}, refusedBy(l.spec.SKU, excluded.Refusal())
 	}
-	return l.demandOf(caller, &Ask{Order: order, User: user, Qty: own.Qty, Ticket: p.Ticket}), stock.Outcome{}
+	return l.demandOf(caller, &ask), stock.Outcome{}
 }
 
 // ownRefusal turns the result of the coordinator's checks into the outcome of the Begin.
@@ -119,16 +103,28 @@ func (p *Plan) ownRefusal(l *Ledger, out stock.Outcome) stock.Outcome {
 	return refusedBy(l.spec.SKU, out)
 }
 
-// checkOwn decides the coordinator's demand when the Begin is applied.
-func (p *Plan) checkOwn(l *Ledger, d *demand) stock.Outcome {
-	if d.units == 0 {
-		return stock.Outcome{}
+// newTransaction decides the coordinator's demand when the Begin is applied, and picks its
+// variants. It returns the transaction that replaces the given contents, or else the refusal.
+func (p *Plan) newTransaction(l *Ledger, d *demand, before *stock.Contents) (*transaction, stock.Outcome) {
+	if out := l.checkDemand(d); out.Code != 0 {
+		return nil, p.ownRefusal(l, out)
 	}
-	out := l.checkDemand(d)
-	if out.Code.Refused() && l.checkSale(d, l.now).Code == 0 && l.waitsForPrepared(d, l.now) {
-		return refuse(stock.Busy)
+	t := &transaction{holdTTLMS: p.HoldTTLMS, maxHoldMS: p.MaxHoldMS}
+	t.Dropped = p.Dropped
+	for _, part := range p.Parts {
+		switch {
+		case part.Address == l.address():
+			t.Lines = append(t.Lines, l.contentsOf(d).Lines...)
+		case part.Rises(before):
+			t.voters = append(t.voters, part)
+		default:
+			t.Lines = append(t.Lines, part.Named()...)
+		}
 	}
-	return p.ownRefusal(l, out)
+	if len(t.Lines) > stock.MaxLines { // The pick has changed since step 1, which reports this.
+		return nil, refuse(stock.Outdated)
+	}
+	return t, stock.Outcome{}
 }
 
 // admitPlan admits a Begin whose key has no outcome. failure is the result of ownDemand.
@@ -137,7 +133,7 @@ func (a *Admission) admitPlan(l *Ledger, clock stock.Time, f *Flight, p *Plan, d
 	if m.late(clock) {
 		return Reply, refuse(stock.DeadlineExceeded)
 	}
-	if failure.Code == 0 && d.units > 0 {
+	if failure.Code == 0 {
 		failure = p.ownRefusal(l, a.forecast(l, clock, d))
 	}
 	switch {
@@ -158,34 +154,11 @@ func (a *Admission) keyInFlight(f *Flight, m *Meta) bool {
 	return a.byKey(f.keyHash, m.Caller, m.Key) != nil
 }
 
-// NewPrepare returns step 3 for a voter.
-func NewPrepare(t *stock.Transaction, voter stock.Part, user string, ticket *stock.Ticket) *Prepare {
-	return &Prepare{
-		Meta: Meta{Caller: t.Owner}, To: voter.Address, Seq: t.Seq, Until: t.Until,
-		Ask: Ask{Order: t.Order, User: user, Qty: voter.Qty, Ticket: ticket},
-	}
-}
-
-// NewDecide returns step 4. commit needs an OK from every voter.
-func NewDecide(t *stock.Transaction, commit bool) *Decide {
-	return &Decide{Meta: Meta{Caller: t.Owner}, Order: t.Order, Seq: t.Seq, Commit: commit}
-}
-
-// voters returns the participants whose quantity would rise.
-func (k *cart) voters(next *stock.Contents, coordinator stock.Address) (voters []stock.Part) {
-	for _, p := range next.Parts {
-		if p.Address != coordinator && p.Qty > k.PartOf(p.Address).Qty {
-			voters = append(voters, stock.Part{Address: p.Address, Qty: p.Qty})
-		}
-	}
-	return voters
-}
-
 // joinTransaction returns the outcome of a Begin whose transaction is open.
 func (l *Ledger) joinTransaction(counter uint64, r *row, k *cart) stock.Outcome {
 	return stock.Outcome{Code: stock.OK, Transaction: &stock.Transaction{
 		Order: l.idOf(counter, r), Seq: k.seq, Until: k.until, Owner: l.callers[r.caller],
-		Voters: k.voters(&k.open.Contents, l.address()),
+		User: string(l.users.name(r.user, new(nameBuffer))), Late: r.state == stock.StateExpired, Voters: k.open.voters,
 	}}
 }
 
@@ -194,9 +167,9 @@ func (l *Ledger) openTransaction(counter uint64, r *row, k *cart, t *transaction
 	k.seq++
 	k.open = t
 	k.until = l.now.Add(stock.TransactionMS)
-	l.reserve(d, "", k.seq, k.until)
-	if len(k.voters(&t.Contents, l.address())) == 0 {
-		return l.commit(counter, r, k)
+	l.reserve(d, "", record{Seq: k.seq, Until: k.until, Late: r.state == stock.StateExpired})
+	if len(t.voters) == 0 {
+		return l.commit(counter, r, k, t.Contents, nil)
 	}
 	l.edit(counter, r)
 	r.placedQty, r.placedExpires = r.asPlaced()
@@ -246,9 +219,10 @@ func (c *BeginPlace) apply(l *Ledger) stock.Outcome {
 	if c.late(l.now) {
 		return refuse(stock.DeadlineExceeded)
 	}
+	var t *transaction
 	d, out := c.demand(l)
 	if out.Code == 0 {
-		out = c.Plan.checkOwn(l, &d)
+		t, out = c.Plan.newTransaction(l, &d, new(stock.Contents))
 	}
 	if out.Code != 0 {
 		if c.Retry && out.Code.Refused() {
@@ -267,7 +241,6 @@ func (c *BeginPlace) apply(l *Ledger) stock.Outcome {
 	counter := l.add(&r)
 	l.linkOrder(r.user, uint32(counter))
 	d.order = l.idOf(counter, &r)
-	t := &transaction{Contents: c.Plan.Contents, holdTTLMS: c.Plan.HoldTTLMS, maxHoldMS: c.Plan.MaxHoldMS}
 	return l.openTransaction(counter, &r, &cart{request: c.Lines}, t, &d)
 }
 
@@ -308,22 +281,6 @@ func (c *BeginPlace) replay(l *Ledger) (stock.Outcome, bool) {
 		return l.joinTransaction(counter, &r, k), true
 	}
 	return stock.Outcome{Code: stock.OK, Replayed: true, Current: r.state, Order: l.viewAsPlaced(counter, &r)}, true
-}
-
-// replayCart is Ledger.replayOrder for a row with a cart.
-func (c *Place) replayCart(l *Ledger, counter uint64, r *row) stock.Outcome {
-	begin := BeginPlace{Meta: c.Meta, User: c.User, ClientRef: c.ClientRef, Lines: singleLineDigest(c.SKU, c.Qty, c.Amount)}
-	out, _ := begin.replay(l)
-	if d := c.optionsDiffer(l.entryAsPlaced(r)); d != nil && out.Code == stock.OK {
-		return refuseWith(stock.IdempotencyKeyReused, stock.Detail{Differs: d})
-	}
-	if out.Code == stock.IdempotencyKeyReused && r.isOrder() {
-		first := l.viewAsPlaced(counter, r)
-		if r.loadCart().request == singleLineDigest(c.SKU, first.Qty, first.Amount) {
-			out.Detail.Differs = c.differs(first)
-		}
-	}
-	return out
 }
 
 func (c *BeginPlace) knownTo(l *Ledger, now stock.Time) bool {
@@ -388,16 +345,16 @@ func (c *BeginChange) apply(l *Ledger) stock.Outcome {
 		return refuse(stock.DeadlineExceeded)
 	}
 	d, out := c.demand(l, &r, k, l.now)
-	if out.Code == 0 {
-		out = c.Plan.checkOwn(l, &d)
-	}
 	if out.Code != 0 {
 		return out
 	}
-	return l.openTransaction(counter, &r, k, &transaction{
-		Contents: c.Plan.Contents, change: xxhash.Sum64String(c.Key),
-		holdTTLMS: c.Plan.HoldTTLMS, maxHoldMS: c.Plan.MaxHoldMS, expiresAt: c.ExpiresAt,
-	}, &d)
+	t, out := c.Plan.newTransaction(l, &d, &k.Contents)
+	if out.Code != 0 {
+		return out
+	}
+	t.change = xxhash.Sum64String(c.Key)
+	t.expiresAt = c.ExpiresAt
+	return l.openTransaction(counter, &r, k, t, &d)
 }
 
 // answer returns the outcome if the plan does not matter, in the API's order of precedence.
@@ -432,10 +389,12 @@ func (c *BeginChange) demand(l *Ledger, r *row, k *cart, now stock.Time) (demand
 	if c.Plan.MaxHoldMS > 0 {
 		latest = min(latest, now.Add(c.Plan.MaxHoldMS))
 	}
+	participants := union(union(k.others(l.address()), k.formerParts), addressesOf(c.Plan.Parts))
+	participants = without(participants, l.address())
 	switch {
 	case c.ExpiresAt > max(latest, shortened(r.expires, now, c.Plan.HoldTTLMS)):
 		return d, holdEndsBy(r, latest)
-	case len(k.withFormer(&c.Plan.Contents, &k.Contents, l.address()))+c.Plan.Others(l.address()) > stock.MaxParticipants:
+	case len(participants) > stock.MaxParticipants:
 		return d, refuseWith(stock.Overloaded, stock.Detail{Bound: stock.BoundParticipants})
 	}
 	return d, stock.Outcome{}
@@ -466,7 +425,8 @@ func (c *BeginChange) admit(a *Admission, l *Ledger, clock stock.Time, f *Flight
 // claim lets a change that only lowers or removes lines pass under memory pressure.
 func (c *BeginChange) claim(l *Ledger, _ stock.Time) claim {
 	r := l.order(c.Order)
-	return claim{settles: len(l.cartOf(&r).voters(&c.Plan.Contents, stock.Address{})) == 0}
+	k := l.cartOf(&r)
+	return claim{settles: !slices.ContainsFunc(c.Plan.Parts, func(p stock.WantedPart) bool { return p.Rises(&k.Contents) })}
 }
 
 // latestDeadline returns the bound of an order's extensions.

@@ -5,6 +5,7 @@
 package ledger
 
 import (
+	"cmp"
 	"maps"
 	"math"
 	"slices"
@@ -14,12 +15,38 @@ import (
 )
 
 // Decide is step 4, the commit point. It returns the Order after a commit, Aborted after an abort,
-// and Outdated if the transaction was closed before; a lookup of the key has the result.
+// and Outdated if the transaction was closed before; a lookup of the key has the result. An abort
+// that makes a late payment due returns OK and the Refund.
 type Decide struct {
 	Meta
 	Order  stock.OrderID
 	Seq    uint64
 	Commit bool
+	// Votes has one element for each of Transaction.Voters, if Commit is set.
+	Votes []stock.Vote
+	// Refund is set if a vote has refused a late payment finally (R45).
+	Refund stock.RefundReason
+}
+
+// NewDecide returns step 4 for the outcomes of step 3, which are in the order of t.Voters.
+func NewDecide(t *stock.Transaction, votes []stock.Outcome) *Decide {
+	c := &Decide{Meta: Meta{Caller: t.Owner}, Order: t.Order, Seq: t.Seq}
+	var yes []stock.Vote
+	picked := 0
+	for _, vote := range votes {
+		switch {
+		case vote.Code == stock.OK:
+			yes = append(yes, *vote.Vote)
+			picked += len(vote.Vote.Lines)
+		case t.Late:
+			c.Refund = cmp.Or(c.Refund, refundFor(vote.Code))
+		}
+	}
+	if len(yes) == len(t.Voters) && picked <= stock.MaxLines {
+		c.Commit = true
+		c.Votes = yes
+	}
+	return c
 }
 
 // Kind implements [Request].
@@ -29,10 +56,14 @@ func (*Decide) Kind() Kind { return KindDecide }
 func (c *Decide) Target() Target { return ledgerTarget(c.Order.Partition, c.Order.SKU) }
 
 func (c *Decide) fields(codec *stock.Codec) {
-	codeKeyed(codec, KindDecide, &c.Meta, 3)
+	codeKeyed(codec, KindDecide, &c.Meta, 5)
 	codec.OrderID(&c.Order)
 	stock.Uint(codec, &c.Seq, math.MaxUint64)
 	codec.Bool(&c.Commit)
+	for i := range stock.Slice(codec, &c.Votes, stock.MaxLines) {
+		codec.Vote(&c.Votes[i])
+	}
+	stock.Uint(codec, &c.Refund, stock.MaxRefundReason)
 }
 
 func (c *Decide) apply(l *Ledger) stock.Outcome {
@@ -45,14 +76,40 @@ func (c *Decide) apply(l *Ledger) stock.Outcome {
 		return refuse(stock.Frozen)
 	case c.late(l.now):
 		return refuse(stock.DeadlineExceeded)
+	case r.state == stock.StateExpired:
+		return c.decidePayment(l, k)
+	}
+	switch next, complete := k.open.withVotes(c.Votes); {
 	case l.overdue(&r, l.now):
 		l.expireOrder(counter)
-	case c.Commit && l.now < k.until:
-		return l.commit(counter, &r, k)
+	case c.Commit && complete && l.now < k.until:
+		return l.commit(counter, &r, k, next, c.Votes)
 	default:
 		l.abort(counter, &r, k)
 	}
 	return stock.Outcome{Code: stock.Aborted, Decision: l.Decision(c.Order)}
+}
+
+// withVotes returns the next revision with the voters' picks. It returns false if a vote is missing
+// or does not match its request, or if the order would have too many lines.
+func (t *transaction) withVotes(votes []stock.Vote) (next stock.Contents, ok bool) {
+	if len(votes) != len(t.voters) {
+		return next, false
+	}
+	next = stock.Contents{Lines: slices.Clone(t.Lines), Dropped: t.Dropped}
+	for i, voter := range t.voters {
+		requested := stock.Contents{Lines: voter.Named()}
+		switch {
+		case !voter.Picks():
+			next.Lines = append(next.Lines, requested.Lines...)
+		case votes[i].SumOf(voter.Address).Qty == requested.SumOf(voter.Address).Qty:
+			next.Lines = append(next.Lines, votes[i].LinesOf(voter.Address)...)
+		default:
+			return next, false
+		}
+	}
+	next.Sort()
+	return next, len(next.Lines) <= stock.MaxLines
 }
 
 // cartInProgress returns an order with an open transaction or an unacknowledged decision, or nil.
@@ -73,10 +130,10 @@ const revisionsPerEpoch = 1_000_000
 
 // commit makes the open transaction the order's next revision. The row takes over the coordinator's
 // prepared units.
-func (l *Ledger) commit(counter uint64, r *row, k *cart) stock.Outcome {
+func (l *Ledger) commit(counter uint64, r *row, k *cart, next stock.Contents, votes []stock.Vote) stock.Outcome {
 	id := l.idOf(counter, r)
 	t := k.open
-	own := t.PartOf(l.address())
+	own := next.SumOf(l.address())
 	placing := r.state == stock.StatePlacing
 	prepared := l.takeRecord(id)
 	l.edit(counter, r)
@@ -85,29 +142,59 @@ func (l *Ledger) commit(counter uint64, r *row, k *cart) stock.Outcome {
 	} else {
 		l.changeHold(r, k, own.Qty)
 	}
-	l.move(r.holder(), prepared.Units, l.recordStage(), stageOf(r.state))
+	l.takeOver(r, &prepared, l.portionsOf(k.Lines), l.portionsOf(next.Lines))
+	l.releasePrepared(&prepared)
 	r.amount = own.Amount
-	k.formerParts = k.withFormer(&t.Contents, &k.Contents, l.address())
-	k.Contents = t.Contents
+	l.keepTerms(k, &next, votes)
+	k.formerParts = without(union(k.formerParts, k.others(l.address())), next.Addresses()...)
+	k.Contents = next
 	k.change = t.change
 	k.open = nil
 	k.Revision++
 	if !placing && id.Issuer != l.issuer {
 		k.Revision = max(k.Revision, int64(l.epoch)*revisionsPerEpoch+1)
 	}
-	k.Rows = 1 + k.Others(l.address())
-	if k.Rows > 1 {
-		k.Cart = id
-	}
 	l.addDecision(counter, r, k)
 	l.save(counter, r)
 	l.due.Push(deadline.Item{At: r.expires, Counter: counter})
 	if placing {
-		l.recordOrder(stock.EventHeld, counter, r, orderChange{qty: r.qty, first: true})
+		l.recordPlaced(counter, r)
 	} else {
-		l.recordFreed(stock.EventChanged, counter, r, r.qty)
+		l.recordOrder(stock.EventChanged, counter, r)
 	}
 	return stock.Outcome{Code: stock.OK, Order: l.view(counter, r)}
+}
+
+// keepTerms stores the settings that the order needs of its SKUs after it is settled. A participant
+// without a vote keeps those of its last vote.
+func (l *Ledger) keepTerms(k *cart, next *stock.Contents, votes []stock.Vote) {
+	if next.Others(l.address()) == 0 {
+		k.windows = nil
+		k.closesAt = 0
+		return
+	}
+	before := k.Addresses()
+	voters := addressesOf(k.open.voters)
+	var windows []int64
+	for _, a := range next.Addresses() {
+		switch voter := slices.Index(voters, a); {
+		case a == l.address():
+			windows = append(windows, l.spec.LatePaymentMS)
+		case voter >= 0:
+			windows = append(windows, votes[voter].LatePaymentMS)
+		default:
+			windows = append(windows, k.windows[slices.Index(before, a)])
+		}
+	}
+	k.windows = windows
+	k.keepUntilClosed(l.spec.ClosesAt, votes)
+}
+
+func (k *cart) keepUntilClosed(own stock.Time, votes []stock.Vote) {
+	k.closesAt = max(k.closesAt, own)
+	for _, vote := range votes {
+		k.closesAt = max(k.closesAt, vote.ClosesAt)
+	}
 }
 
 // startHold turns a placement into an order. Its hold starts only now, so that a short hold cannot
@@ -122,10 +209,6 @@ func (l *Ledger) startHold(r *row, k *cart, qty int64) {
 	k.latest = l.now.Add(k.open.maxHoldMS)
 	r.placedQty = r.qty
 	r.placedExpires = r.expires
-	l.countNewHold(qty)
-}
-
-func (l *Ledger) countNewHold(qty int64) {
 	l.queue.countOrder(qty)
 	l.transitions().Accepted++
 }
@@ -137,9 +220,6 @@ func (l *Ledger) changeHold(r *row, k *cart, qty int64) {
 	r.placedQty, r.placedExpires = r.asPlaced()
 	if k.placed == nil {
 		k.placed = new(k.Contents)
-	}
-	if qty < r.qty {
-		l.move(r.holder(), r.qty-qty, stageOf(r.state), stageFree)
 	}
 	r.qty = qty
 	if t.maxHoldMS > 0 {
@@ -164,21 +244,9 @@ func (l *Ledger) abort(counter uint64, r *row, k *cart) {
 // closeTransaction releases the coordinator's prepared units. All voters get the next decision,
 // because a vote that has not arrived may still be a yes.
 func (l *Ledger) closeTransaction(counter uint64, r *row, k *cart) {
-	prepared := l.takeRecord(l.idOf(counter, r))
-	l.releasePrepared(&prepared)
-	k.formerParts = k.withFormer(&k.Contents, &k.open.Contents, l.address())
+	l.releaseRecord(l.idOf(counter, r))
+	k.formerParts = without(union(k.formerParts, addressesOf(k.open.voters)), k.Addresses()...)
 	k.open = nil
-}
-
-// withFormer returns formerParts after the parts of next have replaced those of old.
-func (k *cart) withFormer(next, old *stock.Contents, coordinator stock.Address) []stock.Address {
-	former := slices.Clone(k.formerParts)
-	for _, p := range old.Parts {
-		if p.Address != coordinator && !slices.Contains(former, p.Address) {
-			former = append(former, p.Address)
-		}
-	}
-	return slices.DeleteFunc(former, func(a stock.Address) bool { return next.PartOf(a).Qty > 0 })
 }
 
 // editOrder is edit for a change of the order as a whole. For a cart it is a decision, which aborts
@@ -235,8 +303,11 @@ func (l *Ledger) InProgress() (orders []stock.OrderID) {
 	return orders
 }
 
-// NewResolve returns step 5 for one of d.To.
-func NewResolve(d *stock.Decision, to stock.Part) *Resolve {
+// NewDelivery returns step 5 for one of d.To: a Resolve or a Forget.
+func NewDelivery(d *stock.Decision, to stock.Part) Command {
+	if d.Forget {
+		return &Forget{Meta: Meta{Caller: d.Owner}, To: to.Address, Order: d.Order}
+	}
 	return &Resolve{Meta: Meta{Caller: d.Owner}, Status: d.Status, Part: to}
 }
 
@@ -252,15 +323,9 @@ func (l *Ledger) Decision(id stock.OrderID) *stock.Decision {
 	if k == nil || k.open != nil {
 		return nil
 	}
-	d := &stock.Decision{Status: k.status(id, &r), Owner: l.callers[r.caller], Since: k.unresolvedSince}
-	d.To = make([]stock.Part, 0, len(k.Parts)+len(k.formerParts))
-	for _, p := range k.Parts {
-		if p.Address != l.address() {
-			d.To = append(d.To, p)
-		}
-	}
-	for _, a := range k.formerParts {
-		d.To = append(d.To, stock.Part{Address: a})
+	d := &stock.Decision{Status: k.status(id, &r), Owner: l.callers[r.caller], Since: k.unresolvedSince, Forget: k.evicted}
+	for _, a := range append(k.others(l.address()), k.formerParts...) {
+		d.To = append(d.To, k.PartOf(a))
 	}
 	return d
 }
@@ -269,12 +334,8 @@ func (k *cart) status(id stock.OrderID, r *row) stock.Status {
 	s := stock.Status{Order: id, Seq: k.seq, Until: k.until}
 	if r.isOrder() {
 		s.State = r.state
-		s.Revision = k.Revision
-		s.Rows = k.Rows
-		s.ClientRef = string(r.clientRef)
-		s.PaymentID = string(r.paymentID)
+		s.Lines = len(k.Lines) + len(k.Dropped)
 		s.CreatedAt = r.created
-		s.ExpiresAt = r.expires
 		s.ConfirmedAt = r.confirmed
 		s.EndedAt = r.ended
 	}
@@ -325,10 +386,11 @@ func (c *Done) apply(l *Ledger) stock.Outcome {
 func (l *Ledger) endDelivery(counter uint64, r *row, k *cart) {
 	k.unresolvedSince = 0
 	k.formerParts = nil
-	l.edit(counter, r)
-	l.setCart(counter, r, k)
-	l.store(counter, r)
+	l.storeCart(counter, r, k)
 	l.noteDecision(counter, r)
+	if k.evicted {
+		l.carts.stubs--
+	}
 	if r.state == stock.StatePlacing {
 		l.drop(counter)
 	}

@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
-	"strings"
 	"testing"
 
 	"holdfast/internal/testkit/longtest"
@@ -21,11 +21,7 @@ func TestCarts(t *testing.T) {
 	n := uint64(cmp.Or(*sequences, longtest.Or(750, 60)))
 	reached := map[string]int{}
 	for seed := *from; seed < *from+n; seed++ {
-		a := &cartAudit{
-			t: t, book: ledger.NewBook(), oracle: stocktest.NewOracle(), reached: reached,
-			reported: map[stock.OrderID]*stock.Decision{}, rows: map[uint32][]stock.Order{}, lastEvent: map[uint32]stock.Event{},
-		}
-		a.book.RecordEvents()
+		a := newCartAudit(t, reached)
 		a.run(stocktest.RandomCarts(seed, 250))
 		diff := a.failure
 		if diff == "" && (seed%16 == 0 || n == 1) {
@@ -35,18 +31,79 @@ func TestCarts(t *testing.T) {
 			t.Fatalf("seed %d: %s\nrun it alone: go test ./stock/ledger -run 'TestCarts$' -args -sequences 1 -from %d", seed, diff, seed)
 		}
 	}
-	for subject, situations := range cartSituations {
-		for situation := range strings.FieldsSeq(situations) {
-			if what := subject + " " + situation; n >= 250 && reached[what] == 0 {
-				t.Errorf("the generator never reaches %q", what)
-			}
+	checkReached(t, cartSituations, reached, n >= 500)
+}
+
+// One line lacks only prepared units, and the other only those of a due hold. Both may come free,
+// so neither admission nor a follower may refuse the order (R3, R35). A mistake does not wait.
+func TestLinesWaitForAVoteAndADueHold(t *testing.T) {
+	a := newCartAudit(t, map[string]int{})
+	a.applyAt(1, &ledger.Init{Partitions: []stock.Partition{stock.PartitionOf("gig")}, Settings: stock.DefaultSettings()})
+	gig := &ledger.Create{Spec: stock.DefaultSpec("gig"), Variants: []stock.VariantSpec{{Name: "F1", Stock: 1}, {Name: "F2", Stock: 1}}}
+	gig.Spec.MaxQty = 2
+	a.applyAt(1, gig)
+	lines := []ledger.Line{{SKU: "gig", Variant: "F1", Qty: 1}, {SKU: "gig", Variant: "F2", Qty: 1}}
+	ask := ledger.Ask{Order: stock.OrderID{SKU: 2, Counter: 1}, User: "ada", Lines: lines[:1]}
+	a.applyAt(1, &ledger.Prepare{To: stock.Address{SKU: "gig", Number: 1}, Ask: ask, Seq: 1, Until: 5000})
+	a.applyAt(1, &ledger.Place{Meta: ledger.Meta{Key: "due"}, SKU: "gig", Variant: "F2", User: "bob", Qty: 1, HoldTTLMS: 5})
+	both := &ledger.Place{Meta: ledger.Meta{Key: "both"}, User: "cy"}
+	both.SetLines(lines)
+	if out := a.applyAt(10, both); out.Code != stock.Busy || a.failure != "" {
+		t.Errorf("%v; %s", out.Code, a.failure)
+	}
+	both.SetLines([]ledger.Line{{SKU: "gig", Qty: 1, Optional: true}, lines[1]})
+	if out := a.applyAt(10, both); out.Code != stock.InvalidValue || a.failure != "" {
+		t.Errorf("an optional line without a variant: %v; %s", out.Code, a.failure)
+	}
+}
+
+// A backup has each SKU at another moment. The planned repairs match the oracle, and leave every
+// order whole (R37).
+func TestRepairsMakeRandomCartsWhole(t *testing.T) {
+	t.Parallel()
+	n := uint64(cmp.Or(*sequences, longtest.Or(200, 30)))
+	reached := map[string]int{}
+	for seed := *from; seed < *from+n; seed++ {
+		if diff := auditRestore(t, seed, reached); diff != "" {
+			t.Fatalf("seed %d: %s\nrun it alone: go test ./stock/ledger -run %s -args -sequences 1 -from %d", seed, diff, t.Name(), seed)
 		}
 	}
-	if testing.Verbose() {
-		for _, what := range slices.Sorted(maps.Keys(reached)) {
-			t.Logf("%7d %s", reached[what], what)
+	checkReached(t, map[string]string{"restore": "cancels_held cancels_confirmed"}, reached, n >= 200)
+}
+
+// auditRestore stops one SKU early, and the others before the next command that concerns them all.
+func auditRestore(t *testing.T, seed uint64, reached map[string]int) string {
+	a := newCartAudit(t, reached)
+	for i, s := range stocktest.RandomCarts(seed, 120) {
+		number := a.book.Owner(s.Command).Number
+		forAll := number == 0 || s.Command.Kind() == ledger.KindRepair || s.Command.Kind() == ledger.KindDelete
+		if a.torn && forAll {
+			break
+		}
+		a.torn = a.torn || (i >= 10+int(seed%70) && s.Command.Kind() == ledger.KindPrepare)
+		if !a.torn || number != uint32(1+seed%3) {
+			a.apply(s)
 		}
 	}
+	a.torn = true
+	now := a.book.Now()
+	// The SKUs share the book's time, so no sale may seem to be past the retention.
+	a.applyAt(now, &ledger.SetSettings{Meta: ledger.Meta{Key: "restore"}, Settings: stock.DefaultSettings()})
+	var repairs []*ledger.Repair
+	for _, o := range ledger.PlanRepairs([]*ledger.Book{a.book}, func(c *ledger.Repair) { repairs = append(repairs, c) }) {
+		reached["restore cancels_"+o.State.String()]++
+	}
+	for _, c := range repairs {
+		a.applyAt(now, c)
+	}
+	a.checkSettled()
+	a.torn = false
+	a.checkWhole(nil)
+	_, err := copyOf(a.book)
+	if diff := compareState(a.oracle, a.book); diff != "" || err != nil {
+		a.failf("%s %v", diff, err)
+	}
+	return a.failure
 }
 
 func TestCartsSurvivePromotion(t *testing.T) {
@@ -59,20 +116,22 @@ var cartSituations = map[string]string{
 	"Check": "ok busy frozen limit_exceeded too_many_unpaid sold_out sold_out_pending insufficient_stock ticket_required qty_above_max",
 	"BeginPlace": "ok replayed begins joins dropped busy outdated fenced idempotency_key_reused deadline_exceeded frozen limit_exceeded " +
 		"too_many_unpaid insufficient_stock sku_not_found invalid_value overloaded refused_by_admission refused_by_follower",
-	"BeginChange": "ok begins joins busy outdated revision_mismatch invalid_state cart_line hold_above_max limit_exceeded " +
+	"BeginChange": "ok begins joins busy outdated revision_mismatch invalid_state hold_above_max limit_exceeded " +
 		"insufficient_stock qty_above_max deadline_exceeded erased without_coordinator",
 	"Prepare": "ok outdated frozen limit_exceeded too_many_unpaid sold_out_pending insufficient_stock ticket_required ticket_used " +
-		"sku_not_found invalid_value overloaded refused_by_admission",
-	"Decide":  "ok aborted outdated dropped without_coordinator",
-	"Resolve": "ok order_not_found lowers_shortfall for_deleted",
+		"sku_not_found invalid_value overloaded refused_by_admission variant_not_found picks " +
+		"late_ok late_sold_out late_limit_exceeded late_frozen late_aborted",
+	"Decide": "ok aborted outdated dropped without_coordinator stores_pick swaps paid_late refund_sold_out refund_limit_exceeded " +
+		"finds_payment_refused",
+	"Resolve": "ok order_not_found lowers_shortfall for_deleted swaps",
 	"Done":    "ok ignored",
-	"Repair":  "ok aborts undoes_sale",
+	"Repair":  "ok aborts undoes_sale drops_reservation",
 	"Place":   "busy refused_by_old_vote",
-	"Pay":     "busy changed too_late_for_cart aborts cart_line",
-	"Confirm": "revision_mismatch payment_refused aborts cart_line",
-	"Amend":   "aborts hold_above_max cart_line",
-	"Cancel":  "aborts cart_line",
-	"Return":  "refunds replays_refund replayed invalid_value idempotency_key_reused without_coordinator cart_line",
+	"Pay":     "busy changed too_late_for_cart aborts begins joins refund_sold_out for_deleted",
+	"Confirm": "revision_mismatch payment_refused aborts",
+	"Amend":   "aborts hold_above_max",
+	"Cancel":  "aborts",
+	"Return":  "refunds replays_refund replayed invalid_value idempotency_key_reused without_coordinator for_deleted",
 	"Expire":  "aborts",
 	"Fence":   "aborts",
 	"Delete":  "ok sku_in_use",
@@ -80,10 +139,10 @@ var cartSituations = map[string]string{
 
 	"EraseUser": "while_prepared",
 	"Freeze":    "while_prepared",
-	"FlushSpan": "while_prepared",
+	"FlushSpan": "while_prepared leaves_stub drops_reservation",
 
-	"participant": "evicted",
-	"event":       "stock.released",
+	"Forget": "ok drops_reservation",
+	"event":  "stock.changed",
 }
 
 // cartAudit applies a sequence to a book and to the oracle.
@@ -94,12 +153,36 @@ type cartAudit struct {
 	steps  []stocktest.Step
 	// reported has what a resolver has received through TakeDecided; nil if nothing is left.
 	reported map[stock.OrderID]*stock.Decision
-	// rows and lastEvent are indexed by SKU number. open has the orders with an open transaction.
-	rows      map[uint32][]stock.Order
+	// units and lastEvent are indexed by SKU number. open has the orders with an open transaction.
+	units     map[uint32]*unitsAudit
 	lastEvent map[uint32]stock.Event
 	open      []stock.OrderID
 	reached   map[string]int
-	failure   string
+	// torn is set while the SKUs are at different moments, as in a backup.
+	torn    bool
+	failure string
+}
+
+func newCartAudit(t *testing.T, reached map[string]int) *cartAudit {
+	a := &cartAudit{
+		t: t, book: ledger.NewBook(), oracle: stocktest.NewOracle(), reached: reached,
+		reported: map[stock.OrderID]*stock.Decision{}, units: map[uint32]*unitsAudit{}, lastEvent: map[uint32]stock.Event{},
+	}
+	a.book.RecordEvents()
+	return a
+}
+
+func (a *cartAudit) unitsOf(number uint32) *unitsAudit {
+	if a.units[number] == nil {
+		a.units[number] = &unitsAudit{holdings: map[stock.OrderID]holding{}, inFeed: map[string]stock.EventVariant{}}
+	}
+	return a.units[number]
+}
+
+func (a *cartAudit) note(situation string, happened bool) {
+	if happened {
+		a.reached[a.steps[len(a.steps)-1].Command.Kind().String()+" "+situation]++
+	}
 }
 
 func (a *cartAudit) failf(format string, args ...any) {
@@ -129,7 +212,7 @@ func (a *cartAudit) run(steps []stocktest.Step) {
 }
 
 func (a *cartAudit) orders() (all []stock.Order) {
-	a.book.Each(func(l *ledger.Ledger) { all = append(all, a.rows[l.Number()]...) })
+	a.book.Each(func(l *ledger.Ledger) { all = append(all, a.units[l.Number()].orders...) })
 	return all
 }
 
@@ -144,6 +227,7 @@ func (a *cartAudit) apply(s stocktest.Step) stock.Outcome {
 	a.steps = append(a.steps, s)
 	at := a.book.Begin(ledger.Header{Clock: s.At.Now}, s.At.Index)
 	l := a.book.Owner(s.Command).Ledger
+	due := hasDueVariant(l, at.Now)
 	early := stock.Outcome{}
 	atFollower := stock.Outcome{}
 	before := new(stock.SKU)
@@ -158,13 +242,13 @@ func (a *cartAudit) apply(s stocktest.Step) stock.Outcome {
 		a.failf("%s", diff)
 	}
 	if atFollower.Code.DependsOnState() {
-		if diff := stocktest.Compare(got, atFollower); diff != "" {
+		if diff := compareWithLog(atFollower, got, due); diff != "" {
 			a.failf("a follower differs from the log: %s", diff)
 		}
 		a.reached[s.Command.Kind().String()+" refused_by_follower"]++
 	}
 	if early.Code != 0 {
-		a.compareAdmission(s.Command, early, got)
+		a.compareAdmission(s.Command, early, got, due)
 	}
 	if l != nil && l.View().Shortfall < before.Shortfall {
 		a.reached[s.Command.Kind().String()+" lowers_shortfall"]++
@@ -173,8 +257,8 @@ func (a *cartAudit) apply(s stocktest.Step) stock.Outcome {
 		a.reached[s.Command.Kind().String()+" undoes_sale"]++
 	}
 	for _, e := range decodeEvents(a.t, a.book.TakeEvents(), at) {
-		if e.Late && e.Link.Cart != (stock.OrderID{}) {
-			a.failf("a cart has no late payments: %+v", e)
+		for _, v := range e.Variants {
+			a.unitsOf(e.Number).inFeed[v.Name] = v
 		}
 		a.lastEvent[e.Number] = e
 		a.reached["event "+e.Type.String()]++
@@ -182,6 +266,12 @@ func (a *cartAudit) apply(s stocktest.Step) stock.Outcome {
 	open := a.open
 	a.checkWhole(l)
 	a.count(l, s.Command, got, open)
+	a.countLines(s.Command, got)
+	if *sequences == 1 {
+		if diff := compareState(a.oracle, a.book); diff != "" {
+			a.failf("%s", diff)
+		}
+	}
 	return got
 }
 
@@ -198,7 +288,7 @@ func (a *cartAudit) admit(l *ledger.Ledger, c ledger.Command) stock.Outcome {
 
 // compareAdmission checks that admission never decides differently from the log. It may delay a
 // command instead, for example until a due hold is released.
-func (a *cartAudit) compareAdmission(c ledger.Command, early, applied stock.Outcome) {
+func (a *cartAudit) compareAdmission(c ledger.Command, early, applied stock.Outcome, due bool) {
 	if !early.Code.DependsOnState() {
 		return
 	}
@@ -206,7 +296,7 @@ func (a *cartAudit) compareAdmission(c ledger.Command, early, applied stock.Outc
 	if early.Transaction != nil && applied.Code == stock.InvalidState {
 		return
 	}
-	if diff := stocktest.Compare(applied, early); diff != "" {
+	if diff := compareWithLog(early, applied, due); diff != "" {
 		a.failf("admission differs from the log: %s", diff)
 	}
 	if early.Code.Refused() {
@@ -216,16 +306,19 @@ func (a *cartAudit) compareAdmission(c ledger.Command, early, applied stock.Outc
 
 // compareCheck runs step 1 for the units that a command is about to take.
 func (a *cartAudit) compareCheck(l *ledger.Ledger, c ledger.Command) {
-	q := &ledger.Check{SKU: l.Name()}
+	q := &ledger.Check{SKU: l.Name(), Several: true}
 	switch c := c.(type) {
 	case *ledger.Place:
 		q.Caller = c.Caller
-		q.Ask = ledger.Ask{User: c.User, Qty: min(c.Qty, 9), Ticket: c.Ticket}
+		q.Ask = ledger.Ask{User: c.User, Lines: []ledger.Line{{SKU: c.SKU, Variant: c.Variant, Qty: min(c.Qty, 9)}}, Ticket: c.Ticket}
+		if c.Options != nil && c.Options.Lines != nil && c.Qty < 100 {
+			q.Lines = c.Options.Lines
+		}
 		q.HoldTTLMS = c.HoldTTLMS
 	case *ledger.Prepare:
 		q.Caller, q.Ask = c.Caller, c.Ask
 	}
-	if q.Qty == 0 || l.Deleted() {
+	if q.Lines == nil || l.Deleted() {
 		return
 	}
 	want := a.oracle.Check(a.book.Now(), q)
@@ -240,22 +333,26 @@ func (a *cartAudit) compareCheck(l *ledger.Ledger, c ledger.Command) {
 	a.reached["Check "+got.Code.String()]++
 }
 
-// checkWhole checks that every held order has all its units. changed is the only ledger that the
-// step has changed, or nil.
+// checkWhole checks that every held or sold order has all its units. changed is the only ledger
+// that the step has changed, or nil.
 func (a *cartAudit) checkWhole(changed *ledger.Ledger) {
 	a.book.Each(func(l *ledger.Ledger) {
 		if changed == nil || l == changed {
 			a.read(l)
 		}
 	})
-	for _, rows := range a.rows {
-		for i := range rows {
-			o := &rows[i]
-			if o.State != stock.StateHeld || o.Cart == nil {
+	for _, u := range a.units {
+		for i := range u.orders {
+			o := &u.orders[i]
+			if a.torn || o.Cart == nil || (o.State != stock.StateHeld && o.State != stock.StateConfirmed) {
 				continue
 			}
-			for _, p := range o.Cart.Parts {
-				if l := a.book.Ledger(p.Number); (changed == nil || changed == l || changed.Number() == o.ID.SKU) && l.UnitsOf(o.ID) < p.Qty {
+			for _, line := range o.Cart.Lines {
+				l := a.book.Ledger(line.Number)
+				if l == nil || l.Deleted() || (changed != nil && changed != l && changed.Number() != o.ID.SKU) {
+					continue
+				}
+				if p := o.Cart.PartOf(line.Address); l.UnitsOf(o.ID, line.Variant) < p.Of(line.Variant).Qty {
 					a.failf("order %v lacks units of %+v", o.ID, p)
 				}
 			}
@@ -263,32 +360,23 @@ func (a *cartAudit) checkWhole(changed *ledger.Ledger) {
 	}
 }
 
-// read updates the audit's copy of a ledger, in which each held unit must have a row or a vote.
+// read updates the audit's copy of a ledger.
 func (a *cartAudit) read(l *ledger.Ledger) {
 	for _, id := range l.TakeDecided() {
 		a.reported[id] = l.Decision(id)
+		a.note("leaves_stub", a.reported[id] != nil && a.reported[id].Forget)
 	}
 	a.open = slices.DeleteFunc(slices.Clone(a.open), func(id stock.OrderID) bool { return id.SKU == l.Number() })
 	a.open = append(a.open, slices.DeleteFunc(l.InProgress(), func(id stock.OrderID) bool { return l.Decision(id) != nil })...)
-	rows, held := l.Orders(), l.Prepared()
-	for _, old := range a.rows[l.Number()] {
-		if old.IsParticipant() && !slices.ContainsFunc(rows, func(o stock.Order) bool { return o.ID == old.ID }) {
-			a.reached["participant evicted"]++
-		}
-	}
-	a.rows[l.Number()] = rows
-	for i := range rows {
-		if rows[i].State == stock.StateHeld {
-			held += rows[i].Qty
-		}
-	}
-	if row := l.View(); row.Broken || row.Held != held {
-		a.failf("%+v has rows and votes for %d held units", row, held)
-	}
+	a.checkUnits(l)
 }
 
 // settle does what a leader does by itself: it proposes Expire and runs the resolver.
 func (a *cartAudit) settle(now stock.Time) {
+	// Only a flush mark ends the transaction of a deleted SKU.
+	for range a.open {
+		a.applyAt(now, &ledger.FlushSpan{Last: math.MaxUint32})
+	}
 	a.book.ResetDue()
 	for due := a.book.TakeDue(now); len(due) > 0 && a.failure == ""; due = a.book.TakeDue(now) {
 		for _, l := range due {
@@ -301,7 +389,7 @@ func (a *cartAudit) settle(now stock.Time) {
 			continue
 		}
 		for _, to := range d.To {
-			if out := a.applyAt(now, ledger.NewResolve(d, to)); !ledger.Acknowledges(out.Code) {
+			if out := a.applyAt(now, ledger.NewDelivery(d, to)); !ledger.Acknowledges(out.Code) {
 				a.failf("not acknowledged: %v", out.Code)
 			}
 		}
@@ -310,9 +398,10 @@ func (a *cartAudit) settle(now stock.Time) {
 	a.checkSettled()
 }
 
-// checkSettled checks that nothing is prepared, that the feed has the balances, and that all rows
-// agree with their order.
+// checkSettled checks that nothing is prepared, that the feed has the balances, and that all
+// reservations agree with their order.
 func (a *cartAudit) checkSettled() {
+	orders := a.orders()
 	a.book.Each(func(l *ledger.Ledger) {
 		if l.Prepared() != 0 || l.InProgress() != nil {
 			a.failf("%s keeps %d prepared units and the orders %v", l.Name(), l.Prepared(), l.InProgress())
@@ -320,43 +409,39 @@ func (a *cartAudit) checkSettled() {
 		if e, row := a.lastEvent[l.Number()], l.View(); e.Available != row.Available || e.Held != row.Held || e.Sold != row.Sold {
 			a.failf("the last event of %+v is %+v", row, e)
 		}
-	})
-	orders := a.orders()
-	for _, row := range orders {
-		if !row.IsParticipant() || row.State == stock.StateCancelled {
-			continue
-		}
-		i := slices.IndexFunc(orders, func(o stock.Order) bool { return o.ID == row.Cart.Cart })
-		if i < 0 {
-			if row.State == stock.StateHeld {
-				a.failf("%+v is held, but its order has left memory", row)
+		for _, r := range l.Reservations() {
+			i := slices.IndexFunc(orders, func(o stock.Order) bool { return o.ID == r.Order })
+			switch {
+			case r.State == stock.StateCancelled, r.State == stock.StateExpired:
+			case i < 0:
+				a.failf("%+v has units, but its order has left memory", r)
+			default:
+				o := orders[i]
+				part := o.Cart.PartOf(stock.Address{SKU: l.Name(), Number: l.Number()})
+				sameState := r.State == o.State || (r.State == stock.StateReturned && o.State == stock.StateConfirmed)
+				agree := func(line, reserved stock.Units) bool {
+					// Such a return stays there (ADR 85).
+					if a.torn && reserved.Returned > line.Returned {
+						line.Returned, line.Discarded = reserved.Returned, reserved.Discarded
+					}
+					return line == reserved
+				}
+				if !slices.EqualFunc(part.Units, r.Units, agree) || !sameState || r.Owner != o.Caller {
+					a.failf("%+v differs from its order %+v with %+v", r, o, o.Lines())
+				}
 			}
-			continue
 		}
-		o := orders[i]
-		agrees := func(p stock.Part) bool {
-			return p.Number == row.ID.SKU && p.Qty == row.Qty && p.Returned == row.ReturnedQty && p.Amount == row.Amount
-		}
-		sameState := row.State == o.State || (row.State == stock.StateReturned && o.State == stock.StateConfirmed)
-		if !slices.ContainsFunc(o.Parts(), agrees) || !sameState || row.ExpiresAt != o.ExpiresAt || row.PaymentID != o.PaymentID {
-			a.failf("%+v differs from its order %+v with %+v", row, o, o.Parts())
-		}
-	}
+	})
 }
 
 // count records the situations of a step. open is from before the step.
 func (a *cartAudit) count(l *ledger.Ledger, c ledger.Command, out stock.Outcome, open []stock.OrderID) {
-	note := func(situation string, happened bool) {
-		if happened {
-			a.reached[c.Kind().String()+" "+situation]++
-		}
-	}
+	note := a.note
 	detail, refund := cmp.Or(out.Detail, new(stock.Detail)), cmp.Or(out.Refund, new(stock.Refund))
 	note(out.Code.String(), true)
 	note("replayed", out.Replayed)
 	note("refunds", out.RefundAmount.Value() > 0)
 	note("replays_refund", out.Replayed && out.RefundAmount.Value() > 0)
-	note("cart_line", detail.State == stock.StateCartLine)
 	note("erased", detail.State == stock.StateHeld)
 	note("changed", refund.Reason == stock.RefundChanged)
 	note("begins", len(a.open) > len(open))
@@ -365,10 +450,22 @@ func (a *cartAudit) count(l *ledger.Ledger, c ledger.Command, out stock.Outcome,
 	note("while_prepared", len(open) > 0)
 	note("for_deleted", l != nil && l.Deleted())
 	note("refused_by_old_vote", out.Code == stock.SoldOutPending && l.Prepared() > 0)
+	if vote, ok := c.(*ledger.Prepare); ok {
+		note("late_"+out.Code.String(), vote.Late)
+		note("picks", out.Vote != nil && vote.Lines[0].Picks())
+	}
+	if decide, ok := c.(*ledger.Decide); ok && decide.Commit {
+		note("stores_pick", out.Code == stock.OK && decide.Votes[0].Lines != nil)
+		d := out.Decision
+		note("finds_payment_refused", out.Code == stock.Aborted && d.State == stock.StateExpired && a.book.Now() < d.Until &&
+			d.EndedAt <= d.Until-stock.TransactionMS)
+	}
 	if done, ok := c.(*ledger.Done); ok && l != nil {
 		note("ignored", l.Decision(done.Order) != nil)
 	}
 	if o := out.Order; o != nil && o.Cart != nil {
+		note("paid_late", o.PaidLate())
+		note("refund_"+refund.Reason.String(), out.Refund != nil)
 		note("dropped", o.Cart.Dropped != nil)
 		note("without_coordinator", o.Qty == 0)
 		note("too_late_for_cart", refund.Reason == stock.RefundTooLate && a.book.Now() < o.ExpiredAt.Add(l.View().LatePaymentMS))

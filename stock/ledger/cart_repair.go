@@ -4,7 +4,11 @@
 
 package ledger
 
-import "holdfast/stock"
+import (
+	"slices"
+
+	"holdfast/stock"
+)
 
 // Repair gives one SKU of an order the Status that the restore has chosen. Unlike a Resolve, it can
 // lower the sequence number and undo a sale. Only a restore writes it, before the new cluster's
@@ -13,6 +17,8 @@ type Repair struct {
 	stock.Status
 	// Part has no units if the SKU is not in the order. The coordinator uses only the address.
 	Part stock.Part
+	// Forget drops a sold reservation whose order is gone, and leaves its units sold (R44).
+	Forget bool
 }
 
 // Kind implements [Request].
@@ -25,9 +31,10 @@ func (c *Repair) Target() Target { return addressTarget(c.Part.Address) }
 func (*Repair) Head() *Meta { return nil }
 
 func (c *Repair) fields(codec *stock.Codec) {
-	codeKind(codec, KindRepair, 2)
+	codeKind(codec, KindRepair, 3)
 	codec.Status(&c.Status)
 	codec.Part(&c.Part)
+	codec.Bool(&c.Forget)
 }
 
 func (c *Repair) apply(l *Ledger) stock.Outcome {
@@ -38,6 +45,9 @@ func (c *Repair) apply(l *Ledger) stock.Outcome {
 		return refuse(stock.Frozen)
 	case l.issues(c.Order):
 		c.applyToCoordinator(l)
+	case c.Forget:
+		(&Forget{To: c.Part.Address, Order: c.Order}).apply(l)
+		l.releaseRecord(c.Order)
 	default:
 		c.applyToParticipant(l)
 	}
@@ -70,6 +80,8 @@ func (l *Ledger) cancelSoldOrder(id stock.OrderID, r *row) {
 	paymentID := string(r.paymentID)
 	l.dropReturns(id.Counter)
 	l.undoSale(id.Counter, r, stock.StateCancelled)
+	l.transitions().Cancelled++
+	l.recordOrder(stock.EventCancelled, id.Counter, r)
 	p := l.findPayment("", id, paymentID)
 	if paymentID == "" || p.full {
 		return
@@ -85,47 +97,53 @@ func (c *Repair) applyToParticipant(l *Ledger) {
 	s := l.standingOf(c.Order)
 	step := Resolve{Status: c.Status, Part: c.Part}
 	step.Until = 0 // No Prepare can arrive, so no tombstone is needed.
-	if !l.covers(&s, c.State, c.Part.Qty) {
+	released := step.ended() && !s.row.sold()
+	if !released && !l.covers(&s, c.State, &c.Part) {
 		step.Part = stock.Part{Address: c.Part.Address}
 	}
+	before := s.row.state
 	switch {
-	case s.row.sold() && step.Part.Qty == 0:
+	case s.row.sold() && len(step.Part.Units) == 0:
 		l.undoSale(s.counter, &s.row, stock.StateCancelled)
 	case s.row.sold() && c.State == stock.StateHeld:
 		l.undoSale(s.counter, &s.row, stock.StateHeld)
 	}
-	step.follow(l, &s)
+	moved := step.follow(l, s)
+	if moved || s.row.state != before {
+		l.reportStock(c.Order, s.user())
+	}
 }
 
-// covers reports whether a participant has qty units for an order in the given state. Sold units
-// can be held again, unless some were returned or the SKU is deleted.
-func (l *Ledger) covers(s *standing, order stock.State, qty int64) bool {
+// covers reports whether a participant has its part of an order in the given state. Sold units can
+// be held again, unless some were returned or the SKU is deleted.
+func (l *Ledger) covers(s *standing, order stock.State, part *stock.Part) bool {
 	switch {
+	case !l.hasPart(s, part):
+		return false
 	case !s.row.sold():
-		return qty <= s.units()
+		return true
 	case order == stock.StateHeld:
-		return qty <= s.units() && s.row.returned == 0 && !l.Deleted()
+		return s.row.returned == 0 && !l.Deleted()
 	}
-	return order.Sold() && qty == s.row.qty
+	wanted, _ := l.portionsOfPart(part)
+	return order.Sold() && wanted.sum() == s.row.qty
 }
 
 // undoSale makes a sold row held or cancelled. Returned units are already back in the stock or
 // discarded, and stay there.
 func (l *Ledger) undoSale(counter uint64, r *row, to stock.State) {
-	units := r.returnable()
 	k := r.loadCart()
 	l.edit(counter, r)
-	// The user has given nothing back, and so keeps the place in the queue.
-	l.move(holder{user: r.user, wave: r.entry.wave}, units, stageSold, stageOf(to))
-	discarded := k.discarded
-	if r.coordinator() {
-		discarded = k.PartOf(l.address()).Discarded
+	for _, u := range k.PartOf(l.address()).Units {
+		v, _ := l.findVariant(u.Variant)
+		// The user has given nothing back, and so keeps the place in the queue.
+		l.move(holder{user: r.user, wave: r.entry.wave, variant: v}, u.Qty-u.Returned, stageSold, stageOf(to))
+		l.editBalance(v).VoidSale(u.Qty, u.Returned-u.Discarded)
+		l.saveBalance(v)
 	}
-	l.balance.VoidSale(r.qty, r.returned-discarded)
-	k.discarded = 0
-	for i := range k.Parts {
-		k.Parts[i].Returned = 0
-		k.Parts[i].Discarded = 0
+	for i := range k.Lines {
+		k.Lines[i].Returned = 0
+		k.Lines[i].Discarded = 0
 	}
 	l.setCart(counter, r, k)
 	r.state = to
@@ -133,15 +151,10 @@ func (l *Ledger) undoSale(counter uint64, r *row, to stock.State) {
 	r.returned = 0
 	r.confirmed = 0
 	r.ended = 0
-	if to == stock.StateHeld {
-		l.save(counter, r)
-		l.recordOrder(stock.EventHeld, counter, r, orderChange{qty: units})
-		return
+	if to == stock.StateCancelled {
+		r.ended = l.now
 	}
-	r.ended = l.now
-	l.transitions().Cancelled++
 	l.save(counter, r)
-	l.recordFreed(stock.EventCancelled, counter, r, units)
 }
 
 // PartialOrder is an order that a restore cancels, because one of its SKUs lacks units.
@@ -158,7 +171,7 @@ type PartialOrder struct {
 
 // PlanRepairs calls add for each Repair that the shards of a backup need, and returns the orders
 // that these cancel. It changes no book, and its results depend only on the books' states. An order
-// whose rows agree needs no Repair.
+// whose SKUs agree needs no Repair.
 func PlanRepairs(books []*Book, add func(*Repair)) []PartialOrder {
 	p := repairPlan{add: add}
 	for _, b := range books {
@@ -175,11 +188,11 @@ func PlanRepairs(books []*Book, add func(*Repair)) []PartialOrder {
 // HasCarts reports whether PlanRepairs has anything to compare in the ledger.
 func (l *Ledger) HasCarts() bool {
 	for _, r := range l.rows.all() {
-		if len(r.cart) > 0 {
+		if r.several() {
 			return true
 		}
 	}
-	return len(l.records.byOrder) > 0
+	return len(l.cartRows) > 0 || len(l.inProgress) > 0 || len(l.records.byOrder) > 0
 }
 
 type repairPlan struct {
@@ -193,11 +206,8 @@ func (p *repairPlan) visit(l *Ledger) {
 		if r.coordinator() {
 			p.planOrder(l, i+1, r)
 		}
-		if !r.participant() {
-			continue
-		}
-		if id := r.link().Cart; uint64(l.cartRows[id]) == i+1 {
-			p.planOutsider(l, id)
+		if r.participant() {
+			p.planOutsider(l, r.loadCart().order)
 		}
 	}
 	for _, r := range l.records.sorted() {
@@ -221,11 +231,11 @@ func (p *repairPlan) ledger(a stock.Address) *Ledger {
 func (p *repairPlan) planOrder(l *Ledger, counter uint64, r *row) {
 	k := r.loadCart()
 	status := k.status(l.idOf(counter, r), r)
-	partial := PartialOrder{ID: status.Order, State: r.state, ClientRef: status.ClientRef, PaymentID: status.PaymentID}
-	for _, part := range k.Parts {
-		partial.Returned = partial.Returned || part.Returned > 0
-		if (r.pending() || r.state == stock.StateConfirmed) && part.Address != l.address() && !p.hasUnits(&status, part) {
-			partial.Lacking = append(partial.Lacking, part.SKU)
+	partial := PartialOrder{ID: status.Order, State: r.state, ClientRef: string(r.clientRef), PaymentID: string(r.paymentID)}
+	partial.Returned = slices.ContainsFunc(k.Lines, func(line stock.Line) bool { return line.Returned > 0 })
+	for _, a := range k.others(l.address()) {
+		if (r.pending() || r.state == stock.StateConfirmed) && !p.hasUnits(&status, k.PartOf(a)) {
+			partial.Lacking = append(partial.Lacking, a.SKU)
 		}
 	}
 	cancels := len(partial.Lacking) > 0
@@ -233,28 +243,29 @@ func (p *repairPlan) planOrder(l *Ledger, counter uint64, r *row) {
 		p.cancelled = append(p.cancelled, partial)
 		status.State = stock.StateCancelled
 		status.EndedAt = p.books[l.partition].now
-		status.PaymentID = ""
 		status.ConfirmedAt = 0
 	}
 	if cancels || l.inProgress[counter] {
 		p.add(&Repair{Status: status, Part: stock.Part{Address: l.address()}})
 	}
-	for _, part := range k.Parts {
-		other := p.ledger(part.Address)
-		if other == nil || other == l {
+	for _, a := range k.others(l.address()) {
+		other := p.ledger(a)
+		if other == nil {
 			continue
 		}
 		s := other.standingOf(status.Order)
 		outdated := s.rowUnits() > 0 && (cancels || s.seq() != status.Seq)
-		if outdated || s.hasRecord() {
-			p.add(&Repair{Status: status, Part: part})
+		// A higher sequence number would refuse a late payment.
+		ahead := s.seq() > status.Seq
+		if outdated || ahead || s.hasRecord() {
+			p.add(&Repair{Status: status, Part: k.PartOf(a)})
 		}
 	}
 }
 
-// hasUnits reports whether the backup has the units of a part. The row of a sold order may have
-// left memory, and its units are then still counted as sold (R27). Only the participant's log time
-// can show that, because a shard that was read before the sale lacks the row too.
+// hasUnits reports whether the backup has the units of a part. The reservation of a sold order may
+// be forgotten, and its units are then still counted as sold (R44). Only the participant can show
+// that, because a shard that was read before the sale lacks the reservation too.
 func (p *repairPlan) hasUnits(order *stock.Status, part stock.Part) bool {
 	b := p.books[stock.PartitionOf(part.SKU)]
 	l := p.ledger(part.Address)
@@ -267,9 +278,9 @@ func (p *repairPlan) hasUnits(order *stock.Status, part stock.Part) bool {
 	}
 	s := l.standingOf(order.Order)
 	if sold && s.units() == 0 {
-		return l.Deleted() || b.pastRetention(order.ConfirmedAt)
+		return l.Deleted() || order.ConfirmedAt <= l.forgottenUpTo || b.pastRetention(order.ConfirmedAt)
 	}
-	return l.covers(&s, order.State, part.Qty)
+	return l.covers(&s, order.State, &part)
 }
 
 func (b *Book) pastRetention(sale stock.Time) bool { return b.now >= sale.Add(b.settings.RetentionMS) }
@@ -288,13 +299,15 @@ func (p *repairPlan) planOutsider(l *Ledger, id stock.OrderID) {
 	switch {
 	case r.isOrder() && r.issuer == id.Issuer:
 		k := coordinator.cartOf(&r)
-		if k.PartOf(l.address()).Qty > 0 {
+		if len(k.LinesOf(l.address())) > 0 {
 			return // see planOrder
 		}
 		status = k.status(id, &r)
-	case !s.row.sold(), r.state == stock.StatePlacing && r.issuer == id.Issuer:
+	case !s.row.sold(), r.state == stock.StatePlacing && r.issuer == id.Issuer && !r.hasFlag(flagEvicted):
 	case b.hasIssued(id), p.books[l.partition].pastRetention(s.row.confirmed):
-		return // The row stays sold: its order has left memory, or was on a lost shard.
+		// The order was evicted or was on a lost shard, so no Forget will come.
+		p.add(&Repair{Status: status, Part: stock.Part{Address: l.address()}, Forget: true})
+		return
 	}
 	// A higher sequence number would refuse the next change that adds the line.
 	ahead := status.State.Pending() && s.seq() > status.Seq
@@ -311,4 +324,4 @@ func (b *Book) hasIssued(id stock.OrderID) bool {
 	return id.SKU <= b.lastNumber
 }
 
-func (s *standing) hasRecord() bool { return s.record != record{} }
+func (s *standing) hasRecord() bool { return s.record.Order != stock.OrderID{} }

@@ -1,12 +1,16 @@
-// This file has step 5 of a cart (see cart.go): a participant follows the coordinator's decision.
+// This file has step 5 of a cart (see cart.go): a reservation follows the coordinator's decision.
 // A Resolve carries a state and not a transition, so it can skip decisions that did not arrive.
 
 package ledger
 
-import "holdfast/stock"
+import (
+	"slices"
 
-// Resolve is step 5. It moves the participant's row to the order's state, and releases the other
-// prepared units. See Acknowledges for its outcomes.
+	"holdfast/stock"
+)
+
+// Resolve is step 5. It moves the participant's reservation to the order's state, and releases the
+// other prepared units. See Acknowledges for its outcomes.
 type Resolve struct {
 	// Meta.Caller is the key name that owns the order.
 	Meta
@@ -15,8 +19,8 @@ type Resolve struct {
 	Part stock.Part
 }
 
-// Acknowledges reports whether a Resolve with this outcome needs no repetition. OrderNotFound means
-// that the row or the whole ledger has left memory, so a return was not restocked.
+// Acknowledges reports whether a Resolve or a Forget with this outcome needs no repetition.
+// OrderNotFound means that the SKU was deleted, or that a restore has lost the reservation.
 func Acknowledges(code stock.Code) bool { return code == stock.OK || code == stock.OrderNotFound }
 
 // Kind implements [Request].
@@ -37,35 +41,18 @@ func (c *Resolve) apply(l *Ledger) stock.Outcome {
 	}
 	s := l.standingOf(c.Order)
 	switch {
-	case c.Part.Qty > s.units(): // A Resolve never takes units (R33).
+	case !c.ended() && !l.hasPart(&s, &c.Part): // A Resolve never takes units (R33).
 		return refuse(stock.OrderNotFound)
 	case l.broken:
 		return refuse(stock.Frozen)
 	case c.late(l.now):
 		return refuse(stock.DeadlineExceeded)
 	}
-	c.follow(l, &s)
-	return stock.Outcome{Code: stock.OK}
-}
-
-// follow needs a participant that has the units of c.Part.
-func (c *Resolve) follow(l *Ledger, s *standing) {
-	l.takeRecord(c.Order)
-	prepared := s.record
-	committed := max(0, c.Part.Qty-s.rowUnits())
-	prepared.Units -= committed
-	l.move(holder{user: prepared.User}, committed, stagePrepared, stageHeld)
-	switch {
-	case c.Part.Qty > 0 && s.rowUnits() == 0:
-		s.counter, s.row = c.addRow(l, &s.record)
-		c.followState(l, s.counter, &s.row)
-	case s.row.state != 0:
-		c.followLines(l, s.counter, &s.row)
-		c.followState(l, s.counter, &s.row)
-	default:
-		l.addTombstone(c.Order, c.Seq, c.Until, l.internCaller(c.Caller))
+	moved := c.follow(l, s)
+	if moved {
+		l.reportStock(c.Order, s.user())
 	}
-	l.releasePrepared(&prepared)
+	return stock.Outcome{Code: stock.OK}
 }
 
 // preview answers a Resolve that is not newer than what the participant has applied (R33).
@@ -77,6 +64,64 @@ func (c *Resolve) preview(l *Ledger) (stock.Outcome, bool) {
 	return stock.Outcome{Code: stock.OK}, c.Seq <= s.seq()
 }
 
+// ended reports whether the order needs no units. Such a Resolve applies whatever the participant
+// has, because the abort of a late payment may overtake its Prepare.
+func (c *Resolve) ended() bool { return !c.State.Pending() && !c.State.Sold() }
+
+// portionsOfPart returns false if the SKU lacks one of the variants.
+func (l *Ledger) portionsOfPart(p *stock.Part) (all portions, ok bool) {
+	for _, u := range p.Units {
+		v, found := l.findVariant(u.Variant)
+		if !found {
+			return nil, false
+		}
+		all.add(v, u.Qty)
+	}
+	return all, true
+}
+
+// hasPart reports whether the reserved and prepared units cover each variant of a part.
+func (l *Ledger) hasPart(s *standing, p *stock.Part) bool {
+	wanted, ok := l.portionsOfPart(p)
+	return ok && wanted.sum() <= s.units() && wanted.beyond(l.portionsIn(s)).sum() == 0
+}
+
+// follow applies the decision, and reports whether it has moved units.
+func (c *Resolve) follow(l *Ledger, s standing) (moved bool) {
+	// An order that has ended takes its prepared units over first, so that the result does not
+	// depend on whether the commit's Resolve arrived. An aborted late payment has had no commit.
+	aborted := s.record.Late && c.ended()
+	takesOver := len(c.Part.Units) > 0 && !aborted && !s.row.sold() && l.hasPart(&s, &c.Part)
+	prepared := l.takeRecord(c.Order)
+	moved = len(prepared.Takes) > 0
+	if takesOver && !s.row.pending() {
+		c.addReservation(l, &s)
+	}
+	if s.row.state == 0 {
+		l.addTombstone(c.Order, c.Seq, c.Until, l.internCaller(c.Caller))
+		l.releasePrepared(&prepared)
+		return moved
+	}
+	r := &s.row
+	before := *r
+	k := r.loadCart()
+	l.edit(s.counter, r)
+	if takesOver {
+		c.followLines(l, r, k, &prepared)
+	}
+	c.followState(l, r, k, prepared.Late)
+	k.seq = c.Seq
+	k.until = c.Until
+	k.orderLines = c.Lines
+	l.setCart(s.counter, r, k)
+	l.save(s.counter, r)
+	if len(c.Part.Units) == 0 && !r.sold() { // The line was removed.
+		l.drop(s.counter)
+	}
+	l.releasePrepared(&prepared)
+	return moved || r.state != before.state || r.qty != before.qty || r.returned != before.returned
+}
+
 // addTombstone keeps a sequence number while an older Prepare can still be applied (R33). A deleted
 // ledger refuses every Prepare anyway.
 func (l *Ledger) addTombstone(order stock.OrderID, seq uint64, until stock.Time, caller uint32) {
@@ -85,89 +130,128 @@ func (l *Ledger) addTombstone(order stock.OrderID, seq uint64, until stock.Time,
 	}
 }
 
-func (c *Resolve) cart() *cart {
-	link := stock.Link{Cart: c.Order, Rows: c.Rows, Revision: c.Revision}
-	return &cart{participant: true, Link: link, seq: c.Seq, until: c.Until}
+// addReservation adds a held row without units, in place of an ended one. It has no key, and no
+// entry in Ledger.due, because only the coordinator expires a hold (R31).
+func (c *Resolve) addReservation(l *Ledger, s *standing) {
+	if s.row.state != 0 {
+		l.drop(s.counter)
+		l.takeRecord(c.Order) // The new row replaces the tombstone.
+	}
+	s.row = row{
+		created: min(max(c.CreatedAt, l.createdAt), l.now), firstVersion: l.index,
+		user: s.record.User, caller: s.record.Caller, issuer: l.issuer, state: stock.StateHeld,
+	}
+	l.setCart(l.rows.len()+1, &s.row, &cart{participant: true, order: c.Order})
+	s.counter = l.add(&s.row)
+	l.linkOrder(s.row.user, uint32(s.counter))
 }
 
-// addRow turns prepared units into a held row. It has no key, which could collide with the key of
-// another order, and no entry in Ledger.due, because only the coordinator expires a hold (R31).
-func (c *Resolve) addRow(l *Ledger, prepared *record) (uint64, row) {
-	// In the database, a row that is older than its SKU belongs to a deleted predecessor.
-	created := min(max(c.CreatedAt, l.createdAt), l.now)
-	r := row{
-		clientRef: l.scratch(c.ClientRef), qty: c.Part.Qty, amount: c.Part.Amount, created: created, expires: c.ExpiresAt,
-		firstVersion: l.index, user: prepared.User, caller: prepared.Caller, issuer: l.issuer, state: stock.StateHeld,
+// followLines gives a held reservation the units of c.Part.
+func (c *Resolve) followLines(l *Ledger, r *row, k *cart, prepared *record) {
+	next, _ := l.portionsOfPart(&c.Part)
+	l.takeOver(r, prepared, l.portionsOf(k.Lines), next)
+	if r.qty == 0 && !prepared.Late {
+		l.queue.countOrder(next.sum())
 	}
-	l.setCart(l.rows.len()+1, &r, c.cart())
-	l.countNewHold(r.qty)
-	counter := l.add(&r)
-	l.linkOrder(r.user, uint32(counter))
-	l.recordOrder(stock.EventHeld, counter, &r, orderChange{qty: r.qty, first: true})
-	return counter, r
-}
-
-// followLines gives an existing row the order's revision, and cancels the row of a removed line.
-// Saving the row restarts its retention, so it stays in memory as long as the coordinator's.
-func (c *Resolve) followLines(l *Ledger, counter uint64, r *row) {
-	before := r.loadCart()
-	next := c.cart()
-	next.discarded = before.discarded
-	// A removed line keeps its last revision. Otherwise a reader could not tell it from the current
-	// lines once the order is cancelled too.
-	if c.Part.Qty == 0 || !r.pending() {
-		next.Link = before.Link
-	}
-	changed := r.pending() && (next.Link != before.Link || r.expires != c.ExpiresAt || r.qty != c.Part.Qty || r.amount != c.Part.Amount)
-	l.edit(counter, r)
-	l.setCart(counter, r, next)
-	if changed && c.Part.Qty > 0 {
+	if r.qty != next.sum() {
 		r.placedQty, r.placedExpires = r.asPlaced()
-		if c.Part.Qty < r.qty {
-			l.move(r.holder(), r.qty-c.Part.Qty, stageOf(r.state), stageFree)
-		}
-		r.qty = c.Part.Qty
-		r.amount = c.Part.Amount
-		r.expires = c.ExpiresAt
 	}
-	l.save(counter, r)
-	switch {
-	case r.pending() && c.Part.Qty == 0:
-		l.cancelRow(counter, r, l.now)
-	case changed:
-		l.recordFreed(stock.EventChanged, counter, r, r.qty)
+	r.qty = next.sum()
+	k.Lines = k.Lines[:0]
+	for _, u := range c.Part.Units {
+		k.Lines = append(k.Lines, stock.Line{Address: l.address(), Variant: u.Variant, Qty: u.Qty})
 	}
 }
 
-// followState takes a row through the transitions that the coordinator's row has made.
-func (c *Resolve) followState(l *Ledger, counter uint64, r *row) {
+// followState takes a reservation through the transitions that its order has made.
+func (c *Resolve) followState(l *Ledger, r *row, k *cart, late bool) {
 	switch {
 	case !r.pending():
-	case c.State == stock.StateCancelled:
-		l.cancelOrder(counter, r, c.EndedAt)
-	case c.State == stock.StateExpired:
-		l.expireOrder(counter)
-	case c.State == stock.StateConfirmed, c.State == stock.StateReturned:
-		l.markSold(counter, r, c.PaymentID, c.ConfirmedAt)
+	case len(c.Part.Units) == 0 || c.State == 0:
+		l.releaseReservation(r, k, stock.StateCancelled, l.now)
+	case c.ended():
+		l.countSettled(r, c.State)
+		l.releaseReservation(r, k, c.State, c.EndedAt)
+	case c.State.Sold():
+		if !late {
+			l.countSettled(r, stock.StateConfirmed)
+		}
+		l.moveAll(r.holder(), l.portionsOf(k.Lines), stageHeld, stageSold)
+		r.state = stock.StateConfirmed
+		r.confirmed = c.ConfirmedAt
 	}
-	if r.state != stock.StateConfirmed || c.Part.Returned <= r.returned {
-		return
+	if r.state == stock.StateConfirmed {
+		c.followReturns(l, r, k)
 	}
-	k := r.loadCart()
-	units := c.Part.Returned - r.returned
-	discarded := min(max(c.Part.Discarded-k.discarded, 0), units)
-	k.discarded += discarded
-	l.edit(counter, r)
-	l.setCart(counter, r, k)
-	l.takeBack(counter, r, units, discarded, units == r.returnable())
 }
 
-// dropParticipant is the part of Ledger.drop for a participant's row.
-func (l *Ledger) dropParticipant(counter uint64, r *row) {
-	k := r.loadCart()
-	if uint64(l.cartRows[k.Cart]) != counter {
-		return
+func (l *Ledger) releaseReservation(r *row, k *cart, to stock.State, at stock.Time) {
+	l.moveAll(r.holder(), l.portionsOf(k.Lines), stageHeld, stageFree)
+	l.endReservation(r, to, at)
+}
+
+func (l *Ledger) endReservation(r *row, to stock.State, at stock.Time) {
+	r.state = to
+	r.ended = at
+	if l.queue.covers(r.holder()) {
+		l.queue.countEnd(r)
 	}
-	delete(l.cartRows, k.Cart)
-	l.addTombstone(k.Cart, k.seq, k.until, r.caller)
+}
+
+// followReturns compares totals, so a return that a restore has repeated restocks nothing twice.
+func (c *Resolve) followReturns(l *Ledger, r *row, k *cart) {
+	for i := range k.Lines {
+		line := &k.Lines[i]
+		total := c.Part.Of(line.Variant)
+		units := min(total.Returned, line.Qty) - line.Returned
+		if units <= 0 {
+			continue
+		}
+		discarded := min(max(total.Discarded-line.Discarded, 0), units)
+		line.Returned += units
+		line.Discarded += discarded
+		v, _ := l.findVariant(line.Variant)
+		l.takeBack(r, v, units, discarded)
+	}
+	if r.returnable() == 0 {
+		l.endReservation(r, stock.StateReturned, l.now)
+	}
+}
+
+// reportStock passes counters to storage and to the feed that no order's row or event accompanies.
+func (l *Ledger) reportStock(order stock.OrderID, user uint32) {
+	l.touch()
+	l.recordStockChanged(order, user)
+}
+
+// dropReservation is the part of Ledger.drop for a participant's row.
+func (l *Ledger) dropReservation(r *row) {
+	k := r.loadCart()
+	delete(l.cartRows, k.order)
+	l.addTombstone(k.order, k.seq, k.until, r.caller)
+}
+
+// Reservation is what a SKU has of an order that another SKU coordinates. No client can address it.
+type Reservation struct {
+	Order       stock.OrderID
+	Owner, User string
+	Seq         uint64
+	// State is StateReturned once this SKU's units are all returned. After a cancellation or an
+	// expiry, Units shows what was released.
+	State stock.State
+	Units []stock.Units
+}
+
+// Reservations returns the reservations in memory by order ID, for tests and offline tools.
+func (l *Ledger) Reservations() (all []Reservation) {
+	for order, counter := range l.cartRows {
+		r := l.find(uint64(counter))
+		k := r.loadCart()
+		all = append(all, Reservation{
+			Order: order, Owner: l.callers[r.caller], User: string(l.users.name(r.user, new(nameBuffer))),
+			Seq: k.seq, State: r.state, Units: k.PartOf(l.address()).Units,
+		})
+	}
+	slices.SortFunc(all, func(a, b Reservation) int { return a.Order.Compare(b.Order) })
+	return all
 }

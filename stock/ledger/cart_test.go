@@ -28,7 +28,7 @@ type quantities map[string]int64
 func changeQty(id stock.OrderID, sku string, revision, qty int64) *BeginChange {
 	return &BeginChange{
 		Meta: Meta{Key: fmt.Sprint(id, revision, qty)}, Order: id, Revision: revision,
-		Plan: Plan{Contents: stock.Contents{Parts: []stock.Part{{Address: stock.Address{SKU: sku, Number: id.SKU}, Qty: qty}}}},
+		Plan: Plan{Parts: []stock.WantedPart{{Address: stock.Address{SKU: sku, Number: id.SKU}, Lines: []Line{{SKU: sku, Qty: qty}}}}},
 	}
 }
 
@@ -65,7 +65,7 @@ func (n *entryNode) want(r Request, code stock.Code) stock.Outcome {
 // plan is step 1, without the refusals.
 func (n *entryNode) plan(lines quantities) (p Plan) {
 	for _, sku := range slices.Sorted(maps.Keys(lines)) {
-		p.Parts = append(p.Parts, stock.Part{Address: n.ledger(sku).address(), Qty: lines[sku]})
+		p.Parts = append(p.Parts, stock.WantedPart{Address: n.ledger(sku).address(), Lines: []Line{{SKU: sku, Qty: lines[sku]}}})
 	}
 	return p
 }
@@ -81,18 +81,18 @@ func (n *entryNode) change(id stock.OrderID, revision int64, lines quantities) *
 }
 
 // run sends a command and the steps that follow it, and returns the outcome of the last decision.
-func (n *entryNode) run(c Command, user string) stock.Outcome {
+func (n *entryNode) run(c Command) stock.Outcome {
 	out := n.send(c)
 	if t := out.Transaction; t != nil {
-		commit := true
+		var votes []stock.Outcome
 		for _, voter := range t.Voters {
-			commit = n.send(NewPrepare(t, voter, user, nil)).Code == stock.OK && commit
+			votes = append(votes, n.send(NewPrepare(t, voter, nil)))
 		}
-		out = n.send(NewDecide(t, commit))
+		out = n.send(NewDecide(t, votes))
 	}
 	if d := out.Decision; d != nil {
 		for _, to := range d.To {
-			n.want(NewResolve(d, to), stock.OK)
+			n.want(NewDelivery(d, to), stock.OK)
 		}
 		n.want(NewDone(d), stock.OK)
 	}
@@ -122,7 +122,7 @@ func (n *entryNode) wantBalances(want ...string) {
 func TestCartFromPlacementToReturn(t *testing.T) {
 	t.Parallel()
 	n := newEntryNode(t, quantities{"cap": 5, "shoe": 5, "sock": 1})
-	if out := n.run(n.placement("ann", "k", quantities{"cap": 1, "shoe": 1, "sock": 2}), "ann"); out.Code != stock.Aborted {
+	if out := n.run(n.placement("ann", "k", quantities{"cap": 1, "shoe": 1, "sock": 2})); out.Code != stock.Aborted {
 		t.Fatalf("a cart with a short line: %v", out.Code)
 	}
 	n.wantBalances("5/0/0", "5/0/0", "1/0/0")
@@ -130,23 +130,23 @@ func TestCartFromPlacementToReturn(t *testing.T) {
 	placement := n.placement("ann", "k", quantities{"cap": 1, "shoe": 2})
 	n.want(placement, stock.OK)
 	n.wantBalances("4/1/0", "5/0/0", "1/0/0")
-	id := n.run(placement, "ann").Order.ID // The duplicate joins the transaction.
+	id := n.run(placement).Order.ID // The duplicate joins the transaction.
 	n.wantBalances("4/1/0", "3/2/0", "1/0/0")
 
-	n.run(n.change(id, 1, quantities{"shoe": 6}), "ann")
+	n.run(n.change(id, 1, quantities{"shoe": 6}))
 	n.wantBalances("4/1/0", "3/2/0", "1/0/0")
-	n.run(n.change(id, 1, quantities{"shoe": 5, "sock": 1}), "ann")
+	n.run(n.change(id, 1, quantities{"shoe": 5, "sock": 1}))
 	n.wantBalances("5/0/0", "0/5/0", "0/1/0")
 
-	if out := n.run(&Pay{Order: id, PaymentID: "old", Revision: 1}, ""); out.Refund == nil || out.Refund.Reason != stock.RefundChanged {
+	if out := n.run(&Pay{Order: id, PaymentID: "old", Revision: 1}); out.Refund == nil || out.Refund.Reason != stock.RefundChanged {
 		t.Fatalf("a payment for the first revision: %+v", out)
 	}
-	n.run(&Pay{Order: id, PaymentID: "new", Revision: 2}, "")
+	n.run(&Pay{Order: id, PaymentID: "new", Revision: 2})
 	n.wantBalances("5/0/0", "0/0/5", "0/0/1")
 
-	n.run(&Return{Meta: Meta{Key: "r1"}, Order: id, SKU: "shoe", Qty: 2}, "")
+	n.run(&Return{Meta: Meta{Key: "r1"}, Order: id, SKU: "shoe", Qty: 2})
 	n.wantBalances("5/0/0", "0/0/3", "0/0/1")
-	if out := n.run(&Return{Meta: Meta{Key: "r2"}, Order: id, Restock: true}, ""); out.Order.State != stock.StateReturned {
+	if out := n.run(&Return{Meta: Meta{Key: "r2"}, Order: id, Restock: true}); out.Order.State != stock.StateReturned {
 		t.Fatalf("after the return of all lines: %+v", out.Order)
 	}
 	n.wantBalances("5/0/0", "3/0/0", "1/0/0")
@@ -164,7 +164,7 @@ func TestChangeIsRefusedAtMaxParticipants(t *testing.T) {
 	var decision *stock.Decision
 	for i := range stock.MaxParticipants {
 		transaction := n.want(n.change(id, 1, quantities{fmt.Sprint("seat", i): 1}), stock.OK).Transaction
-		decision = n.want(NewDecide(transaction, false), stock.Aborted).Decision
+		decision = n.want(NewDecide(transaction, nil), stock.Aborted).Decision
 	}
 	last := n.change(id, 1, quantities{fmt.Sprint("seat", stock.MaxParticipants): 1})
 	if bound := n.want(last, stock.Overloaded).Detail.Bound; bound != stock.BoundParticipants || len(decision.To) != stock.MaxParticipants {
@@ -172,7 +172,7 @@ func TestChangeIsRefusedAtMaxParticipants(t *testing.T) {
 	}
 	restored(t, n.book)
 	n.want(NewDone(decision), stock.OK)
-	if out := n.run(last, "ann"); out.Code != stock.OK {
+	if out := n.run(last); out.Code != stock.OK {
 		t.Errorf("after the acknowledgement: %v", out.Code)
 	}
 }
@@ -188,8 +188,8 @@ func BenchmarkCartMemory(b *testing.B) {
 		for i := range orders {
 			n.now = 1_700_000_000_000 + stock.Time(i)
 			user := fmt.Sprintf("user-%08d", i)
-			id := n.run(place(n, user, fmt.Sprintf("key-%08d", i)), user).Order.ID
-			n.run(&Confirm{Order: id, PaymentID: fmt.Sprintf("pay-%08d", i)}, user)
+			id := n.run(place(n, user, fmt.Sprintf("key-%08d", i))).Order.ID
+			n.run(&Confirm{Order: id, PaymentID: fmt.Sprintf("pay-%08d", i)})
 		}
 		taken := heap() - before
 		runtime.KeepAlive(n)
@@ -214,8 +214,8 @@ func TestChangeByRevision(t *testing.T) {
 	id := n.want(placement, stock.OK).Order.ID
 	wantOrder := func(o *stock.Order, qty, revision int64) {
 		t.Helper()
-		if o.ID != id || o.Qty != qty || o.Link() != (stock.Link{Rows: 1, Revision: revision}) {
-			t.Fatalf("%+v %+v, want %d units in revision %d", o, o.Link(), qty, revision)
+		if o.ID != id || o.Qty != qty || o.Revision() != revision {
+			t.Fatalf("%+v %+v, want %d units in revision %d", o, o.Cart, qty, revision)
 		}
 	}
 	toSeven := n.change(id, 1, quantities{"shoe": 7})
@@ -230,7 +230,7 @@ func TestChangeByRevision(t *testing.T) {
 	n.wantBalances("3/7/0")
 
 	toTen := n.change(id, 2, quantities{"shoe": 10})
-	n.want(&Check{SKU: "shoe", Ask: Ask{Order: id, User: "ann", Qty: 10}}, stock.OK)
+	n.want(&Check{SKU: "shoe", Ask: Ask{Order: id, User: "ann", Lines: toTen.Plan.Parts[0].Lines}}, stock.OK)
 	wantOrder(n.want(toTen, stock.OK).Order, 10, 3)
 	wantOrder(n.want(n.change(id, 3, quantities{"shoe": 2}), stock.OK).Order, 2, 4)
 	for _, old := range []Command{toSeven, toTen} {
@@ -245,17 +245,19 @@ func TestChangeByRevision(t *testing.T) {
 	n.wantBalances("8/2/0")
 }
 
-// Readers of the database select an order's rows by revision, and a SKU's rows by their age.
-func TestRowsOfRemovedAndAddedLines(t *testing.T) {
+func TestReservationsOfRemovedAndAddedLines(t *testing.T) {
 	n := newEntryNode(t, quantities{"cap": 5, "hat": 5})
-	id := n.run(n.placement("ann", "k", quantities{"cap": 1, "hat": 1}), "ann").Order.ID
+	id := n.run(n.placement("ann", "k", quantities{"cap": 1, "hat": 1})).Order.ID
 	n.now += 1000
 	n.want(create("new", 5), stock.OK)
-	n.run(n.change(id, 1, quantities{"cap": 1, "new": 1}), "ann")
-	n.run(&Cancel{Order: id}, "")
-	removed, added := n.ledger("hat").Orders()[0], n.ledger("new").Orders()[0]
-	if removed.Link().Revision != 1 || added.Link().Revision != 2 || added.CreatedAt < n.ledger("new").View().CreatedAt {
-		t.Errorf("removed %+v, added %+v at %d", removed.Link(), added.Link(), added.CreatedAt)
+	n.run(n.change(id, 1, quantities{"cap": 1, "new": 1}))
+	n.run(&Cancel{Order: id})
+	for sku, want := range map[string]int{"hat": 0, "new": 1} {
+		l := n.ledger(sku)
+		listed := n.want(&ListOrders{SKU: sku, User: "ann", Limit: 9}, stock.OK).Page.Orders
+		if len(l.Orders()) != 0 || len(l.Reservations()) != want || len(listed) != want {
+			t.Errorf("%s has the orders %v and the reservations %v, and lists %v", sku, l.Orders(), l.Reservations(), listed)
+		}
 	}
 }
 
@@ -268,10 +270,10 @@ func TestPageOfLargeCartsEndsEarly(t *testing.T) {
 	}
 	n := newEntryNode(t, units)
 	for i := range 4 {
-		n.run(n.placement("ann", fmt.Sprint("k", i), lines), "ann")
+		n.run(n.placement("ann", fmt.Sprint("k", i), lines))
 	}
-	first := n.want(&ListOrders{SKU: "s000", User: "ann", Limit: 10}, stock.OK).Page
-	rest := n.want(&ListOrders{SKU: "s000", User: "ann", Limit: 10, From: first.Next}, stock.OK).Page
+	first := n.want(&ListOrders{SKU: "s000", User: "ann", Limit: 15}, stock.OK).Page
+	rest := n.want(&ListOrders{SKU: "s000", User: "ann", Limit: 15, From: first.Next}, stock.OK).Page
 	if len(first.Orders) != 3 || len(rest.Orders) != 1 || rest.Next != 0 {
 		t.Errorf("pages of %d and %d carts, want 3 and 1", len(first.Orders), len(rest.Orders))
 	}
@@ -290,10 +292,10 @@ func TestPagesOfLargeCartsFitTheirReservation(t *testing.T) {
 	}
 	n := newEntryNode(t, units)
 	for i := range carts {
-		n.run(n.placement("ann", fmt.Sprint("k", i), lines), "ann")
+		n.run(n.placement("ann", fmt.Sprint("k", i), lines))
 	}
 	n.want(&Upsert{SKU: name(0), Count: &balance.Count{At: n.now + 1}}, stock.OK)
-	for _, q := range []Request{&ListOrders{SKU: name(0), User: "ann", Limit: 1}, &GetShortfall{SKU: name(0)}} {
+	for _, q := range []Request{&ListOrders{SKU: name(0), User: "ann", Limit: 1}, &GetShortfall{SKU: name(0)}, &ListOrders{SKU: name(1), User: "ann", Limit: carts}} {
 		page := n.want(q, stock.OK).Page
 		size := len(stock.Encode((*stock.Codec).Page, page))
 		if len(page.Orders) == 0 || len(page.Orders) == carts || size > MaxPageBytes(q) {
@@ -306,9 +308,9 @@ func TestShortfallOmitsCartsWithoutItsUnits(t *testing.T) {
 	t.Parallel()
 	n := newEntryNode(t, quantities{"cap": 2, "shoe": 2})
 	both := quantities{"cap": 1, "shoe": 1}
-	holder := n.run(n.placement("ann", "a", both), "ann").Order.ID
-	former := n.run(n.placement("bob", "b", both), "bob").Order.ID
-	n.run(n.change(former, 1, quantities{"shoe": 1}), "bob")
+	holder := n.run(n.placement("ann", "a", both)).Order.ID
+	former := n.run(n.placement("bob", "b", both)).Order.ID
+	n.run(n.change(former, 1, quantities{"shoe": 1}))
 	n.want(&Upsert{SKU: "cap", Count: &balance.Count{At: n.now + 1}}, stock.OK)
 	if orders := n.want(&GetShortfall{SKU: "cap"}, stock.OK).Page.Orders; len(orders) != 1 || orders[0].ID != holder {
 		t.Errorf("the shortfall lists %+v, want only %v", orders, holder)

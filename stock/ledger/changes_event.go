@@ -5,8 +5,8 @@ package ledger
 
 import (
 	"encoding/binary"
-	"math"
 	"math/bits"
+	"slices"
 	"strings"
 
 	"holdfast/stock"
@@ -20,16 +20,21 @@ const maxKeptEventBytes = 1 << 20
 // the feed's files unchanged. They consist of runs, each with events of one SKU:
 //
 //	run           size and SKU number (uint32, little-endian), epoch, issuer, name, events
-//	event         length of the rest (uint16, little-endian), type, net, held, sold, payload
-//	orderPayload  issuer, counter, qty, restocked, deadline, refund reason,
-//	              user, key, client ref, payment ID, [Link in msgpack or an empty text,
-//	              [entered, score, wavePayload, [amount, refund amount]]]
+//	event         length of the rest (uint32, little-endian), type, net, held, sold,
+//	              [shortfall, number of variants, variants], payload
+//	variant       name, group, available, held, sold, shortfall
+//	rowPayload    issuer, counter, qty, restocked, deadline, refund reason,
+//	              user, key, client ref, payment ID
+//	orderPayload  rowPayload, [linesPayload, [entered, score, wavePayload]]
+//	linesPayload  revision, number of lines, lines
+//	line          an empty text or another SKU and its number, variant, ref, qty, amount, refund
 //	wavePayload   name, incentive
 //	drawPayload   seed and digest (32 bytes each), public value
-//	refundPayload orderPayload, owner, EvictedOrderMark or an empty text
-//	skuPayload    delta, reason, changed fields, spec in msgpack
+//	refundPayload rowPayload, owner, and EvictedOrderMark or an empty text and linesPayload
+//	stockPayload  issuer, partition, SKU number and counter of the order, restocked, user
+//	skuPayload    delta, reason, changed fields, spec in msgpack, variant
 //
-// Net is the available units or, if it is negative, the shortfall.
+// Net is the available units minus the shortfall. Only a SKU with variants can have both.
 //
 // The table eventTypes selects the payload. Because of the length, a payload can gain fields at its
 // end: an event that lacks them, for example in a file from before an upgrade, just ends earlier.
@@ -46,6 +51,8 @@ type eventBuffer struct {
 	event int
 	// available is the balance before the next event of the current command.
 	available int64
+	// moved has the variants that the next event of the current command reports.
+	moved []variant
 }
 
 // RecordEvents makes all ledgers create events. Call it while no ledger is detached.
@@ -83,6 +90,14 @@ func (e *eventBuffer) fork() *eventBuffer {
 func (e *eventBuffer) begin(l *Ledger) {
 	if e != nil {
 		e.available = l.balance.Available()
+		e.moved = e.moved[:0]
+	}
+}
+
+// reportVariant adds the counters of a named variant to the next event of the current command.
+func (l *Ledger) reportVariant(v variant) {
+	if e := l.events(); e != nil {
+		e.moved = append(e.moved, v)
 	}
 }
 
@@ -100,17 +115,35 @@ func (e *eventBuffer) open(l *Ledger, t stock.EventType) []byte {
 	if l.Deleted() {
 		t |= stock.EventAfterDeletion
 	}
-	b = append(b, 0, 0, byte(t))
-	return appendNumber(appendNumber(appendNumber(b, l.balance.Net()), l.balance.Held()), l.balance.Sold())
+	b = appendNumber(append(b, 0, 0, 0, 0, byte(t)), l.balance.Available()-l.balance.Shortfall())
+	b = appendNumber(appendNumber(b, l.balance.Held()), l.balance.Sold())
+	if !l.hasVariants() {
+		return b
+	}
+	b[e.event+stock.EventLengthBytes] |= byte(stock.EventWithVariants)
+	return e.appendVariants(appendNumber(b, l.balance.Shortfall()), l)
+}
+
+// appendVariants appends the moved variants in the order of their creation, and forgets them.
+func (e *eventBuffer) appendVariants(b []byte, l *Ledger) []byte {
+	if len(e.moved) > 1 {
+		slices.Sort(e.moved)
+		e.moved = slices.Compact(e.moved)
+	}
+	b = appendNumber(b, int64(len(e.moved)))
+	for _, number := range e.moved {
+		v := l.viewVariant(number)
+		b = appendText(appendText(b, v.Name), v.Group)
+		b = appendNumber(appendNumber(b, v.Available), v.Held)
+		b = appendNumber(appendNumber(b, v.Sold), v.Shortfall)
+	}
+	e.moved = e.moved[:0]
+	return b
 }
 
 // finish keeps the event that open began, and fills in its length.
 func (e *eventBuffer) finish(b []byte) {
-	length := len(b) - e.event - stock.EventLengthBytes
-	if length > math.MaxUint16 {
-		panic("stock: an event is too long for its length field")
-	}
-	binary.LittleEndian.PutUint16(b[e.event:], uint16(length))
+	binary.LittleEndian.PutUint32(b[e.event:], uint32(len(b)-e.event-stock.EventLengthBytes))
 	e.data = b
 }
 
@@ -121,17 +154,31 @@ func (e *eventBuffer) close(l *Ledger, b []byte) {
 }
 
 // recordLevel creates only the second event of close, for prepared units, which have no event.
+// The event that ends their transaction reports their variants.
 func (l *Ledger) recordLevel() {
-	if e := l.events(); e != nil && e.available > 0 && l.balance.Available() <= 0 {
+	e := l.events()
+	if e == nil {
+		return
+	}
+	e.moved = e.moved[:0]
+	if e.available > 0 && l.balance.Available() <= 0 {
 		e.addLevel(l)
 	}
 }
 
-func (l *Ledger) recordReleased(units int64) {
-	if e := l.events(); e != nil {
-		e.close(l, appendNumber(e.open(l, stock.EventReleased), units))
+// recordStockChanged reports units that an order has moved without an order event of this SKU.
+func (l *Ledger) recordStockChanged(order stock.OrderID, user uint32) {
+	e := l.events()
+	if e == nil {
+		return
 	}
+	b := appendNumber(appendNumber(e.open(l, stock.EventStockChanged), order.Issuer), order.Partition)
+	b = appendNumber(appendNumber(appendNumber(b, order.SKU), order.Counter), e.restocked(l))
+	e.close(l, appendText(b, l.users.name(user, new(nameBuffer))))
 }
+
+// restocked returns the units that have become available since the previous event.
+func (e *eventBuffer) restocked(l *Ledger) int64 { return max(0, l.balance.Available()-e.available) }
 
 func (e *eventBuffer) addLevel(l *Ledger) {
 	switch {
@@ -158,23 +205,59 @@ func appendText[T string | []byte](b []byte, s T) []byte {
 
 // orderChange is the part of an order's event that its row does not determine.
 type orderChange struct {
-	qty, restocked int64
-	// placed is set for the first event of a single order, and first for that of a cart's row.
+	// placed is set for the first event of a Place, and first for that of a transaction.
 	placed *Place
 	first  bool
-	// reason and owner are set for a refund.
-	reason stock.RefundReason
-	owner  string
+	// returned is set for a return; see recordReturned.
+	returned []stock.Line
+	// refund is set for the events of a refund.
+	refund *refundRecord
 }
 
-// recordOrder creates an event after an order and the balances have changed.
-func (l *Ledger) recordOrder(t stock.EventType, counter uint64, r *row, c orderChange) {
+var firstEvents = [...]stock.EventType{stock.StateOpen: stock.EventOpened, stock.StateHeld: stock.EventHeld, stock.StateConfirmed: stock.EventConfirmed, stock.StateEntered: stock.EventEntered}
+
+// recordAccepted creates the first event of an order that one command has placed.
+func (l *Ledger) recordAccepted(c *Place, counter uint64, r *row) {
+	l.recordChange(firstEvents[r.state], counter, r, &orderChange{placed: c})
+}
+
+// recordPlaced creates the first event of an order that a transaction has placed.
+func (l *Ledger) recordPlaced(counter uint64, r *row) {
+	l.recordChange(firstEvents[r.state], counter, r, &orderChange{first: true})
+}
+
+// recordOrder creates a later event, after the order and the balances have changed.
+func (l *Ledger) recordOrder(t stock.EventType, counter uint64, r *row) {
+	l.recordChange(t, counter, r, &orderChange{})
+}
+
+// recordReturned creates the event of a return. Each of the lines has the units of this return as
+// its Qty, and their refund as its Amount.
+func (l *Ledger) recordReturned(counter uint64, r *row, returned []stock.Line) {
+	l.recordChange(stock.EventReturned, counter, r, &orderChange{returned: returned})
+}
+
+func (l *Ledger) recordRefund(t stock.EventType, f *refundRecord) {
+	if l.events() == nil {
+		return
+	}
+	r := l.order(l.orderOfRefund(f))
+	r.issuer = f.issuer
+	r.paymentID = l.scratch(f.paymentID)
+	l.recordChange(t, f.counter, &r, &orderChange{refund: f})
+}
+
+func (l *Ledger) recordChange(t stock.EventType, counter uint64, r *row, c *orderChange) {
 	e := l.events()
 	if e == nil {
 		return
 	}
+	var reason stock.RefundReason
+	if c.refund != nil {
+		reason = c.refund.reason
+	}
 	b := appendNumber(appendNumber(e.open(l, t), r.issuer), counter)
-	b = append(appendNumber(appendNumber(appendNumber(b, c.qty), c.restocked), r.expires), byte(c.reason))
+	b = append(appendNumber(appendNumber(appendNumber(b, r.qty), e.restocked(l)), r.expires), byte(reason))
 	switch {
 	case c.placed != nil:
 		b = appendText(appendText(b, c.placed.User), c.placed.Key)
@@ -186,35 +269,52 @@ func (l *Ledger) recordOrder(t stock.EventType, counter uint64, r *row, c orderC
 		b = appendText(appendText(b, ""), "")
 	}
 	b = appendText(appendText(b, r.clientRef), r.paymentID)
-	extended := r.entry != rowEntry{} || r.amount.Present()
 	switch {
-	case c.reason != 0 && r.state == 0:
-		b = appendText(appendText(b, c.owner), stock.EvictedOrderMark)
-	case c.reason != 0:
-		b = appendText(appendText(b, c.owner), "")
-	case len(r.cart) > 0:
-		b = appendText(b, stock.Encode((*stock.Codec).Link, new(r.link())))
-	case extended:
-		b = appendText(b, "")
-	}
-	if c.reason == 0 && extended {
-		b = appendNumber(append(b, byte(bit(r.entry.entered))), uint32(r.entry.score))
-		b = appendWave(b, l.allocation.wave(r.entry.wave))
-		b = appendAmounts(b, t, r, c.qty)
+	case c.refund != nil && r.state == 0:
+		b = appendText(appendText(b, l.callers[c.refund.caller]), stock.EvictedOrderMark)
+	case c.refund != nil:
+		b = l.appendLines(appendText(appendText(b, l.callers[c.refund.caller]), ""), r, nil)
+	case r.entry != rowEntry{}:
+		b = append(l.appendLines(b, r, c.returned), byte(bit(r.entry.entered)))
+		b = appendWave(appendNumber(b, uint32(r.entry.score)), l.allocation.wave(r.entry.wave))
+	case len(r.cart) > 0, r.variant != 0, r.amount.Present(), c.returned != nil:
+		b = l.appendLines(b, r, c.returned)
 	}
 	e.close(l, b)
 }
 
-// appendAmounts appends nothing for a row without an amount. qty is that of the event.
-func appendAmounts(b []byte, t stock.EventType, r *row, qty int64) []byte {
-	if !r.amount.Present() {
+// appendLines appends the order's lines, or only the returned ones if there are any.
+func (l *Ledger) appendLines(b []byte, r *row, returned []stock.Line) []byte {
+	var lines []stock.Line
+	if len(r.cart) == 0 {
+		lines = []stock.Line{l.onlyLine(r)} // stays on the stack
+	} else {
+		lines = r.loadCart().Lines
+	}
+	b = appendNumber(b, r.revision())
+	if returned == nil {
+		b = appendNumber(b, int64(len(lines)))
+		for i := range lines {
+			b = l.appendLine(b, &lines[i], lines[i].Qty, stock.NoAmount)
+		}
 		return b
 	}
-	refund := stock.NoAmount
-	if t == stock.EventReturned {
-		refund = r.amount.Refund(r.returned-qty, r.returned, r.qty)
+	b = appendNumber(b, int64(len(returned)))
+	for _, back := range returned {
+		i := slices.IndexFunc(lines, func(line stock.Line) bool { return line.Compare(&back) == 0 })
+		b = l.appendLine(b, &lines[i], back.Qty, back.Amount)
 	}
-	return appendNumber(appendNumber(b, r.amount), refund)
+	return b
+}
+
+func (l *Ledger) appendLine(b []byte, line *stock.Line, qty int64, refund stock.Amount) []byte {
+	if line.Address == l.address() {
+		b = appendText(b, "")
+	} else {
+		b = appendNumber(appendText(b, line.SKU), line.Number)
+	}
+	b = appendText(appendText(b, line.Variant), line.Ref)
+	return appendNumber(appendNumber(appendNumber(b, qty), line.Amount), refund)
 }
 
 func appendWave(b []byte, w *stock.Wave) []byte {
@@ -234,34 +334,12 @@ func (l *Ledger) recordDrawn(a *allocation) {
 	}
 }
 
-var firstEvents = [...]stock.EventType{stock.StateOpen: stock.EventOpened, stock.StateHeld: stock.EventHeld, stock.StateConfirmed: stock.EventConfirmed, stock.StateEntered: stock.EventEntered}
-
-func (l *Ledger) recordAccepted(c *Place, counter uint64, r *row) {
-	l.recordOrder(firstEvents[r.state], counter, r, orderChange{qty: r.qty, placed: c})
-}
-
-// recordFreed creates the event of an order that gave up units.
-func (l *Ledger) recordFreed(t stock.EventType, counter uint64, r *row, qty int64) {
-	if e := l.events(); e != nil {
-		l.recordOrder(t, counter, r, orderChange{qty: qty, restocked: max(0, l.balance.Available()-e.available)})
-	}
-}
-
-func (l *Ledger) recordRefund(t stock.EventType, f *refundRecord) {
-	if l.events() == nil {
-		return
-	}
-	r := l.order(l.orderOfRefund(f))
-	r.issuer = f.issuer
-	r.paymentID = l.scratch(f.paymentID)
-	l.recordOrder(t, f.counter, &r, orderChange{qty: r.qty, reason: f.reason, owner: l.callers[f.caller]})
-}
-
 // skuChange describes an event of the SKU itself.
 type skuChange struct {
 	delta   int64
 	reason  string
 	changed []string
+	variant string
 }
 
 func (l *Ledger) recordSKU(t stock.EventType, c skuChange) {
@@ -273,6 +351,12 @@ func (l *Ledger) recordSKU(t stock.EventType, c skuChange) {
 	if t.Has(stock.FieldSettings) {
 		spec = stock.Encode((*stock.Codec).Spec, new(l.currentSpec().WithTimes(l.createdAt, l.View().DrawsAt)))
 	}
+	if t == stock.EventCreated {
+		for v := range variant(l.variantCount()) {
+			l.reportVariant(v + 1)
+		}
+	}
 	b := appendText(appendNumber(e.open(l, t), c.delta), c.reason)
-	e.close(l, appendText(appendText(b, strings.Join(c.changed, ",")), spec))
+	b = appendText(appendText(b, strings.Join(c.changed, ",")), spec)
+	e.close(l, appendText(b, c.variant))
 }

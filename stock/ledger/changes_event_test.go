@@ -208,8 +208,8 @@ func (c *consumer) compare(l *ledger.Ledger) error {
 // Each event follows from the previous event, and together they lead to the ledger's state.
 func TestFeedEventsRebuildTheState(t *testing.T) {
 	t.Parallel()
-	// TestCarts checks the events of prepared units.
-	seen := map[stock.EventType]bool{stock.EventReleased: true}
+	// TestEventsAndFlushesMirrorTheState checks the events of carts.
+	seen := map[stock.EventType]bool{stock.EventStockChanged: true}
 	for seed := range uint64(300) {
 		c := consumer{
 			skus: map[uint32]*stock.SKU{}, orders: map[stock.OrderID]*stock.Order{},
@@ -343,15 +343,14 @@ func TestFeedEventsKeepTheirFormat(t *testing.T) {
 			e.ClientRef = "r"
 			e.Qty = 1
 			e.ExpiresAt = 120
-		}
-		if stock.EventTypesOf("order").Has(e.Type) {
-			e.Link = stock.Link{Rows: 1, Revision: 1}
+			e.Revision = 1
+			e.Lines = []stock.EventLine{{Address: stock.Address{SKU: "hat", Number: 1}, Qty: 1}}
 		}
 	}
-	const golden = "b200000001000000010201020368617414000d010100000000000b93a36861740194011400011b000e010100000000076d61785f717479" +
-		"0b93a3686174019401140002180001000101000102010101010001780003616461016b01720005000b00010100180005010100000102" +
-		"010101010101017800036164610001720005000c010100001a0009010100000102010101010001780503616461000172017000000f00" +
-		"0f01040000010305666f756e640000"
+	const golden = "d0000000010000000102010203686174150000000d010100000000000b93a3686174019401140001001c0000000e010100000000" +
+		"076d61785f7174790b93a3686174019401140002001800000001000101000102010101010001780003616461016b017200050000" +
+		"000b0001010018000000050101000001020101010101010178000361646100017200050000000c01010000250000000901010000" +
+		"0102010101010001780503616461000172017000000101010100000001010000100000000f01040000010305666f756e64000000"
 	data := b.TakeEvents()
 	if got := fmt.Sprintf("%x", data); got != golden {
 		t.Errorf("the events are encoded as %s", got)
@@ -377,13 +376,13 @@ func TestFeedEventMustFillItsLength(t *testing.T) {
 		event []byte
 		want  error
 	}{
-		{"exact", []byte{4, 0, depleted, 0, 0, 0}, nil},
-		{"length too short", []byte{3, 0, depleted, 0, 0, 0}, stock.ErrBadEvents},
-		{"length beyond the run", []byte{5, 0, depleted, 0, 0, 0}, stock.ErrBadEvents},
-		{"unread payload", []byte{5, 0, depleted, 0, 0, 0, 0}, stock.ErrBadEvents},
-		{"missing payload", []byte{4, 0, byte(stock.EventHeld), 0, 0, 0}, stock.ErrBadEvents},
-		{"type 0", []byte{4, 0, 0, 0, 0, 0}, stock.ErrBadEvents},
-		{"unknown type", []byte{4, 0, 255, 0, 0, 0}, stock.ErrBadEvents},
+		{"exact", []byte{4, 0, 0, 0, depleted, 0, 0, 0}, nil},
+		{"length too short", []byte{3, 0, 0, 0, depleted, 0, 0, 0}, stock.ErrBadEvents},
+		{"length beyond the run", []byte{5, 0, 0, 0, depleted, 0, 0, 0}, stock.ErrBadEvents},
+		{"unread payload", []byte{5, 0, 0, 0, depleted, 0, 0, 0, 0}, stock.ErrBadEvents},
+		{"missing payload", []byte{4, 0, 0, 0, byte(stock.EventHeld), 0, 0, 0}, stock.ErrBadEvents},
+		{"type 0", []byte{4, 0, 0, 0, 0, 0, 0, 0}, stock.ErrBadEvents},
+		{"unknown type", []byte{4, 0, 0, 0, 255, 0, 0, 0}, stock.ErrBadEvents},
 	} {
 		run := append([]byte{0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 1, 's'}, c.event...)
 		run[0] = byte(len(run))
@@ -399,14 +398,18 @@ func TestFeedEventMustFillItsLength(t *testing.T) {
 }
 
 func TestFeedEventsDoNotAllocate(t *testing.T) {
-	allocations := func(record bool) float64 {
+	allocations := func(record bool, variant string) float64 {
 		b, at := ledger.NewBook(), stock.Position{Index: 1, Now: 1}
 		if record {
 			b.RecordEvents()
 		}
 		b.Apply(at, &ledger.Init{Partitions: []stock.Partition{stock.PartitionOf("hat")}, Settings: stock.DefaultSettings()})
-		b.Apply(at, &ledger.Create{Spec: stock.Spec{SKU: "hat", Stock: 1000, Mode: stock.ModeOnOrder, HoldTTLMS: 1, MaxQty: 1}})
-		order := &ledger.Place{SKU: "hat", User: "ada", Qty: 1}
+		create := &ledger.Create{Spec: stock.Spec{SKU: "hat", Stock: 1000, Mode: stock.ModeOnOrder, HoldTTLMS: 1, MaxQty: 1}}
+		if variant != "" {
+			create.Spec.Stock, create.Variants = 0, []stock.VariantSpec{{Name: variant, Stock: 1000}}
+		}
+		b.Apply(at, create)
+		order := &ledger.Place{SKU: "hat", Variant: variant, User: "ada", Qty: 1}
 		return testing.AllocsPerRun(500, func() {
 			order.Key += "k"
 			b.ApplyNoReply(at, order)
@@ -415,7 +418,9 @@ func TestFeedEventsDoNotAllocate(t *testing.T) {
 			}
 		})
 	}
-	if with, without := allocations(true), allocations(false); with != 1 || without != 1 {
-		t.Errorf("an order takes %v allocations with events and %v without, but only its key needs one", with, without)
+	for _, variant := range []string{"", "XL"} {
+		if with, without := allocations(true, variant), allocations(false, variant); with != 1 || without != 1 {
+			t.Errorf("an order takes %v allocations with events and %v without, but only its key needs one", with, without)
+		}
 	}
 }

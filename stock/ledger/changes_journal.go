@@ -40,14 +40,29 @@ func (b *Book) SetJournalLimit(max int) { b.journal.max = max }
 
 // record adds an entry for an order or one of its refunds. Counter 0 means the SKU itself.
 func (j *Journal) record(index uint64, number uint32, counter uint64) {
+	j.add(refTo(index, number, counter))
+}
+
+// noteVariant records for storage that a named variant has changed. Call it once per log entry,
+// when the variant gets that entry's index as its version.
+func (l *Ledger) noteVariant(v variant) {
+	if !l.Shadow() {
+		l.journal.add(refToVariant(l.index, l.number, v))
+	}
+}
+
+func (j *Journal) add(ref changeRef) {
 	j.recorded++
-	ref := refTo(index, number, counter)
-	if last := j.changes.last(); last != nil && last.continuedBy(ref) {
+	last := j.changes.fromEnd(1)
+	if last != nil && last.variants != ref.variants { // Orders alternate with their variants.
+		last = j.changes.fromEnd(2)
+	}
+	if last != nil && last.continuedBy(ref) {
 		last.last = max(last.last, ref.last)
 		return
 	}
 	if j.full() {
-		j.reset(index)
+		j.reset(ref.index)
 	}
 	j.changes.push(ref)
 }
@@ -94,7 +109,7 @@ func (j *Journal) Changes(s Span, ledgers func(uint32) *Ledger, all func(func(*L
 	out.Orders = slices.Grow(out.Orders, j.expectedRows(first, s.Limit))
 	for i := first; i < j.changes.n; i++ {
 		n := j.changes.at(i)
-		work := max(len(out.Orders)+len(out.Refunds)+len(touched), examined/examinedPerRow)
+		work := max(out.Rows()+len(touched), examined/examinedPerRow)
 		if work >= s.Limit && n.index != last {
 			out.UpTo = n.index - 1
 			out.More = true
@@ -107,14 +122,22 @@ func (j *Journal) Changes(s Span, ledgers func(uint32) *Ledger, all func(func(*L
 		}
 		touched[n.number] = l
 		examined += int(n.last-n.first) + 1
+		if n.variants {
+			l.appendChangedVariants(&out, n)
+			continue
+		}
 		for counter := uint64(n.first); counter <= uint64(n.last); counter++ {
 			l.appendChanged(&out, counter, n.index)
 		}
 	}
 	out.SKUs = slices.Grow(out.SKUs, len(touched))
 	for _, number := range slices.Sorted(maps.Keys(touched)) {
-		if l := touched[number]; !l.hasSuccessor() {
+		l := touched[number]
+		if !l.hasSuccessor() {
 			out.SKUs = append(out.SKUs, *l.View())
+		}
+		if l.Deleted() && l.hasVariants() {
+			out.DeletedVariants = append(out.DeletedVariants, l.address())
 		}
 	}
 	return out
@@ -138,13 +161,25 @@ func (j *Journal) expectedRows(from, limit int) (rows int) {
 // appendChanged appends an order and its refunds if they last changed at index. A row that changed
 // again has a later entry.
 func (l *Ledger) appendChanged(out *stock.Changes, counter, index uint64) {
-	if r := l.find(counter); r.state != 0 && r.version == index {
+	if r := l.find(counter); r.isOrder() && r.version == index {
 		out.Orders = append(out.Orders, stock.Order{})
 		l.viewInto(&out.Orders[len(out.Orders)-1], counter, &r)
 	}
 	for _, at := range l.refundsOf[counter] {
 		if f := l.refunds.At(at); f.version == index {
 			out.Refunds = append(out.Refunds, *l.viewRefund(f))
+		}
+	}
+}
+
+// appendChangedVariants skips a deleted SKU, whose rows could overwrite those of its successor.
+func (l *Ledger) appendChangedVariants(out *stock.Changes, n changeRef) {
+	if l.Deleted() {
+		return
+	}
+	for v := variant(n.first); v <= variant(n.last); v++ {
+		if l.variantVersion(v) == n.index {
+			out.Variants = append(out.Variants, l.viewVariant(v))
 		}
 	}
 }
@@ -165,6 +200,11 @@ func (j *Journal) rebuild(since uint64, all func(func(*Ledger))) {
 		}
 		if l.version > since {
 			found = appendChange(found, refTo(l.version, l.number, 0))
+		}
+		for v := variant(1); l.version > since && v <= variant(l.variantCount()); v++ {
+			if version := l.variantVersion(v); version > since {
+				found = appendChange(found, refToVariant(version, l.number, v))
+			}
 		}
 		for i, r := range l.rows.all() {
 			if r.version > since && r.isOrder() {
@@ -219,7 +259,8 @@ func (j *Journal) merge(o *Journal) {
 // sortChanges also joins entries that overlap, so that each row appears once per index.
 func sortChanges(refs []changeRef) []changeRef {
 	slices.SortFunc(refs, func(a, b changeRef) int {
-		return cmp.Or(cmp.Compare(a.index, b.index), cmp.Compare(a.number, b.number), cmp.Compare(a.first, b.first))
+		return cmp.Or(cmp.Compare(a.index, b.index), cmp.Compare(a.number, b.number),
+			cmp.Compare(bit(a.variants), bit(b.variants)), cmp.Compare(a.first, b.first))
 	})
 	joined := refs[:0]
 	for _, ref := range refs {
@@ -264,15 +305,22 @@ type changeRef struct {
 	index       uint64
 	number      uint32
 	first, last uint32
+	// variants is set if first and last are the numbers of variants.
+	variants bool
 }
 
 func refTo(index uint64, number uint32, counter uint64) changeRef {
-	return changeRef{index, number, uint32(counter), uint32(counter)}
+	return changeRef{index, number, uint32(counter), uint32(counter), false}
+}
+
+func refToVariant(index uint64, number uint32, v variant) changeRef {
+	return changeRef{index, number, uint32(v), uint32(v), true}
 }
 
 // continuedBy reports whether next starts within r or directly after it.
 func (r *changeRef) continuedBy(next changeRef) bool {
-	return r.index == next.index && r.number == next.number && r.first <= next.first && next.first <= r.last+1
+	return r.index == next.index && r.number == next.number && r.variants == next.variants &&
+		r.first <= next.first && next.first <= r.last+1
 }
 
 // The first chunk grows gradually to this size, because most journals are small.
@@ -283,13 +331,16 @@ func (s *changeList) at(i int) changeRef {
 	return s.chunks[i/changeChunkSize][i%changeChunkSize]
 }
 
-// last returns nil if the list is empty.
-func (s *changeList) last() *changeRef {
-	if s.n == 0 {
+// fromEnd returns the last entry for k = 1. It returns nil if the last chunk has fewer entries.
+func (s *changeList) fromEnd(k int) *changeRef {
+	if s.n < k {
 		return nil
 	}
 	chunk := s.chunks[len(s.chunks)-1]
-	return &chunk[len(chunk)-1]
+	if len(chunk) < k {
+		return nil
+	}
+	return &chunk[len(chunk)-k]
 }
 
 func (s *changeList) push(n changeRef) {

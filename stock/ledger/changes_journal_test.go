@@ -403,3 +403,24 @@ func TestTransitionsOfDetachedLedger(t *testing.T) {
 		t.Errorf("after it came back: %+v", got)
 	}
 }
+
+// A sale of seats needs as few entries as a sale of a plain SKU, and flushes no other seats.
+func TestJournalJoinsOrdersBetweenTheirVariants(t *testing.T) {
+	b, apply := shard(t)
+	c := create("shoe", 0)
+	for i := range 100 {
+		c.Variants = append(c.Variants, stock.VariantSpec{Name: fmt.Sprint(i), Stock: 1})
+	}
+	apply(1, c)
+	before := b.journal.changes.n
+	at := b.Begin(Header{Clock: 2}, b.index+1)
+	for _, v := range c.Variants[:10] {
+		seat := order("shoe", "u", v.Name, 1)
+		seat.Variant = v.Name
+		b.Apply(at, seat)
+	}
+	changes := b.Changes(Span{Since: at.Index - 1, Limit: 1000})
+	if entries := b.journal.changes.n - before; entries != 2 || len(changes.Orders) != 10 || len(changes.Variants) != 10 {
+		t.Errorf("%d entries, %d orders, %d variants", entries, len(changes.Orders), len(changes.Variants))
+	}
+}

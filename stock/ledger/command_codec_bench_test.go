@@ -18,6 +18,7 @@ type libraryPlace struct {
 	Deadline int64
 	Retry    bool
 	SKU      string
+	Variant  string
 	User     string
 	Qty      int64
 	Ref      string

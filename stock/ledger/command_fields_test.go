@@ -67,7 +67,7 @@ func fill(v reflect.Value, last *int64) {
 	case reflect.Int64:
 		v.SetInt(-1 << (*last % 60))
 	case reflect.Uint8:
-		v.SetUint(uint64(*last % stock.MaxLines))
+		v.SetUint(uint64(*last % 128))
 	default:
 		v.SetUint(uint64(*last))
 	}
@@ -377,13 +377,13 @@ func commandAndValues(k Kind, m Meta, sku, text string, qty int64, id stock.Orde
 	order := []any{uint64(id.Issuer), uint64(id.Partition), uint64(id.SKU), id.Counter}
 	switch k {
 	case KindPlace:
-		return &Place{Meta: m, SKU: sku, User: text, Qty: qty, ClientRef: text}, append(values, sku, text, qty, text, int64(0), int64(0), nil, nil)
+		return &Place{Meta: m, SKU: sku, Variant: sku, User: text, Qty: qty, ClientRef: text}, append(values, sku, sku, text, qty, text, int64(0), int64(0), nil, nil)
 	case KindConfirm:
 		return &Confirm{Meta: m, Order: id, PaymentID: text, Revision: qty}, append(values, order, text, qty)
 	case KindCancel:
 		return &Cancel{Meta: m, Order: id, Reason: text}, append(values, order, text)
 	case KindReturn:
-		return &Return{Meta: m, Order: id, SKU: sku, Qty: qty, Restock: m.Retry}, append(values, order, sku, qty, m.Retry)
+		return &Return{Meta: m, Order: id, SKU: sku, Variant: sku, Ref: &text, Qty: qty, Restock: m.Retry}, append(values, order, sku, sku, text, qty, m.Retry)
 	case KindFence:
 		return &Fence{Meta: m, SKU: sku}, append(values, sku)
 	}

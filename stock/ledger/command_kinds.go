@@ -49,6 +49,7 @@ const (
 	KindDone         Kind = 37
 	KindRepair       Kind = 38
 	KindSubmitDraw   Kind = 39
+	KindForget       Kind = 40
 )
 
 // The queries. They travel between nodes but never enter the log.
@@ -63,6 +64,7 @@ const (
 	kindListOrders   Kind = 110
 	kindFindRefunds  Kind = 111
 	kindListRefunds  Kind = 112
+	kindListVariants Kind = 113
 )
 
 // kinds has a row for each Kind. A row does not compile unless its type has the methods that its
@@ -83,6 +85,7 @@ var kinds = [math.MaxUint8 + 1]Traits{
 	KindPrepare:     forLedger[Prepare](Traits{Class: Client, RefusedFrom: HighPressure, duplicates: byRule}),
 	KindDecide:      forLedger[Decide](Traits{Class: Completion, duplicates: byRule}),
 	KindResolve:     forLedger[Resolve](Traits{Class: Completion, duplicates: byRule}),
+	KindForget:      forLedger[Forget](Traits{Class: Completion, duplicates: byRule}),
 	KindDone:        forLedger[Done](Traits{Class: Completion, duplicates: byRule}),
 
 	KindCreate: forNewSKU[Create](Traits{Class: Catalogue, RefusedFrom: CriticalPressure, duplicates: rememberOutcome}),
@@ -116,6 +119,7 @@ var kinds = [math.MaxUint8 + 1]Traits{
 	kindGetDraw:      forQuery[GetDraw](Traits{Class: Catalogue}),
 	kindListOrders:   forQuery[ListOrders](Traits{Class: Client}),
 	kindListRefunds:  forQuery[ListRefunds](Traits{Class: Catalogue}),
+	kindListVariants: forQuery[ListVariants](Traits{Class: Catalogue}),
 	// No ledger answers FindRefunds; see RefundSKUs.
 	kindFindRefunds: define[FindRefunds](Traits{Class: Catalogue}, toShard),
 }

@@ -174,6 +174,8 @@ func observeCommands() observations {
 			random, n = stocktest.RandomAllocations, 150
 		case seed >= 200:
 			random, n = stocktest.RandomCarts, 250
+		case seed%4 == 2 && seed%17 != 16: // without shadow SKUs, whose deletion ends R4 (R40)
+			random = stocktest.RandomVariants
 		case seed%4 == 3:
 			random = stocktest.RandomDeletions
 		}
@@ -186,7 +188,8 @@ func observeCommands() observations {
 			o.admit(book, s.Command)
 			records := book.Records()
 			got := book.Apply(at, s.Command)
-			if book.Records() > records {
+			// A Repair may add a refund, but a restore cannot refuse it.
+			if book.Records() > records && s.Command.Kind() != ledger.KindRepair {
 				o.addedRecord++
 			}
 			if want, meaningful := oracle.Apply(s.At, s.Command); meaningful && stocktest.Compare(want, got) != "" {

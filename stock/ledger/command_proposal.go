@@ -57,6 +57,10 @@ const (
 // MaxProposalBytes is the default size limit of a proposal: half of what the Raft library advises.
 const MaxProposalBytes = 256 << 10
 
+// MaxCommandBytes replaces MaxProposalBytes for a proposal with one command, because a command with
+// 1,000 long names of variants cannot be split.
+const MaxCommandBytes = 448 << 10
+
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 func appendHeader(b []byte, h Header, count uint32) []byte {
@@ -98,7 +102,7 @@ func (w *ProposalWriter) Add(cmd Command) error {
 	c := &w.enc
 	before := w.Len()
 	cmd.fields(c)
-	if w.Len() > w.maxBytes {
+	if w.Len() > w.maxBytes && !w.fitsAlone() {
 		c.Stop(fmt.Errorf("%w: %d bytes, limit %d", stock.ErrTooLarge, w.Len(), w.maxBytes))
 	}
 	if err := c.Err(); err != nil {
@@ -107,6 +111,11 @@ func (w *ProposalWriter) Add(cmd Command) error {
 	}
 	w.count++
 	return nil
+}
+
+// fitsAlone reports whether the command that is being added may use MaxCommandBytes.
+func (w *ProposalWriter) fitsAlone() bool {
+	return w.count == 0 && w.maxBytes >= MaxProposalBytes && w.Len() <= MaxCommandBytes
 }
 
 // Len returns the current size of the proposal in bytes.

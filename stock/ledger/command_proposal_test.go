@@ -203,7 +203,7 @@ func TestDecodeRefuses(t *testing.T) {
 	good := sealed(t, Proposal{Header: Header{Term: 3, Clock: 5}, Commands: []Command{&Expire{SKU: "sku"}, &OpenTerm{Term: 3}}})
 	change := func(at int, b byte) []byte { d := bytes.Clone(good); d[at] = b; return d }
 	reframed := func(at int, b byte) []byte { return framed(change(at, b)[payloadAt:]) }
-	const place = "\x9d\x01\xa0\xa1k\x00\xc2\xa1s\xa1u\x01\xa0\x00\x00\xc0\xc0"
+	const place = "\x9e\x01\xa0\xa1k\x00\xc2\xa1s\xa0\xa1u\x01\xa0\x00\x00\xc0\xc0"
 	if _, err := DecodeProposal(framedCommands(1, place)); err != nil {
 		t.Fatalf("the model of the bad ones: %v", err)
 	}
@@ -230,14 +230,14 @@ func TestDecodeRefuses(t *testing.T) {
 		{"kind 273, which is 17 in 8 bits", framedCommands(1, "\x92\xcd\x01\x11\x91\x05"), stock.ErrUnknownCommand},
 		{"kind -1", framedCommands(1, "\x92\xff\xa0"), stock.ErrMalformed}, {"a command that is a number", framedCommands(1, "\x01\x01\x01"), stock.ErrMalformed},
 		{"a map", framedCommands(1, "\x81\x06\xa0"), stock.ErrMalformed}, {"no kind", framedCommands(1, "\x90\x90\x90"), stock.ErrMalformed},
-		{"a field less", framedCommands(1, "\x9c"+place[1:len(place)-1]), stock.ErrMalformed},
-		{"a field more", framedCommands(1, "\x9e"+place[1:]+"\xc0"), stock.ErrMalformed},
-		{"a field less declared", framedCommands(1, "\x9c"+place[1:]), stock.ErrMalformed},
-		{"a field more declared", framedCommands(1, "\x9e"+place[1:]), stock.ErrMalformed},
+		{"a field less", framedCommands(1, "\x9d"+place[1:len(place)-1]), stock.ErrMalformed},
+		{"a field more", framedCommands(1, "\x9f"+place[1:]+"\xc0"), stock.ErrMalformed},
+		{"a field less declared", framedCommands(1, "\x9d"+place[1:]), stock.ErrMalformed},
+		{"a field more declared", framedCommands(1, "\x9f"+place[1:]), stock.ErrMalformed},
 		{"an element more declared, of an administrative command", framedCommands(1, "\x93\x11\x91\x05"), stock.ErrMalformed},
 		{"a byte between", framedCommands(1, place+"\xc0"), stock.ErrMalformed},
-		{"qty in a long form", framedCommands(1, "\x9d\x01\xa0\xa1k\x00\xc2\xa1s\xa1u\xcc\x01\xa0\x00\x00\xc0\xc0"), stock.ErrMalformed},
-		{"qty of nil", framedCommands(1, "\x9d\x01\xa0\xa1k\x00\xc2\xa1s\xa1u\xc0\xa0\x00\x00\xc0\xc0"), stock.ErrMalformed},
+		{"qty in a long form", framedCommands(1, "\x9e\x01\xa0\xa1k\x00\xc2\xa1s\xa0\xa1u\xcc\x01\xa0\x00\x00\xc0\xc0"), stock.ErrMalformed},
+		{"qty of nil", framedCommands(1, "\x9e\x01\xa0\xa1k\x00\xc2\xa1s\xa0\xa1u\xc0\xa0\x00\x00\xc0\xc0"), stock.ErrMalformed},
 		{"a name of 129", framedCommands(1, "\x92\x06\xd9\x81"+strings.Repeat("x", 129)), stock.ErrMalformed},
 		{"partition 1024", framedCommands(1, "\x97\x02\xa0\xa0\x00\xc2\x94\x00\xcd\x04\x00\x00\x01\xa0"), stock.ErrMalformed},
 		{"SKU number -1", framedCommands(1, "\x97\x02\xa0\xa0\x00\xc2\x94\x00\x00\xff\x01\xa0"), stock.ErrMalformed},
@@ -298,11 +298,9 @@ func everyCommand() Proposal {
 	settings := stock.Settings{RetentionMS: 24 * 3600 * 1000, MaxOpenOrders: 10_000_000, ExpiryBatch: 1024, EvictBatch: 16384}
 	retried := meta("k-retried")
 	retried.Retry = true
-	line, other := stock.Part{Address: stock.Address{SKU: "cap", Number: 70_000}, Qty: 2}, stock.Part{Address: stock.Address{SKU: "hats", Number: 3}, Qty: 2}
-	plan := Plan{Contents: stock.Contents{Parts: []stock.Part{line, other}, Dropped: []stock.DroppedLine{{SKU: "socks", Code: stock.SoldOut}}}, HoldTTLMS: ttl, MaxHoldMS: 2 * ttl}
 	return Proposal{
 		Header: Header{Term: 7, Clock: 1_700_000_000_123, Incarnation: 0xfeedfacecafebeef, Sequence: 300},
-		Commands: []Command{
+		Commands: append([]Command{
 			&Init{Epoch: 2, Issuer: 2, Partitions: []stock.Partition{0, 127, 128, 255, 256, 1023}, Settings: settings},
 			&OpenTerm{Term: 7},
 			&Create{Meta: meta("k-create"), Spec: stock.Spec{
@@ -336,13 +334,37 @@ func everyCommand() Proposal {
 			&EraseUser{Meta: meta("k-erase"), Partition: 1023, User: "zoë"},
 			&Expire{SKU: "sneaker-42"},
 			&Delete{Meta: meta("k-delete"), SKU: "sneaker-42", Purge: true},
-			&BeginPlace{Meta: meta("k-cart"), SKU: "cap", User: "zoë", ClientRef: "basket-9", Lines: 1 << 63, Plan: plan},
-			&BeginChange{Meta: meta("k-change"), Order: id, Revision: 3, ExpiresAt: opens, Plan: Plan{Refusal: &stock.Refusal{SKU: "cap", Code: stock.SoldOut}}},
-			&Prepare{To: other.Address, Ask: Ask{Order: id, User: "zoë", Qty: 2}, Seq: 5, Until: opens},
-			&Decide{Order: id, Seq: 5, Commit: true},
-			&Resolve{Status: stock.Status{Order: id, Seq: 6, Until: opens, State: stock.StateHeld, Revision: 4, Rows: 2}, Part: other},
-			&Done{Order: id, Seq: 6},
-		},
+		}, lineCommands(meta, id)...),
+	}
+}
+
+// lineCommands covers variants, lines and the steps of a cart.
+func lineCommands(meta func(key string) Meta, id stock.OrderID) []Command {
+	const until = 1_700_000_000_000
+	own, other := stock.Address{SKU: "cap", Number: 70_000}, stock.Address{SKU: "gig", Number: 3}
+	seats := []Line{{SKU: "gig", AnyOf: []string{"stalls", "B1"}, Qty: 2, Amount: stock.AmountOf(9000)}, {SKU: "gig", Variant: "F12", Ref: "child", Qty: 1}}
+	plan := Plan{
+		Parts:   []stock.WantedPart{{Address: own, Lines: []Line{{SKU: "cap", Qty: 2}}}, {Address: other, Lines: seats}},
+		Dropped: []stock.DroppedLine{{SKU: "socks", Variant: "42", Ref: "gift", Code: stock.SoldOut}}, HoldTTLMS: 60_000, MaxHoldMS: 120_000,
+	}
+	pick := stock.Contents{Lines: []stock.Line{{Address: other, Variant: "B1", Qty: 2, Amount: stock.AmountOf(9000)}}}
+	return []Command{
+		&Create{Meta: meta("k-seats"), Spec: stock.DefaultSpec("gig"), Variants: []stock.VariantSpec{{Name: "F12", Group: "stalls", Stock: 1}}},
+		&Upsert{Meta: meta("k-add"), SKU: "gig", MustExist: true, Variants: []UpsertVariant{
+			{Name: "B1", Group: "boxes", Stock: new(int64(4))}, {Name: "F12", Count: &balance.Count{OnHand: 1, At: until}},
+		}},
+		&Adjust{Meta: meta("k-chair"), SKU: "gig", Variant: "B1", Delta: 1},
+		&Place{Meta: meta("k-seat"), SKU: "gig", Variant: "F12", User: "u", Qty: 1},
+		&Place{Meta: meta("k-lines"), SKU: "gig", User: "u", Qty: 3, Options: &PlaceOptions{Lines: seats}},
+		&Return{Meta: meta("k-line"), Order: id, SKU: "gig", Variant: "B1", Ref: new("")},
+		&BeginPlace{Meta: meta("k-cart"), SKU: "cap", User: "zoë", ClientRef: "basket-9", Lines: 1 << 63, Plan: plan},
+		&BeginChange{Meta: meta("k-change"), Order: id, Revision: 3, ExpiresAt: until, Plan: Plan{Refusal: &stock.Refusal{SKU: "cap", Code: stock.SoldOut}}},
+		&Prepare{To: other, Ask: Ask{Order: id, User: "zoë", Lines: seats}, Seq: 5, Until: until},
+		&Decide{Order: id, Seq: 5, Commit: true, Votes: []stock.Vote{{Contents: pick, ClosesAt: until, LatePaymentMS: 30}}},
+		&Decide{Order: id, Seq: 7, Refund: stock.RefundSoldOut},
+		&Resolve{Status: stock.Status{Order: id, Seq: 6, Until: until, State: stock.StateHeld, Lines: 2}, Part: pick.PartOf(other)},
+		&Forget{To: other, Order: id},
+		&Done{Order: id, Seq: 6},
 	}
 }
 
@@ -365,8 +387,8 @@ func restoredCommands() Proposal {
 		Commands: []Command{
 			&RaiseEpoch{Epoch: 2, Issuer: 2, Secret: stock.Hash{7}}, &RaiseEpoch{Epoch: MaxEpoch},
 			&Repair{
-				Status: stock.Status{Order: stock.OrderID{Issuer: 1, Partition: 9, SKU: 3, Counter: 7}, Seq: 4, State: stock.StateCancelled, Revision: 2, Rows: 3},
-				Part:   stock.Part{Address: stock.Address{SKU: "cap", Number: 70_000}, Qty: 2},
+				Status: stock.Status{Order: stock.OrderID{Issuer: 1, Partition: 9, SKU: 3, Counter: 7}, Seq: 4, State: stock.StateCancelled, Lines: 3},
+				Part:   stock.Part{Address: stock.Address{SKU: "cap", Number: 70_000}, Units: []stock.Units{{Qty: 2}}},
 			},
 			&Freeze{SKU: "cap", Frozen: true, Recovery: true},
 		},

@@ -1,6 +1,6 @@
 // Package ledger is the deterministic state machine that sells limited stock. It has no clock, I/O,
 // goroutines or randomness, and no result depends on map order. So the same log produces the same
-// outcomes and state on every replica. R1 to R41 refer to the rules in docs/design/protocol.md. The
+// outcomes and state on every replica. R1 to R45 refer to the rules in docs/design/protocol.md. The
 // values that it takes and returns are in package stock.
 //
 // A [Book] is the state of a shard and holds one [Ledger] per SKU. An order passes through the
@@ -20,12 +20,14 @@
 //	ledger.go       the state of one SKU
 //	apply.go        what all commands have in common
 //	order_place.go  the rule of a new order
+//	order_demand.go its checks, and order_fit.go those of its lines and variants
 //	units.go        Ledger.move, the one way from an order to the counters in stock/balance
 //
 // The other files start with their concept. Begin a concept at the file on the right:
 //
 //	order_      payment, cancellation, expiry, return and eviction   order_cancel.go
 //	sku_        creation, settings, counts, freezes and deletion     sku_admin.go
+//	variant_    sizes and seats, each with a balance                 variant.go
 //	cart_       the two-phase commit of orders with several SKUs     cart.go
 //	queue_      the waiting room                                     queue.go
 //	draw_       raffles, waitlists and waves                         draw_entry.go
@@ -40,7 +42,7 @@
 //
 // # Invariants
 //
-// After every command, for every SKU:
+// After every command, for every SKU and each of its variants:
 //
 //   - stock == available + held + sold, and none is negative. A violation marks the SKU broken.
 //   - An idempotency key has deducted stock at most once.

@@ -3,10 +3,11 @@
 // entries is final:
 //
 //	commitment = SHA-256(seed)
-//	digest     = commitment, then SHA-256(digest + "id,qty,score,wave") per entry, in log order
+//	digest     = commitment, then SHA-256(digest + "id,qty,score,wave,variant") for each entry
 //	key        = SHA-256(seed + digest + public value)
 //	lot        = the first 8 bytes of SHA-256(key + id)
 //
+// The entries are in log order. A missing wave or variant is an empty text after its comma.
 // Buyers recompute this with the program in docs/guides/allocation.md, so it can never change.
 
 package ledger
@@ -80,11 +81,12 @@ func (l *Ledger) addToDraw(counter uint64, r *row) {
 	if a.DrawAt == 0 {
 		a.DrawAt = min(l.now.Add(int64(l.spec.WindowMS)), l.spec.ClosesAt)
 	}
-	var buf [128]byte
+	var buf [128 + stock.MaxNameBytes]byte
 	b := l.idOf(counter, r).Append(append(buf[:0], a.Digest[:]...))
 	b = strconv.AppendInt(append(b, ','), r.qty, 10)
 	b = strconv.AppendInt(append(b, ','), int64(r.entry.score), 10)
 	b = append(append(b, ','), a.wave(r.entry.wave).Name...)
+	b = append(append(b, ','), l.variantName(r.variant)...)
 	a.Digest = hashOf(b)
 	a.LastEntry = counter
 }
@@ -224,7 +226,7 @@ func (q *GetDraw) fields(codec *stock.Codec) {
 }
 
 // maxDrawEntryBytes exceeds the size of a DrawEntry, in memory and between nodes.
-const maxDrawEntryBytes = 96
+const maxDrawEntryBytes = 96 + stock.MaxNameBytes
 
 func (q *GetDraw) maxPageBytes() int { return q.Limit * maxDrawEntryBytes }
 
@@ -248,7 +250,10 @@ func (q *GetDraw) answer(_ *Admission, l *Ledger, _ stock.Time, _ *Flight) (Acti
 		counter++
 		if r := l.rows.numbers(counter - 1); r.isOrder() {
 			qty, _ := r.asPlaced()
-			d.Entries = append(d.Entries, stock.DrawEntry{ID: l.idOf(counter, &r), Qty: qty, Score: r.entry.score, Wave: a.wave(r.entry.wave).Name, Result: r.result()})
+			d.Entries = append(d.Entries, stock.DrawEntry{
+				ID: l.idOf(counter, &r), Qty: qty, Score: r.entry.score, Wave: a.wave(r.entry.wave).Name,
+				Variant: l.variantName(r.variant), Result: r.result(),
+			})
 		}
 	}
 	if counter < a.LastEntry {

@@ -3,7 +3,7 @@
 //	entered -> held | cancelled | lost
 //
 // An order becomes an entry in the entry period of a ranked SKU (draw.go), or if it requests the
-// waitlist and would be refused for stock. Rule R39 decides which entry wins next (nextEntry).
+// waitlist and would be refused for stock. Rule R39 decides which entry wins next (winner).
 // Wins and losses are steps of Expire, so that the work of one apply is bounded (R3).
 
 package ledger
@@ -17,36 +17,6 @@ import (
 	"holdfast/stock/internal/ranking"
 	"holdfast/stock/internal/statehash"
 )
-
-// PlaceOptions are the fields of a Place that most orders lack.
-type PlaceOptions struct {
-	// Score ranks an entry under AllocationScore. Otherwise it must be 0.
-	Score int32
-	// Wave is required if the SKU has waves, and must be empty otherwise.
-	Wave string
-	// Waitlist turns a refusal for stock into an entry.
-	Waitlist bool
-	// Line is set if the buyer has sent a cart with this one line.
-	Line bool
-}
-
-func codePlaceOptions(c *stock.Codec, o *PlaceOptions) {
-	c.Array(4)
-	c.Int32(&o.Score)
-	c.Text(&o.Wave, stock.MaxWaveNameBytes)
-	c.Bool(&o.Waitlist)
-	c.Bool(&o.Line)
-}
-
-// noOptions must stay zero.
-var noOptions PlaceOptions
-
-func (o *PlaceOptions) orZero() *PlaceOptions {
-	if o == nil {
-		return &noOptions
-	}
-	return o
-}
 
 // rowEntry is Entry as a row stores it. It is zero for a plain order.
 type rowEntry struct {
@@ -96,7 +66,8 @@ type allocation struct {
 	key stock.Hash
 	// entries counts the orders in StateEntered, and units is the sum of their quantities.
 	entries, units int64
-	// ranking has each such order, except those with Ranked < counter <= LastEntry.
+	// ranking has each such order, except those with Ranked < counter <= LastEntry. A SKU with
+	// variants has them in variantTable.index instead.
 	ranking ranking.Ranking
 	// erased has each such order whose user was erased, by counter. It may hold stale items.
 	erased deadline.Queue
@@ -173,6 +144,9 @@ func (l *Ledger) countEntry(r *row, n int64) {
 	}
 	l.allocation.entries += n
 	l.allocation.units += n * r.qty
+	if r.variant != 0 {
+		l.variants.index.Want(uint32(r.variant), n*r.qty)
+	}
 }
 
 // Entries returns the number of orders in StateEntered.
@@ -185,55 +159,6 @@ func (l *Ledger) Entries() int64 {
 
 // closed reports whether the sale has ended at a time.
 func (l *Ledger) closed(now stock.Time) bool { return l.spec.ClosesAt != 0 && now >= l.spec.ClosesAt }
-
-// checkOptions is the part of checkSale for lines, ranks, waves and the waitlist.
-func (l *Ledger) checkOptions(d *demand, now stock.Time) stock.Outcome {
-	o := d.options.orZero()
-	if d.line {
-		return l.checkLine(d)
-	}
-	if o.Line {
-		if out := l.checkLine(d); out.Code != 0 {
-			return out
-		}
-	}
-	features := l.spec.Features()
-	if e := features.Conflict(stock.FeatureScore.If(o.Score != 0) | stock.FeatureWave.If(o.Wave != "")); e != nil {
-		return e.Refusal()
-	}
-	if l.spec.Waves != "" && l.allocation.waveNumber(o.Wave) == 0 {
-		return invalid("wave", "must name one of the SKU's waves, which GET /v1/skus/{sku} lists")
-	}
-	if e := features.Conflict(stock.FeatureWaitlist.If(o.Waitlist)); e != nil {
-		return e.Refusal()
-	}
-	if opensAt := l.waveOf(d).OpensAt; now < opensAt {
-		return refuseWith(stock.NotStarted, stock.Detail{OpensAt: opensAt})
-	}
-	if !o.Waitlist && !l.entering(now) {
-		return stock.Outcome{}
-	}
-	features |= stock.FeatureEntry
-	if e := features.Conflict(stock.FeatureOwnHold.If(d.holdTTLMS != 0)); e != nil {
-		return e.Refusal()
-	}
-	if d.qty > stock.MaxEntryQty {
-		return refuseWith(stock.QtyAboveMax, stock.Detail{MaxQty: min(stock.MaxEntryQty, l.spec.MaxQty)})
-	}
-	return stock.Outcome{}
-}
-
-// checkLine is checkOptions for a line. A line that takes no units is always allowed.
-func (l *Ledger) checkLine(d *demand) stock.Outcome {
-	wanted := stock.FeatureLines
-	if d.rise {
-		wanted = stock.FeatureRise
-	}
-	if e := l.conflict(wanted); e != nil && d.units != 0 {
-		return e.Refusal()
-	}
-	return stock.Outcome{}
-}
 
 // checkEntrants returns the refusal of a new spec that would break what entrants rely on, or zero.
 func (l *Ledger) checkEntrants(next *stock.Spec, now stock.Time) stock.Outcome {
@@ -254,29 +179,6 @@ func (l *Ledger) checkEntrants(next *stock.Spec, now stock.Time) stock.Outcome {
 	return stock.Outcome{}
 }
 
-// wouldEnter reports whether an order becomes an entry unless a due hold is released first. Only
-// log time ends the entry period, because the next leader's clock may be behind (R9).
-func (l *Ledger) wouldEnter(d *demand) bool {
-	if l.entering(l.now) {
-		return true
-	}
-	return l.usesWaitlist(d) && l.checkUnits(d, 0) != 0
-}
-
-// usesWaitlist reports whether a refusal for stock turns a demand into an entry.
-func (l *Ledger) usesWaitlist(d *demand) bool {
-	if d.options.orZero().Waitlist {
-		return true
-	}
-	return d.ticket != nil && l.mayBeLostEntry(d)
-}
-
-// entryOf returns the fields of a new row.
-func (l *Ledger) entryOf(d *demand) rowEntry {
-	o := d.options.orZero()
-	return rowEntry{score: o.Score, wave: l.allocation.waveNumber(o.Wave), entered: d.entry}
-}
-
 // enter follows the storing of a new entry.
 func (l *Ledger) enter(counter uint64, r *row) {
 	l.transitions().Entered++
@@ -288,15 +190,27 @@ func (l *Ledger) enter(counter uint64, r *row) {
 
 // rankIfDue adds an entry to the ranking, unless a later step of the draw will do that.
 func (l *Ledger) rankIfDue(counter uint64, r *row) {
-	if a := l.allocation; a.isRanked(counter) {
+	switch a := l.allocation; {
+	case !a.isRanked(counter):
+	case l.hasVariants():
+		l.variants.index.Add(uint32(r.variant), classOf(r), l.rankOf(counter, r))
+	default:
 		a.ranking.Add(classOf(r), l.rankOf(counter, r))
 	}
 }
 
 // unrank must be called when an order leaves StateEntered.
 func (l *Ledger) unrank(counter uint64, r *row) {
-	if a := l.allocation; a.isRanked(counter) {
-		a.ranking.Remove(classOf(r), l.rankOf(counter, r))
+	if l.allocation.isRanked(counter) {
+		l.removeRank(r, l.rankOf(counter, r))
+	}
+}
+
+func (l *Ledger) removeRank(r *row, rank ranking.Rank) {
+	if l.hasVariants() {
+		l.variants.index.Remove(uint32(r.variant), classOf(r), rank)
+	} else {
+		l.allocation.ranking.Remove(classOf(r), rank)
 	}
 }
 
@@ -304,34 +218,55 @@ func (a *allocation) isRanked(counter uint64) bool {
 	return counter <= a.Ranked || counter > a.LastEntry
 }
 
-// nextEntry returns the best-ranked entry that has at most the given units and fits into the cap of
-// its wave (R39).
-func (a *allocation) nextEntry(units int64) (c ranking.Class, best ranking.Rank, found bool) {
-	return a.ranking.First(func(c ranking.Class) bool { return c.Qty <= units && a.fitsWave(c.Wave, c.Qty) })
+// nextEntry returns a variant's best-ranked entry that has at most the given units and fits into
+// the cap of its wave (R39).
+func (l *Ledger) nextEntry(v variant, units int64) (c ranking.Class, best ranking.Rank, found bool) {
+	a := l.allocation
+	entries := &a.ranking
+	if v != 0 {
+		entries = l.variants.index.Of(uint32(v))
+	}
+	return entries.First(func(c ranking.Class) bool { return c.Qty <= units && a.fits(c) })
 }
 
-// entriesGoFirst reports whether the available units are kept for entries (R39).
-func (l *Ledger) entriesGoFirst() bool {
+func (a *allocation) fits(c ranking.Class) bool { return a.fitsWave(c.Wave, c.Qty) }
+
+// entriesGoFirst reports whether the available units of a variant are kept for entries (R39).
+func (l *Ledger) entriesGoFirst(v variant) bool {
 	a := l.allocation
 	if a == nil {
 		return false
 	}
-	_, _, found := a.nextEntry(l.balance.Takeable() + l.balance.Held())
+	b := l.balanceOf(v)
+	_, _, found := l.nextEntry(v, b.Takeable()+b.Held())
 	return found || !a.mayGrant()
+}
+
+// allUnitsKept reports whether entriesGoFirst for every variant that has available units.
+func (l *Ledger) allUnitsKept() bool {
+	if a := l.allocation; l.hasVariants() && a.mayGrant() {
+		return !l.variants.index.AnyFree(a.fits)
+	}
+	return l.entriesGoFirst(0)
 }
 
 // winner returns the entry that wins at a time, if there is one. While the sale is open, smaller
 // entries wait behind the next entry, because a hold may still give it the units that it lacks.
-func (l *Ledger) winner(now stock.Time) (c ranking.Class, best ranking.Rank, found bool) {
+// With variants, the index returns the best entry that this rule selects in any of them.
+func (l *Ledger) winner(now stock.Time) (best ranking.Rank, found bool) {
 	a := l.allocation
 	if l.frozen || l.balance.Takeable() == 0 || !a.mayGrant() {
-		return c, best, false
+		return best, false
 	}
-	if l.entriesEnded(now) {
-		return a.nextEntry(l.balance.Takeable())
+	if l.hasVariants() {
+		return l.variants.index.Winner(a.fits, l.entriesEnded(now))
 	}
-	c, best, found = a.nextEntry(l.balance.Takeable() + l.balance.Held())
-	return c, best, found && c.Qty <= l.balance.Takeable()
+	units := l.balance.Takeable()
+	if !l.entriesEnded(now) {
+		units += l.balance.Held()
+	}
+	c, best, found := l.nextEntry(0, units)
+	return best, found && c.Qty <= l.balance.Takeable()
 }
 
 // dueStep returns the next step of the allocation at a time, or nil. It changes nothing.
@@ -346,7 +281,7 @@ func (l *Ledger) dueStep(now stock.Time) func(*Ledger) {
 	if step := l.dueDrawStep(now); step != nil {
 		return step
 	}
-	if _, _, found := l.winner(now); found {
+	if _, found := l.winner(now); found {
 		return (*Ledger).grant
 	}
 	if l.waveToAnnounce(now) != 0 {
@@ -389,8 +324,9 @@ func (l *Ledger) NextStep() (stock.Time, bool) {
 }
 
 func (l *Ledger) grant() {
-	c, best, _ := l.winner(l.now)
-	l.allocation.ranking.Remove(c, best)
+	best, _ := l.winner(l.now)
+	r := l.rows.numbers(uint64(best.Counter) - 1)
+	l.removeRank(&r, best)
 	l.win(uint64(best.Counter))
 }
 
@@ -405,21 +341,28 @@ func (l *Ledger) win(counter uint64) {
 	l.transitions().Won++
 	l.save(counter, &r)
 	l.due.Push(deadline.Item{At: r.expires, Counter: counter})
-	l.recordOrder(stock.EventHeld, counter, &r, orderChange{qty: r.qty})
+	l.recordOrder(stock.EventHeld, counter, &r)
 }
 
 // lose ends the worst entry. Units that are released between two commands then still go to the
 // best entries.
 func (l *Ledger) lose() {
-	c, worst := l.allocation.ranking.Last()
-	l.allocation.ranking.Remove(c, worst)
+	worst := l.worstEntry()
 	counter := uint64(worst.Counter)
 	r := l.find(counter)
+	l.removeRank(&r, worst)
 	l.edit(counter, &r)
 	l.release(&r, stock.StateLost, l.now)
 	l.transitions().Lost++
 	l.save(counter, &r)
-	l.recordOrder(stock.EventLost, counter, &r, orderChange{qty: r.qty})
+	l.recordOrder(stock.EventLost, counter, &r)
+}
+
+func (l *Ledger) worstEntry() ranking.Rank {
+	if l.hasVariants() {
+		return l.variants.index.Last()
+	}
+	return l.allocation.ranking.Last()
 }
 
 func classOf(r *row) ranking.Class { return ranking.Class{Wave: r.entry.wave, Qty: r.qty} }
@@ -448,8 +391,6 @@ func (a *allocation) waveNumber(name string) uint8 {
 	return uint8(1 + slices.IndexFunc(a.allWaves(), func(w stock.Wave) bool { return w.Name == name }))
 }
 
-func (l *Ledger) waveOf(d *demand) *stock.Wave { return l.allocation.wave(l.entryOf(d).wave) }
-
 // fitsWave reports whether the wave's cap allows more units.
 func (a *allocation) fitsWave(number uint8, units int64) bool {
 	limit := a.wave(number).Cap
@@ -476,7 +417,7 @@ func (l *Ledger) firstOpening() stock.Time {
 // could take all available units, no further buyers are needed, and no higher incentive.
 func (l *Ledger) waveToAnnounce(now stock.Time) uint8 {
 	a := l.allocation
-	if l.frozen || now < l.spec.OpensAt || l.closed(now) || l.balance.Takeable() <= a.units {
+	if l.frozen || now < l.spec.OpensAt || l.closed(now) || !l.hasSpareUnits() {
 		return 0
 	}
 	for i := range a.waves {
@@ -485,6 +426,14 @@ func (l *Ledger) waveToAnnounce(now stock.Time) uint8 {
 		}
 	}
 	return 0
+}
+
+// hasSpareUnits reports whether a variant has more available units than its entries want.
+func (l *Ledger) hasSpareUnits() bool {
+	if l.hasVariants() {
+		return l.variants.index.HasSpareUnits()
+	}
+	return l.balance.Takeable() > l.allocation.units
 }
 
 func (l *Ledger) announceWave() {

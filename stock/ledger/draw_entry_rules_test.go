@@ -50,7 +50,7 @@ func newBallot(t testing.TB, spec stock.Spec) ballot {
 // bid returns an order whose key is the user's name.
 func bid(user string, qty int64, options PlaceOptions) *Place {
 	c := buy(user, user, qty)
-	if options != (PlaceOptions{}) {
+	if options.Score != 0 || options.Wave != "" || options.Waitlist {
 		c.Options = &options
 	}
 	return c

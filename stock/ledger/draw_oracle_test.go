@@ -4,9 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
-	"maps"
 	"slices"
-	"strings"
 	"testing"
 
 	"holdfast/internal/testkit/longtest"
@@ -31,18 +29,7 @@ func TestAllocation(t *testing.T) {
 			t.Fatalf("seed %d: %s\nrun it alone: go test ./stock/ledger -run 'TestAllocation$' -args -sequences 1 -from %d", seed, diff, seed)
 		}
 	}
-	for subject, situations := range allocationSituations {
-		for situation := range strings.FieldsSeq(situations) {
-			if what := subject + " " + situation; n >= 300 && reached[what] == 0 {
-				t.Errorf("the generator never reaches %q", what)
-			}
-		}
-	}
-	if testing.Verbose() {
-		for _, what := range slices.Sorted(maps.Keys(reached)) {
-			t.Logf("%7d %s", reached[what], what)
-		}
-	}
+	checkReached(t, allocationSituations, reached, n >= 300)
 }
 
 func TestAllocationSurvivesPromotion(t *testing.T) {
@@ -100,6 +87,7 @@ func (a *allocationAudit) apply(s stocktest.Step) string {
 	at := a.book.Begin(ledger.Header{Clock: s.At.Now}, s.At.Index)
 	l := a.book.Owner(s.Command).Ledger
 	var atLeader, atFollower stock.Outcome
+	due := hasDueVariant(l, at.Now)
 	if c, ok := s.Command.(*ledger.Place); ok && l != nil {
 		_, atLeader = new(ledger.Admission).Admit(l, at.Now, &ledger.Flight{Req: c})
 		atFollower, _ = l.DecideAtFollower(c, at.Now)
@@ -113,7 +101,7 @@ func (a *allocationAudit) apply(s stocktest.Step) string {
 	if c, ok := s.Command.(*ledger.Create); ok && got.Code == stock.OK && c.Spec.Ranked() && l == nil {
 		a.secrets[got.SKU.Number] = c.Seed
 	}
-	why := cmp.Or(a.compareEarly("admission", atLeader, got), a.compareEarly("follower", atFollower, got), a.checkEvents(at, l))
+	why := cmp.Or(a.compareEarly("admission", atLeader, got, due), a.compareEarly("follower", atFollower, got, due), a.checkEvents(at, l))
 	if why != "" || l == nil || l.Deleted() {
 		return why
 	}
@@ -122,14 +110,14 @@ func (a *allocationAudit) apply(s stocktest.Step) string {
 
 // compareEarly checks a reply without a log entry. The log must have given the same one, so no
 // order is refused that could have become an entry.
-func (a *allocationAudit) compareEarly(who string, early, applied stock.Outcome) string {
+func (a *allocationAudit) compareEarly(who string, early, applied stock.Outcome, due bool) string {
 	if !early.Code.DependsOnState() {
 		return ""
 	}
 	if early.Code.Refused() {
 		a.reached["Place refused_by_"+who]++
 	}
-	if diff := stocktest.Compare(applied, early); diff != "" {
+	if diff := compareWithLog(early, applied, due); diff != "" {
 		return who + " differs from the log: " + diff
 	}
 	return ""

@@ -14,43 +14,56 @@ func (b *Book) Records() (n uint64) {
 	return n + uint64(b.lastNumber)
 }
 
-// UnitsOf returns the units of an order in its row and its record.
-func (l *Ledger) UnitsOf(order stock.OrderID) int64 {
+// UnitsOf returns an order's units of a variant, in its row and its record.
+func (l *Ledger) UnitsOf(order stock.OrderID, name string) int64 {
 	s := l.standingOf(order)
-	return s.units()
+	v, _ := l.findVariant(name)
+	return l.portionsIn(&s).of(v)
+}
+
+// PreparedOf is Prepared for one variant.
+func (l *Ledger) PreparedOf(name string) (units int64) {
+	v, _ := l.findVariant(name)
+	for _, r := range l.records.voted {
+		units += r.Takes.of(v)
+	}
+	return units
 }
 
 // MakeValid adjusts a struct that reflection has filled, if the codec checks its fields. The fields
 // keep different values.
 func MakeValid(v any) {
 	switch v := v.(type) {
-	case *stock.Part:
+	case *stock.Line:
 		v.Qty = 103
 		v.Returned = 102
 		v.Discarded = 101
+	case *stock.Part:
+		v.Units = []stock.Units{{Variant: v.Units[0].Variant, Qty: 103, Returned: 102, Discarded: 101}}
 	case *stock.Contents:
-		line, other := v.Parts[0], v.Parts[0]
+		line, other := v.Lines[0], v.Lines[0]
 		other.SKU = line.SKU + "s"
 		other.Amount = stock.NoAmount
-		v.Parts = []stock.Part{line, other}
+		v.Lines = []stock.Line{line, other}
+	case *stock.WantedPart:
+		v.Lines = v.Lines[:1]
+		v.Lines[0].Qty, v.Lines[0].Optional = 104, false
+	case *stock.Transaction:
+		v.Voters = v.Voters[:1]
 	case *stock.DroppedLine:
 		v.Code = stock.SoldOut
 	case *stock.Refusal:
 		v.Code = stock.SoldOut
-	case *Plan:
-		for i := range v.Parts {
-			v.Parts[i].Returned, v.Parts[i].Discarded = 0, 0
-		}
+	case *Decide:
+		v.Refund = stock.RefundSoldOut
 	case *stock.Draw:
 		v.State = stock.DrawDrawn
 	case *stock.DrawEntry:
 		v.Wave, v.Result = "near", stock.ResultLost
 	case *stock.Entry:
 		v.Wave = "far"
-	case *stock.Link:
-		v.Rows = 104
 	case *stock.Status:
-		v.State, v.Rows = stock.StateReturned, 104
+		v.State, v.Lines = stock.StateReturned, 99
 	}
 }
 

@@ -16,7 +16,7 @@ import (
 type Ledger struct {
 	// spec has the current settings. Its Stock stays that of the creation; see currentSpec.
 	spec stock.Spec
-	// balance has the units. units.go lists the code that uses it.
+	// balance has the units of a plain SKU, or the sum of the variants; see variant.go.
 	balance balance.Balance
 	// creation is the original spec, for recognizing a repeated Create; nil while it equals spec.
 	creation *stock.Spec
@@ -95,6 +95,8 @@ type tables struct {
 	adjusts []*adjustment
 	callers []string
 	records records
+	// variants is nil for a plain SKU.
+	variants *variantTable
 
 	// hash is the incremental sum of the hashes of all rows, users, returns and refunds. Replicas
 	// compare it to detect divergence (R24).
@@ -106,6 +108,8 @@ type tables struct {
 	adjustsHash statehash.Chain
 	// maybeSold is the highest counter of an order that may have been sold and is not in memory.
 	maybeSold uint64
+	// forgottenUpTo is the time of the latest sale whose reservation a Forget has dropped (R37).
+	forgottenUpTo stock.Time
 	// queue is nil unless Spec.Queue is set.
 	queue *queueRecord
 	// unpaidAfter is the last counter before Spec.MaxUnpaid was turned on. Only later orders count,
@@ -123,8 +127,10 @@ type tables struct {
 	refundsOf  map[uint64][]uint64 // counter -> ascending positions in refunds
 	unpaid     map[uint32]int32    // user number -> open and held orders, for Spec.MaxUnpaid
 	refundsDue int64               // unpaid refunds
-	// cartRows has the newest row of each order that the ledger participates in.
+	// cartRows has the reservation of each order that the ledger participates in.
 	cartRows map[stock.OrderID]uint32
+	// carts is nil until the ledger has a row of an order with several SKUs.
+	carts *cartQueues
 	// inProgress has the counters of the orders with an open transaction or a Decision.
 	inProgress map[uint64]bool
 	// decided is the result of TakeDecided, from the log entry decidedAt.
@@ -137,6 +143,7 @@ type tables struct {
 	// orphans sorts the paid refunds whose order has left memory by last change, as position + 1.
 	orphans  deadline.Queue
 	expiring expiringUnits
+	releases releaseIndex
 	// deleteRetryAt delays the timed deletion after a refusal. No outcome depends on it.
 	deleteRetryAt stock.Time
 	// buf is scratch space for one command.
@@ -158,7 +165,7 @@ func (l *Ledger) allocTables() {
 
 func (l *Ledger) releaseEmptyTables() {
 	if l.rows.len() == 0 && l.users.len() == 0 && l.returns.Len() == 0 && len(l.adjusts) == 0 && len(l.callers) == 0 &&
-		l.queue == nil {
+		l.queue == nil && !l.hasVariants() {
 		l.tables = noTables
 	}
 }
@@ -190,7 +197,7 @@ func (l *Ledger) keepCreation() {
 	}
 }
 
-// Live returns how many orders and fences are in memory.
+// Live returns how many orders, reservations, stubs and fences are in memory.
 func (l *Ledger) Live() uint64 { return l.rows.live() }
 
 // Orders returns every order in memory, by counter.
@@ -211,7 +218,7 @@ func (l *Ledger) View() *stock.SKU {
 		Spec: l.currentSpec(), Number: l.number, Available: c.Available, Held: c.Held, Sold: c.Sold,
 		SoldTotal: c.SoldTotal, ReturnedTotal: c.ReturnedTotal, Shortfall: c.Shortfall, CountedAt: c.CountedAt,
 		Frozen: l.frozen || l.broken, Recovering: l.recovering(), Broken: l.broken, Version: l.version,
-		CreatedAt: l.createdAt, DeletedAt: l.deletedAt(),
+		CreatedAt: l.createdAt, DeletedAt: l.deletedAt(), Variants: int64(l.variantCount()),
 	}
 	if a := l.allocation; a != nil {
 		s.Entries = a.entries
@@ -227,15 +234,15 @@ func (l *Ledger) Availability() stock.Availability {
 	v := stock.Availability{
 		SKU: l.spec.SKU, Frozen: l.frozen || l.broken, Available: c.Available, Held: c.Held, Sold: c.Sold,
 		Shortfall: c.Shortfall, OpensAt: l.spec.OpensAt, ClosesAt: l.spec.ClosesAt, Public: l.spec.Public, Index: l.version,
-		AutoFrozen: l.autoFrozen(), Recovering: l.recovering() && !l.broken,
-		NotInCarts: l.conflict(stock.FeatureSeveralSKUs|stock.FeatureLines) != nil,
+		AutoFrozen: l.autoFrozen(), Recovering: l.recovering() && !l.broken, Variants: int64(l.variantCount()),
+		NotInCarts: l.conflict(stock.FeatureSeveralSKUs) != nil,
 	}
 	if a := l.allocation; a != nil {
 		v.Entries = a.entries
 		v.Draw = a.Draw
 		v.DrawAt = a.DrawAt
 		v.OpensAt = l.firstOpening()
-		v.Allocating = l.balance.Takeable() > 0 && l.entriesGoFirst()
+		v.Allocating = l.balance.Takeable() > 0 && l.allUnitsKept()
 	}
 	return v
 }

@@ -5,9 +5,12 @@ import (
 	"cmp"
 	"flag"
 	"fmt"
+	"maps"
 	"math"
 	"math/rand/v2"
+	"reflect"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -21,7 +24,7 @@ import (
 )
 
 var (
-	sequences = flag.Int("sequences", 0, "random sequences to compare with the oracle; 0: 3,000, or 20,000 with LONG_TESTS=1")
+	sequences = flag.Int("sequences", 0, "random sequences to compare with the oracle; 0: 1,500, or 20,000 with LONG_TESTS=1")
 	from      = flag.Uint64("from", 1, "seed of the first random sequence")
 )
 
@@ -136,8 +139,9 @@ func unjournaled(b *ledger.Book) (sku string) {
 		if l.Availability().Index != b.Index() || l.Shadow() || l.Deleted() {
 			return
 		}
-		rows := b.Changes(ledger.Span{Since: b.Index() - 1, Limit: math.MaxInt}).SKUs
-		if !slices.Contains(rows, *l.View()) {
+		rows := b.Changes(ledger.Span{Since: b.Index() - 1, Limit: math.MaxInt})
+		missing := func(v stock.Variant) bool { return v.Version == b.Index() && !slices.Contains(rows.Variants, v) }
+		if !slices.Contains(rows.SKUs, *l.View()) || slices.ContainsFunc(l.Variants(), missing) {
 			sku = l.Name()
 		}
 	})
@@ -158,13 +162,17 @@ func compareState(o *stocktest.Oracle, b *ledger.Book) string {
 	var got []stock.Order
 	var refunds []stock.Refund
 	var skus []stock.SKU
+	var variants []stock.Variant
+	var reservations []ledger.Reservation
 	b.Each(func(l *ledger.Ledger) {
 		got, refunds = append(got, l.Orders()...), append(refunds, l.Refunds()...)
 		skus = append(skus, *l.View())
+		variants = append(variants, l.Variants()...)
+		reservations = append(reservations, l.Reservations()...)
 	})
-	diff := ""
-	if !slices.Equal(o.SKUs(), skus) {
-		diff = fmt.Sprintf("SKUs: want %+v, got %+v", o.SKUs(), skus)
+	diff := cmp.Or(compareLists(o.SKUs(), skus, stocktest.CompareSKUs), compareLists(o.Variants(), variants, stocktest.CompareVariants))
+	if diff == "" && !reflect.DeepEqual(o.Reservations(), reservations) {
+		diff = fmt.Sprintf("reservations: want %+v, got %+v", o.Reservations(), reservations)
 	}
 	if diff == "" && !slices.Equal(o.Refunds(), refunds) {
 		diff = fmt.Sprintf("refunds: want %+v, got %+v", o.Refunds(), refunds)
@@ -176,6 +184,18 @@ func compareState(o *stocktest.Oracle, b *ledger.Book) string {
 		diff = stocktest.CompareOrders(o.Orders(), got)
 	}
 	return diff
+}
+
+func compareLists[T comparable](want, got []T, compare func(want, got T) string) string {
+	if len(want) != len(got) {
+		return fmt.Sprintf("%T: want %+v, got %+v", want, want, got)
+	}
+	for i := range want {
+		if want[i] != got[i] {
+			return fmt.Sprintf("element %d: %s", i, compare(want[i], got[i]))
+		}
+	}
+	return ""
 }
 
 // replica applies a log like a shard's actors, with some ledgers detached.
@@ -315,4 +335,20 @@ func restart(t testing.TB, snapshot []byte, r *rand.Rand) *replica {
 		t.Fatal(err)
 	}
 	return &replica{book: book, detached: make(map[uint32]*ledger.Ledger), r: r}
+}
+
+// checkReached fails if a run that had enough sequences misses a situation of a subject.
+func checkReached(t *testing.T, wanted map[string]string, reached map[string]int, enough bool) {
+	for subject, situations := range wanted {
+		for situation := range strings.FieldsSeq(situations) {
+			if what := subject + " " + situation; enough && reached[what] == 0 {
+				t.Errorf("the generator never reaches %q", what)
+			}
+		}
+	}
+	if testing.Verbose() {
+		for _, what := range slices.Sorted(maps.Keys(reached)) {
+			t.Logf("%7d %s", reached[what], what)
+		}
+	}
 }

@@ -55,7 +55,7 @@ func (l *Ledger) extend(counter uint64, r *row, until stock.Time) {
 	r.expires = until
 	l.due.Push(deadline.Item{At: r.expires, Counter: counter})
 	l.save(counter, r)
-	l.recordFreed(stock.EventChanged, counter, r, r.qty)
+	l.recordOrder(stock.EventChanged, counter, r)
 }
 
 // preview answers for a settled order, which apply does not change. An entry may still win.

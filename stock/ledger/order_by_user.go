@@ -100,7 +100,7 @@ func (l *Ledger) newestUnpaid(user uint32, caller string) stock.OrderID {
 	case r.qty == 0:
 		return stock.OrderID{}
 	case r.participant():
-		return r.link().Cart
+		return r.loadCart().order
 	}
 	return l.idOf(counter, &r)
 }

@@ -44,11 +44,6 @@ func (c *Cancel) apply(l *Ledger) stock.Outcome {
 
 func (l *Ledger) cancelOrder(counter uint64, r *row, at stock.Time) {
 	l.countSettled(r, stock.StateCancelled)
-	l.cancelRow(counter, r, at)
-}
-
-// cancelRow alone ends a line that was removed from its order.
-func (l *Ledger) cancelRow(counter uint64, r *row, at stock.Time) {
 	if r.state == stock.StateEntered {
 		l.unrank(counter, r)
 	}
@@ -56,7 +51,7 @@ func (l *Ledger) cancelRow(counter uint64, r *row, at stock.Time) {
 	l.release(r, stock.StateCancelled, at)
 	l.transitions().Cancelled++
 	l.save(counter, r)
-	l.recordFreed(stock.EventCancelled, counter, r, r.qty)
+	l.recordOrder(stock.EventCancelled, counter, r)
 }
 
 // preview answers for a settled order, which apply does not change.
@@ -69,7 +64,7 @@ func (c *Cancel) preview(l *Ledger) (stock.Outcome, bool) {
 
 // release frees the units of an unpaid order. Call it between edit and save.
 func (l *Ledger) release(r *row, s stock.State, ended stock.Time) {
-	l.move(r.holder(), r.qty, stageOf(r.state), stageFree)
+	l.moveRow(r, stageOf(r.state), stageFree)
 	r.state = s
 	r.ended = ended
 	if l.queue.covers(r.holder()) {

@@ -50,17 +50,26 @@ func (c *Confirm) apply(l *Ledger) stock.Outcome {
 		return l.refuseConfirm(&p, stock.RefundChanged, r.revisionMismatch())
 	case r.state == stock.StateOpen && l.frozen:
 		return l.refuseFrozen()
-	case r.state == stock.StateOpen && r.qty > l.balance.Takeable(): // the order stays open (R7)
-		return l.refuseConfirm(&p, stock.RefundSoldOut, l.explainStock(l.checkStock(r.qty, 0)))
+	case r.state == stock.StateOpen && l.checkOpen(r).Code != 0: // the order stays open (R7)
+		return l.refuseConfirm(&p, stock.RefundSoldOut, l.checkOpen(r))
 	}
 	return l.sell(c.Order.Counter, r, c.PaymentID)
 }
 
+// checkOpen returns zero if the units for all lines of an open order are available.
+func (l *Ledger) checkOpen(r *row) stock.Outcome {
+	var d demand
+	if code := l.checkPortions(&d, l.rowPortions(r)); code != 0 {
+		return l.explainStock(code, &d)
+	}
+	return stock.Outcome{}
+}
+
 // changedFrom reports whether a payment names a revision that the order does not have.
-func (r *row) changedFrom(revision int64) bool { return revision != 0 && revision != r.link().Revision }
+func (r *row) changedFrom(revision int64) bool { return revision != 0 && revision != r.revision() }
 
 func (r *row) revisionMismatch() stock.Outcome {
-	return refuseWith(stock.RevisionMismatch, stock.Detail{Revision: r.link().Revision})
+	return refuseWith(stock.RevisionMismatch, stock.Detail{Revision: r.revision()})
 }
 
 // refuseConfirm records a refusal whose cause can pass, through a late payment, new stock or a win.
@@ -87,8 +96,9 @@ func (c *Confirm) claim(l *Ledger, _ stock.Time) claim {
 	need := claim{settles: !refused}
 	if p.row.state == stock.StateOpen {
 		need.units = p.row.qty
+		refused = l.checkOpen(&p.row).Code != 0
 	}
-	if refused || need.units > l.balance.Takeable() || p.row.changedFrom(c.Revision) {
+	if refused || p.row.changedFrom(c.Revision) {
 		need.refunds = l.refundsWith(&p)
 	}
 	return need
@@ -107,7 +117,7 @@ func (l *Ledger) markSold(counter uint64, r *row, paymentID string, at stock.Tim
 	event := stock.EventPaymentRecorded
 	if !r.sold() {
 		event = stock.EventConfirmed
-		l.move(r.holder(), r.qty, stageOf(r.state), stageSold)
+		l.moveRow(r, stageOf(r.state), stageSold)
 		r.ended = 0 // set if the payment is late
 		r.state = stock.StateConfirmed
 		r.confirmed = at
@@ -115,7 +125,7 @@ func (l *Ledger) markSold(counter uint64, r *row, paymentID string, at stock.Tim
 	}
 	r.paymentID = l.scratch(paymentID)
 	l.save(counter, r)
-	l.recordOrder(event, counter, r, orderChange{qty: r.qty})
+	l.recordOrder(event, counter, r)
 }
 
 // finalConfirm returns the outcome of a confirm that changes nothing. An order sold in ModeOnOrder

@@ -1,4 +1,5 @@
-// This file removes settled orders from memory once storage has them (R27).
+// This file removes settled orders from memory once storage has them (R27). cart_evict.go has the
+// rules for orders with several SKUs.
 
 package ledger
 
@@ -61,7 +62,7 @@ func (c *FlushSpan) apply(l *Ledger) stock.Outcome {
 		}
 		e, _ := q.First()
 		q.Pop()
-		if r := l.rows.numbers(e.Counter - 1); r.state != stock.StateFence {
+		if r := l.rows.numbers(e.Counter - 1); r.isOrder() {
 			l.noteEvicted(r.version)
 		}
 		l.drop(e.Counter)
@@ -72,6 +73,9 @@ func (c *FlushSpan) apply(l *Ledger) stock.Outcome {
 				l.transitions().EvictedEarly++
 			}
 		}
+	}
+	if l.carts != nil {
+		l.evictCarts(*c)
 	}
 	l.evictRefunds(c.Index)
 	if l.Deleted() {
@@ -110,6 +114,10 @@ func (l *Ledger) soldRetention() int64 {
 	if l.purged() {
 		return 0
 	}
+	return l.shardSoldRetention()
+}
+
+func (l *Ledger) shardSoldRetention() int64 {
 	return max(l.settings.RetentionMS, cmp.Or(l.settings.SoldRetentionMS, stock.DefaultSoldRetentionMS))
 }
 
@@ -125,6 +133,8 @@ func firstOfGroup(counter uint64) uint64 { return counter - (counter-1)%saleGrou
 // queueForEviction is called for a settled row after each write.
 func (l *Ledger) queueForEviction(counter uint64, r *row) {
 	switch {
+	case l.carts != nil && r.followsCart():
+		l.queueCart(counter, r)
 	case !r.sold():
 		l.settled.Push(deadline.Item{At: r.updated, Counter: counter})
 	case r.updated < l.now || !l.followsSale(counter):
@@ -226,6 +236,9 @@ func (l *Ledger) Evictable(now stock.Time, flushed uint64, early bool) bool {
 	for range l.expiredTombstones(now) {
 		return true
 	}
+	if l.carts != nil && l.cartsEvictable(now, FlushSpan{Index: flushed, Early: early}) {
+		return true
+	}
 	_, refund := l.nextEvictableRefund(now, flushed)
 	return refund || l.nextEvictable(now, flushed, early) != nil || l.adjustExpired(now)
 }
@@ -236,7 +249,7 @@ func (l *Ledger) drop(counter uint64) {
 	l.edit(counter, &r)
 	l.unindexKey(counter, &r)
 	if r.participant() {
-		l.dropParticipant(counter, &r)
+		l.dropReservation(&r)
 	}
 	l.dropReturns(counter)
 	if r.state != stock.StateFence {
@@ -246,11 +259,16 @@ func (l *Ledger) drop(counter uint64) {
 		a.Evicted = true
 	}
 	l.rows.drop(counter - 1)
+	l.dropDeclined(counter)
+	for _, i := range l.refundsOf[counter] {
+		l.scheduleRefund(i)
+	}
+}
+
+func (l *Ledger) dropDeclined(counter uint64) {
 	for _, i := range slices.Clone(l.refundsOf[counter]) {
 		if l.refunds.At(i).declined() {
 			l.dropRefund(i)
-		} else {
-			l.scheduleRefund(i)
 		}
 	}
 }
@@ -276,7 +294,12 @@ func (l *Ledger) stillSettled(e deadline.Item) bool {
 }
 
 func (l *Ledger) isSale(counter uint64) bool {
-	return l.rows.state(counter-1).Sold() && !l.inProgress[counter]
+	sold := l.rows.state(counter-1).Sold() && !l.inProgress[counter]
+	if !sold || l.carts == nil {
+		return sold
+	}
+	r := l.rows.numbers(counter - 1)
+	return !r.followsCart()
 }
 
 func (l *Ledger) stillSold(e deadline.Item) bool {

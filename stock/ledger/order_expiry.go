@@ -60,6 +60,9 @@ func (*Expire) apply(l *Ledger) stock.Outcome {
 
 // NextWake returns the time at which the leader must propose DueCommand.
 func (l *Ledger) NextWake() (stock.Time, bool) {
+	if l.Deleted() { // see nextTimedOut
+		return 0, false
+	}
 	at, ok := l.nextExpire()
 	if deleteAt, deletes := l.nextDeletion(); deletes && (!ok || deleteAt < at) {
 		return deleteAt, true
@@ -111,8 +114,7 @@ func (l *Ledger) releaseOne() bool {
 	}
 	if l.expirySuspended() {
 		e, _ := l.firstTransaction()
-		r := l.find(e.Counter)
-		l.abort(e.Counter, &r, r.loadCart())
+		l.abortAt(e.Counter)
 		return true
 	}
 	e, _ := l.due.First()
@@ -134,7 +136,7 @@ func (l *Ledger) expireOrder(counter uint64) {
 	l.release(&r, stock.StateExpired, r.expires)
 	l.transitions().expire(r.expires)
 	l.save(counter, &r)
-	l.recordFreed(stock.EventExpired, counter, &r, r.qty)
+	l.recordOrder(stock.EventExpired, counter, &r)
 }
 
 // compactDeadlines keeps each deadline index below about twice its rows, plus CompactSlack. Sales
@@ -152,7 +154,7 @@ func (l *Ledger) compactDeadlines() {
 func (l *Ledger) stillDue(e deadline.Item) bool {
 	b, _ := l.rows.packed(e.Counter - 1)
 	switch {
-	case b == nil || b.state().Settled():
+	case b == nil, b.state().Settled() && !l.inProgress[e.Counter]:
 		return false
 	case b.state().Pending() && !b.amended():
 		return true
@@ -239,27 +241,32 @@ func (b *Book) ResetDue() {
 	}
 }
 
-// expiringUnits counts held units by the second in which their hold ends. It is derived from the
-// rows and not replicated. It omits the units of participants, which do not expire here (R31).
-// Invariant: sorted by second, and the units are positive.
-type expiringUnits []expiringSecond
+// expiringUnits counts held units by the time at which their hold ends. It is derived from the rows
+// and not replicated. It omits reservations, which do not expire here (R31). Ledger.expiring has
+// whole seconds.
+// Invariant: sorted by time, and the units are positive.
+type expiringUnits []expiringAt
 
-type expiringSecond struct{ second, units int64 }
+type expiringAt struct {
+	at    stock.Time
+	units int64
+}
 
 // add counts units whose hold ends at the given time. Negative units undo an earlier call.
 func (e *expiringUnits) add(at stock.Time, units int64) {
 	s := *e
-	second := int64(at) / 1000
 	i := len(s) - 1 // A new hold usually ends last.
-	found := i >= 0 && s[i].second == second
+	if i < 0 || s[i].at < at {
+		*e = append(s, expiringAt{at, units})
+		return
+	}
+	found := s[i].at == at
 	if !found {
-		i, found = slices.BinarySearchFunc(s, second, func(c expiringSecond, second int64) int {
-			return cmp.Compare(c.second, second)
-		})
+		i, found = slices.BinarySearchFunc(s, at, func(c expiringAt, at stock.Time) int { return cmp.Compare(c.at, at) })
 	}
 	switch {
 	case !found:
-		*e = slices.Insert(s, i, expiringSecond{second, units})
+		*e = slices.Insert(s, i, expiringAt{at, units})
 	case s[i].units+units != 0:
 		s[i].units += units
 	case len(s) == 1:
@@ -281,7 +288,7 @@ func (l *Ledger) Expiring(now stock.Time) (units [ExpiringSeconds]int64) {
 		return units
 	}
 	for _, c := range l.expiring {
-		i := max(0, c.second-int64(now)/1000)
+		i := max(0, c.at/1000-now/1000)
 		if i >= ExpiringSeconds {
 			break
 		}

@@ -38,8 +38,7 @@ func (c *Fence) apply(l *Ledger) stock.Outcome {
 		return refuseFull()
 	}
 	if counter, open := l.counterByKey(c.Caller, c.Key); open { // Apply cannot wait for the votes.
-		r := l.find(counter)
-		l.abort(counter, &r, r.loadCart())
+		l.abortAt(counter)
 	}
 	l.add(&row{
 		key: l.scratch(c.Key), created: l.now, firstVersion: l.index,

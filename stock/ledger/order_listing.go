@@ -12,12 +12,8 @@ import (
 	"holdfast/stock/internal/paged"
 )
 
-const (
-	// maxRefundSKUBytes exceeds the size of a RefundSKU in a page, and maxPartBytes that of a Part
-	// or a DroppedLine.
-	maxRefundSKUBytes = 32
-	maxPartBytes      = 224
-)
+// maxRefundSKUBytes exceeds the size of a RefundSKU in a page.
+const maxRefundSKUBytes = 32
 
 // MaxPageBytes returns an upper bound for the size of the page that a request returns, or 0 if it
 // returns none.
@@ -28,20 +24,29 @@ func MaxPageBytes(r Request) int {
 	return 0
 }
 
-// maxPageParts is the number of parts above which a page of up to limit orders ends early. They
-// need about as many bytes as the orders. Without it, a page of large carts would exceed a frame.
-func maxPageParts(limit int) int { return 8*limit + stock.MaxLines }
+// maxPageLines is the number of lines above which a page of up to limit orders ends early.
+// Without it, a page of large carts would exceed a frame.
+func maxPageLines(limit int) int { return 8*limit + stock.MaxLines }
 
-// maxOrderPageBytes includes the largest cart, which may be the order that exceeds maxPageParts.
+// maxOrderPageBytes includes the largest cart, which may be the order that exceeds maxPageLines.
 func maxOrderPageBytes(limit int) int {
-	return limit*stock.MaxOrderBytes + (maxPageParts(limit)+2*stock.MaxLines)*maxPartBytes
+	return limit*stock.MaxOrderBytes + (maxPageLines(limit)+2*stock.MaxLines)*stock.MaxLineBytes
 }
 
-func listedParts(o *stock.Order) int {
+// list adds the order of a row to a page, and returns the number of its lines for maxPageLines. For
+// a reservation, it adds only the ID, and the entry node reads the order from its coordinator.
+func (l *Ledger) list(page *stock.Page, counter uint64, r *row) (lines int) {
+	if r.participant() {
+		k := r.loadCart()
+		page.Orders = append(page.Orders, stock.Order{ID: k.order})
+		return k.orderLines
+	}
+	o := l.view(counter, r)
+	page.Orders = append(page.Orders, *o)
 	if o.Cart == nil {
 		return 0
 	}
-	return len(o.Cart.Parts) + len(o.Cart.Dropped)
+	return len(o.Cart.Lines) + len(o.Cart.Dropped)
 }
 
 // Reader is the caller of a listing.
@@ -97,19 +102,19 @@ func (q *ListOrders) answer(_ *Admission, l *Ledger, _ stock.Time, _ *Flight) (A
 		return Reply, stock.Outcome{Code: stock.OK, Page: page}
 	}
 	counter, examined := l.seekOrder(user, cmp.Or(q.From, math.MaxUint64))
-	parts := 0
+	lines := 0
 	for ; counter != 0 && examined < stock.MaxExamined; examined++ {
 		r := l.find(uint64(counter))
 		if !r.isOrderOf(user) { // seekOrder has not reached the user's list
 			counter--
 			continue
 		}
-		if r.isOrder() && q.mayRead(l, r.caller) {
-			if len(page.Orders) == q.Limit || parts > maxPageParts(q.Limit) {
+		// A placement, a stub and an order that has removed this SKU have no units.
+		if r.qty > 0 && q.mayRead(l, r.caller) {
+			if len(page.Orders) == q.Limit || lines > maxPageLines(q.Limit) {
 				break
 			}
-			page.Orders = append(page.Orders, *l.view(uint64(counter), &r))
-			parts += listedParts(&page.Orders[len(page.Orders)-1])
+			lines += l.list(page, uint64(counter), &r)
 		}
 		counter = l.rows.link(counter).older
 	}

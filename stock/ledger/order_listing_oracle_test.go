@@ -14,7 +14,6 @@ import (
 // must add up to the oracle's records, filtered by a loop.
 func compareListings(o *stocktest.Oracle, b *ledger.Book) (diff string) {
 	orders, refunds := o.Orders(), o.Refunds()
-	slices.Reverse(orders)
 	readers := map[ledger.Reader]bool{{Caller: "stranger"}: true, {Caller: "stranger", Admin: true}: true}
 	users := map[string]bool{}
 	for _, order := range orders {
@@ -27,9 +26,7 @@ func compareListings(o *stocktest.Oracle, b *ledger.Book) (diff string) {
 	b.Each(func(l *ledger.Ledger) {
 		for r := range readers {
 			for user := range users {
-				want := slices.DeleteFunc(slices.Clone(orders), func(o stock.Order) bool {
-					return o.ID.SKU != l.Number() || o.User != user || (!r.Admin && o.Caller != r.Caller)
-				})
+				want := o.Listed(l.Number(), r, user)
 				if d := stocktest.CompareOrders(want, listOrders(l, r, user)); d != "" {
 					diff = fmt.Sprintf("orders of %s in %s for %+v: %s", user, l.Name(), r, d)
 				}

@@ -6,12 +6,14 @@ package ledger
 import (
 	"cmp"
 	"math"
+	"slices"
 
 	"holdfast/stock"
 )
 
 // Pay reports money that has arrived. The outcome is OK for either decision: the order is
-// confirmed, or Outcome.Refund is due. Outcome.Order is nil if the order has left memory.
+// confirmed, or Outcome.Refund is due. Outcome.Order is nil if the order has left memory. A late
+// payment of several SKUs returns a Transaction instead, whose Decide has the decision (R45).
 type Pay struct {
 	Meta
 	Order     stock.OrderID
@@ -60,17 +62,20 @@ func (c *Pay) apply(l *Ledger) stock.Outcome {
 		l.win(c.Order.Counter)
 		p.row = l.find(c.Order.Counter)
 	}
+	if p.row.state == stock.StateExpired && p.row.several() {
+		return l.payLate(c, &p)
+	}
 	recovers := c.Recovery && l.recovering()
 	if l.frozen && !recovers && l.paymentTakesStock(&p.row, l.now) {
 		return l.refuseFrozen()
 	}
-	reason := l.refundReason(&p.row)
+	reason, busy := l.refundReason(&p.row)
 	switch {
 	case reason == 0 && p.row.changedFrom(c.Revision):
 		reason = stock.RefundChanged
 	case reason == 0:
 		return l.sell(c.Order.Counter, &p.row, c.PaymentID)
-	case l.latePaymentWaits(&p.row):
+	case busy:
 		return refuse(stock.Busy)
 	}
 	if l.recovering() { // A lost change or win may have let this payment buy the order.
@@ -105,6 +110,8 @@ func (c *Pay) claim(l *Ledger, clock stock.Time) claim {
 	case r.changedFrom(c.Revision):
 	case r.state == stock.StateHeld, r.state == stock.StateConfirmed && len(r.paymentID) == 0:
 		return need
+	case r.state == stock.StateExpired && r.several(): // Any vote may make the refund due.
+		return claim{units: r.qty, refunds: l.refundsWith(&p)}
 	case l.repeatsWin(c, r):
 		need.units = r.qty
 		return need
@@ -112,8 +119,11 @@ func (c *Pay) claim(l *Ledger, clock stock.Time) claim {
 		need.units = r.qty
 	}
 	buys := need.units != 0 && need.units <= l.spareUnits()
-	if buys && l.allocation != nil {
-		buys = l.lateRefundReason(r, inFlight{}) == 0
+	switch {
+	case buys && r.state == stock.StateOpen:
+		buys = l.checkOpen(r).Code == 0
+	case buys:
+		buys = l.lateRefundReason(l.lateDemand(r), inFlight{}) == 0
 	}
 	if !buys {
 		need.refunds = l.refundsWith(&p)
@@ -164,66 +174,81 @@ func (l *Ledger) forgetSales() {
 }
 
 // paymentTakesStock reports whether a payment of the order would need available units. An order
-// that has had several SKUs has no late payments, because its participants have released them.
+// of several SKUs takes them in a transaction instead; see cart_payment.go.
 func (l *Ledger) paymentTakesStock(r *row, now stock.Time) bool {
 	now = l.latePaymentTime(r, now)
 	late := r.state == stock.StateExpired && now < r.expires.Add(min(l.spec.LatePaymentMS, l.settings.RetentionMS))
 	if r.state == stock.StateOpen {
 		return true
 	}
-	return late && r.link().Cart == stock.OrderID{}
+	return late && !r.several()
 }
 
-// refundReason returns 0 if a new payment buys the order.
-func (l *Ledger) refundReason(r *row) stock.RefundReason {
+// refundReason returns 0 if a new payment buys the order. See checkLate for busy.
+func (l *Ledger) refundReason(r *row) (reason stock.RefundReason, busy bool) {
 	switch {
 	case len(r.paymentID) > 0:
-		return stock.RefundDuplicate
+		return stock.RefundDuplicate, false
 	case r.state == stock.StateReturned:
-		return stock.RefundReturned
+		return stock.RefundReturned, false
 	case r.state == stock.StateCancelled:
-		return stock.RefundCancelled
+		return stock.RefundCancelled, false
 	case r.state == stock.StateEntered, r.state == stock.StateLost:
-		return stock.RefundNotWon
-	case r.state == stock.StateOpen && l.balance.Takeable() < r.qty:
-		return stock.RefundSoldOut
+		return stock.RefundNotWon, false
+	case r.state == stock.StateOpen && l.checkOpen(r).Code != 0:
+		return stock.RefundSoldOut, false
 	case r.pending(), r.state == stock.StateConfirmed:
-		return 0
+		return 0, false
 	case l.paymentTakesStock(r, l.now):
-		return l.checkLatePayment(r)
+		return l.checkLate(l.lateDemand(r))
 	}
-	return stock.RefundTooLate
+	return stock.RefundTooLate, false
 }
 
-// checkLatePayment returns 0 if an expired order fits the user's limit and the stock again. Like a
-// new order, it first releases the due holds that it needs (R3). The order's turn in a queue is
-// over, so the users who wait come first (R29).
-func (l *Ledger) checkLatePayment(r *row) stock.RefundReason {
-	for released := int64(0); ; released++ {
-		reason := l.lateRefundReason(r, inFlight{})
-		if reason == 0 || released >= l.settings.ExpiryBatch || !l.releaseOne() {
-			return reason
+// lateDemand returns what an expired order must take again.
+func (l *Ledger) lateDemand(r *row) *demand {
+	d := &demand{user: r.user, known: true, wave: r.entry.wave, units: r.qty}
+	d.takes = l.rowPortions(r)
+	return d
+}
+
+// checkLate returns 0 if d.takes of an expired order fit the user's limit and the stock again. Like
+// a new order, it first releases the due holds that it needs. If busy is set, the reason is not
+// final, because a further hold is due (R3) or other orders have only prepared the units (R35).
+func (l *Ledger) checkLate(d *demand) (reason stock.RefundReason, busy bool) {
+	for ; ; d.released++ {
+		reason = l.lateRefundReason(d, inFlight{})
+		if reason == 0 {
+			return 0, false
+		}
+		if d.released >= l.settings.ExpiryBatch || !l.releaseOne() {
+			break
 		}
 	}
+	if reason == stock.RefundSoldOut && l.checkPortions(d, d.takes) != 0 && l.variantIsDue(d, l.now) {
+		return reason, true
+	}
+	// A queue counts all units.
+	wanted := func(v variant) bool { return l.queue != nil || d.takes.of(v) > 0 }
+	return reason, l.fitsWithoutPrepared(d, l.now, wanted, func(gain inFlight) bool { return l.lateRefundReason(d, gain) == 0 })
 }
 
-func (l *Ledger) lateRefundReason(r *row, f inFlight) stock.RefundReason {
+// lateRefundReason lets the users who wait in a queue come first, because the order's turn is over
+// (R29). So do the entries for its variants (R39).
+func (l *Ledger) lateRefundReason(d *demand, f inFlight) stock.RefundReason {
+	spare := l.spareUnits()
+	for _, p := range d.freed {
+		spare += l.gain(p)
+	}
+	kept := func(p portion) bool { return l.entriesGoFirst(p.Variant) }
 	switch {
-	case r.qty > cmp.Or(l.spec.LimitPerUser, math.MaxInt64)-(l.usedBy(r.user, true)+f.used):
+	case len(d.takes) == 0:
+	case d.units > cmp.Or(l.spec.LimitPerUser, math.MaxInt64)-(l.usedBy(d.user, d.known)+f.used):
 		return stock.RefundLimitExceeded
-	case r.qty > l.spareUnits()-f.units:
+	case d.units > spare, l.checkPortions(d, d.takes) != 0:
 		return stock.RefundSoldOut
-	case !l.allocation.fitsWave(r.entry.wave, r.qty), l.entriesGoFirst():
+	case !l.allocation.fitsWave(d.wave, d.units), slices.ContainsFunc(d.takes, kept):
 		return stock.RefundSoldOut
 	}
 	return 0
-}
-
-// latePaymentWaits reports whether only recently prepared units refuse a late payment (R35).
-func (l *Ledger) latePaymentWaits(r *row) bool {
-	if r.state != stock.StateExpired || !l.paymentTakesStock(r, l.now) {
-		return false
-	}
-	d := demand{user: r.user, known: true}
-	return l.fitsWithoutPrepared(&d, l.now, func(gain inFlight) bool { return l.lateRefundReason(r, gain) == 0 })
 }

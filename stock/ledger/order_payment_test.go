@@ -89,7 +89,7 @@ func TestChangeHeldOrder(t *testing.T) {
 	if got := *s.want(500, delayed, stock.OK).Order; !reflect.DeepEqual(got, last) || s.balance.Available() != 7 {
 		t.Errorf("a delayed duplicate made the order %+v", got)
 	}
-	first.Cart = &stock.Cart{Link: first.Link(), Contents: stock.Contents{Parts: first.Parts()}}
+	first.Cart = &stock.Cart{Revision: 1, Contents: stock.Contents{Lines: first.Lines()}}
 	if got := *s.want(500, place, stock.OK).Order; !reflect.DeepEqual(got, first) {
 		t.Errorf("a retried placement returned %+v, want %+v", got, first)
 	}
@@ -238,7 +238,7 @@ func TestGoldenPayments(t *testing.T) {
 	if err != nil || !reflect.DeepEqual(rs, paymentRequests()) || !reflect.DeepEqual(outs, paymentOutcomes()) {
 		t.Errorf("read %+v, %+v, %v", rs, outs, err)
 	}
-	if got := b.Hash(); got != 0x2417cadba7f63ba2 {
+	if got := b.Hash(); got != 0x5607f3e3f1713e41 {
 		t.Errorf("state hash changed to %#x", got)
 	}
 }

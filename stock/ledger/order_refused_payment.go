@@ -313,7 +313,7 @@ func (l *Ledger) finalMark(p *payment) (stock.Outcome, bool) {
 	case p.row.state == 0 && !l.leftUnsold(p.order):
 		return refuse(stock.OrderNotFound), true
 	case p.boughtOrder():
-		return refuseWith(stock.PaymentBoughtOrder, stock.Detail{Returnable: p.row.returnable()}), true
+		return refuseWith(stock.PaymentBoughtOrder, stock.Detail{Returnable: returnableOf(l.linesOf(&p.row))}), true
 	case p.full:
 		return refuse(stock.TooManyRefunds), true
 	}

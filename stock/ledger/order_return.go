@@ -16,8 +16,11 @@ import (
 type Return struct {
 	Meta
 	Order stock.OrderID
-	// SKU selects a line. Without it, all lines are returned, and Qty needs an order with one line.
-	SKU     string
+	// SKU, Variant and Ref select one line, and each may be omitted if the others suffice. Without
+	// all three, all lines are returned, and Qty needs an order with one line.
+	SKU, Variant string
+	// Ref is nil if it is omitted. An empty Ref selects the line without a label.
+	Ref     *string
 	Qty     int64
 	Restock bool
 }
@@ -29,9 +32,13 @@ func (*Return) Kind() Kind { return KindReturn }
 func (c *Return) Target() Target { return orderTarget(c.Order) }
 
 func (c *Return) fields(codec *stock.Codec) {
-	codeKeyed(codec, KindReturn, &c.Meta, 4)
+	codeKeyed(codec, KindReturn, &c.Meta, 6)
 	codec.OrderID(&c.Order)
 	codec.SKUName(&c.SKU)
+	codec.Text(&c.Variant, stock.MaxNameBytes)
+	if stock.Present(codec, &c.Ref) {
+		codec.Text(c.Ref, stock.MaxRefBytes)
+	}
 	codec.Int(&c.Qty)
 	codec.Bool(&c.Restock)
 }
@@ -46,33 +53,88 @@ func (c *Return) apply(l *Ledger) stock.Outcome {
 		return out
 	}
 	k := l.cartOf(&r)
-	if out := c.check(l, &r, k.Parts); out.Code != 0 {
+	if out := c.check(l, &r, k.Lines); out.Code != 0 {
 		return out
 	}
-	before := k.PartOf(l.address())
-	refund := c.addTo(k.Parts)
-	after := k.PartOf(l.address())
+	before := slices.Clone(k.Lines)
 	l.edit(counter, &r)
+	for i := range k.Lines {
+		if c.selects(&k.Lines[i]) {
+			c.returnLine(l, &r, &k.Lines[i])
+		}
+	}
 	if r.coordinator() {
 		l.addDecision(counter, &r, k)
 	}
-	whole := !slices.ContainsFunc(k.Parts, func(p stock.Part) bool { return p.Returned < p.Qty })
-	l.takeBack(counter, &r, after.Returned-before.Returned, after.Discarded-before.Discarded, whole)
-	l.addReturn(c, &r, k.Parts)
+	if returnableOf(k.Lines) == 0 {
+		r.state = stock.StateReturned
+		r.ended = l.now
+	}
+	if l.queue.covers(r.holder()) {
+		l.queue.countEnd(&r)
+	}
+	l.save(counter, &r)
+	l.transitions().Returned++
+	returned, refund := returnedBetween(before, k.Lines)
+	l.recordReturned(counter, &r, returned)
+	l.addReturn(c, &r, k.Lines)
 	return stock.Outcome{Code: stock.OK, Order: l.view(counter, &r), RefundAmount: refund}
 }
 
-func (c *Return) selects(p *stock.Part) bool { return c.SKU == "" || c.SKU == p.SKU }
+func returnableOf(lines []stock.Line) (units int64) {
+	for i := range lines {
+		units += lines[i].Qty - lines[i].Returned
+	}
+	return units
+}
 
-func (c *Return) check(l *Ledger, r *row, parts []stock.Part) stock.Outcome {
-	lines := 0
-	returnable := int64(0)
-	for _, p := range parts {
-		if c.selects(&p) {
-			lines++
-			returnable += p.Qty - p.Returned
+func (c *Return) ref() string {
+	if c.Ref == nil {
+		return ""
+	}
+	return *c.Ref
+}
+
+func (c *Return) selects(line *stock.Line) bool { return c.matches(line) == len(selectors) }
+
+// selectors are the fields that select a line.
+var selectors = [...]string{"sku", "variant", "ref"}
+
+// matches returns how many of the first selectors are omitted or agree with the line.
+func (c *Return) matches(line *stock.Line) int {
+	switch {
+	case c.SKU != "" && c.SKU != line.SKU:
+		return 0
+	case c.Variant != "" && c.Variant != line.Variant:
+		return 1
+	case c.Ref != nil && *c.Ref != line.Ref:
+		return 2
+	}
+	return len(selectors)
+}
+
+// missingSelector returns the first field in which sorted lines differ.
+func missingSelector(lines []stock.Line) string {
+	switch last := &lines[len(lines)-1]; {
+	case last.SKU != lines[0].SKU:
+		return "sku"
+	case last.Variant != lines[0].Variant:
+		return "variant"
+	}
+	return "ref"
+}
+
+func (c *Return) check(l *Ledger, r *row, lines []stock.Line) stock.Outcome {
+	var selected []stock.Line
+	matches := 0
+	for i := range lines {
+		matches = max(matches, c.matches(&lines[i]))
+		if c.selects(&lines[i]) {
+			selected = append(selected, lines[i])
 		}
 	}
+	returnable := returnableOf(selected)
+	wholeOrder := c.SKU == "" && c.Variant == "" && c.Ref == nil && c.Qty == 0
 	switch {
 	case l.broken:
 		return refuse(stock.Frozen)
@@ -80,10 +142,10 @@ func (c *Return) check(l *Ledger, r *row, parts []stock.Part) stock.Outcome {
 		return refuse(stock.DeadlineExceeded)
 	case c.Qty < 0:
 		return invalid("qty", "must not be negative")
-	case lines == 0:
-		return invalid("sku", "is not a line of the order")
-	case lines > 1 && c.Qty > 0:
-		return invalid("sku", stock.ReasonMissing)
+	case len(selected) == 0:
+		return invalid(selectors[matches], "matches no line of the order; GET /v1/orders/{id} lists them")
+	case len(selected) > 1 && !wholeOrder:
+		return invalid(missingSelector(selected), stock.ReasonMissing)
 	case r.state != stock.StateConfirmed:
 		return refuseWith(stock.InvalidState, stock.Detail{State: r.state})
 	case c.Qty > returnable, returnable == 0:
@@ -94,42 +156,32 @@ func (c *Return) check(l *Ledger, r *row, parts []stock.Part) stock.Outcome {
 	return stock.Outcome{}
 }
 
-// addTo adds the returned units to the selected lines. It returns the refund.
-func (c *Return) addTo(parts []stock.Part) (refund stock.Amount) {
-	for i := range parts {
-		if line := &parts[i]; c.selects(line) {
-			units := cmp.Or(c.Qty, line.Qty-line.Returned)
-			if units > 0 {
-				refund = refund.Add(line.Amount.Refund(line.Returned, line.Returned+units, line.Qty))
-			}
-			line.Returned += units
-			if !c.Restock {
-				line.Discarded += units
-			}
-		}
+// returnLine adds the returned units to a line. Another SKU moves its units when it receives the
+// decision.
+func (c *Return) returnLine(l *Ledger, r *row, line *stock.Line) {
+	units := cmp.Or(c.Qty, line.Qty-line.Returned)
+	discarded := units
+	if c.Restock {
+		discarded = 0
 	}
-	return refund
+	line.Returned += units
+	line.Discarded += discarded
+	if line.Address == l.address() && units > 0 {
+		v, _ := l.findVariant(line.Variant)
+		l.takeBack(r, v, units, discarded)
+	}
 }
 
-// takeBack returns units of a sold row and saves it; edit must precede. The discarded units leave
-// the stock. A coordinator has no units in the return of another line.
-func (l *Ledger) takeBack(counter uint64, r *row, units, discarded int64, whole bool) {
-	l.move(r.holder(), units-discarded, stageSold, stageFree)
-	l.move(r.holder(), discarded, stageSold, stageDiscarded)
-	l.balance.AddReturn(units-discarded, l.now)
+// takeBack returns sold units of one variant, of which the discarded ones leave the stock. Call it
+// between edit and save.
+func (l *Ledger) takeBack(r *row, v variant, units, discarded int64) {
+	h := r.holder()
+	h.variant = v
+	l.move(h, units-discarded, stageSold, stageFree)
+	l.move(h, discarded, stageSold, stageDiscarded)
+	l.editBalance(v).AddReturn(units-discarded, l.now)
+	l.saveBalance(v)
 	r.returned += units
-	if whole {
-		r.state = stock.StateReturned
-		r.ended = l.now
-	}
-	if l.queue.covers(r.holder()) {
-		l.queue.countEnd(r)
-	}
-	l.save(counter, r)
-	if units > 0 || whole {
-		l.transitions().Returned++
-		l.recordFreed(stock.EventReturned, counter, r, units)
-	}
 }
 
 // preview returns the outcome for a key that a return already uses.
@@ -146,6 +198,8 @@ func (c *Return) preview(l *Ledger) (stock.Outcome, bool) {
 	d := differing(
 		comparison{"order", c.Order.Counter == rt.counter},
 		comparison{"sku", c.SKU == rt.sku},
+		comparison{"variant", c.Variant == rt.variant},
+		comparison{"ref", c.ref() == rt.ref && (c.Ref != nil) == rt.hasRef},
 		comparison{"qty", c.Qty == rt.qty},
 		comparison{"restock", c.Restock == rt.restock})
 	if d != nil {
@@ -162,7 +216,7 @@ func (c *Return) preview(l *Ledger) (stock.Outcome, bool) {
 		o.ReturnedAt = rt.at
 	}
 	if o.Cart != nil {
-		rt.showTotals(o.Cart.Parts)
+		rt.showTotals(o.Cart.Lines)
 	}
 	if !rt.paid {
 		o.PaymentID = ""
@@ -180,34 +234,36 @@ func (l *Ledger) refundOfReturn(rt *returnRecord, o *stock.Order) stock.Amount {
 	if o.Cart == nil {
 		return o.Amount.Refund(previous.total, rt.total, o.Qty)
 	}
-	before := slices.Clone(o.Cart.Parts)
+	before := slices.Clone(o.Cart.Lines)
 	previous.showTotals(before)
-	return refundBetween(before, o.Cart.Parts)
+	_, refund := returnedBetween(before, o.Cart.Lines)
+	return refund
 }
 
-// showTotals resets the parts of a cart to the units that this return left.
-func (rt *returnRecord) showTotals(parts []stock.Part) {
+// showTotals resets the lines of a cart to the units that this return left.
+func (rt *returnRecord) showTotals(lines []stock.Line) {
 	totals := []byte(rt.totals)
 	next := func() int64 {
 		v, n := binary.Varint(totals)
 		totals = totals[max(n, 0):]
 		return v
 	}
-	for i := range parts {
-		parts[i].Returned = next()
-		parts[i].Discarded = next()
+	for i := range lines {
+		lines[i].Returned = next()
+		lines[i].Discarded = next()
 	}
 }
 
-func (l *Ledger) addReturn(c *Return, r *row, parts []stock.Part) {
+func (l *Ledger) addReturn(c *Return, r *row, lines []stock.Line) {
 	var totals []byte
 	if r.coordinator() {
-		for _, p := range parts {
+		for _, p := range lines {
 			totals = binary.AppendVarint(binary.AppendVarint(totals, p.Returned), p.Discarded)
 		}
 	}
 	rt := returnRecord{
 		key: strings.Clone(c.Key), sku: strings.Clone(c.SKU), totals: string(totals),
+		variant: strings.Clone(c.Variant), ref: strings.Clone(c.ref()), hasRef: c.Ref != nil,
 		caller: l.internCaller(c.Caller), restock: c.Restock,
 		paid: len(r.paymentID) > 0, state: r.state, qty: c.Qty,
 		counter: c.Order.Counter, previous: l.lastReturn[c.Order.Counter], total: r.returned, at: l.now, version: l.index,
@@ -227,20 +283,27 @@ func (l *Ledger) indexReturn(i uint64, rt *returnRecord) {
 	l.lastReturn[rt.counter] = i + 1
 }
 
-// refundBetween returns the refund of all lines for a return that turns before into after.
-func refundBetween(before, after []stock.Part) (sum stock.Amount) {
-	for i, p := range after {
-		if p.Returned > before[i].Returned {
-			sum = sum.Add(p.Amount.Refund(before[i].Returned, p.Returned, p.Qty))
+// returnedBetween describes the return that turns before into after. Each of its lines has the
+// returned units as its Qty, and their refund as its Amount.
+func returnedBetween(before, after []stock.Line) (lines []stock.Line, refund stock.Amount) {
+	for i, line := range after {
+		if line.Returned > before[i].Returned {
+			line.Amount = line.Amount.Refund(before[i].Returned, line.Returned, line.Qty)
+			line.Qty = line.Returned - before[i].Returned
+			lines = append(lines, line)
+			refund = refund.Add(line.Amount)
 		}
 	}
-	return sum
+	return lines, refund
 }
 
 func codeReturnRecord(c *stock.Codec, r *returnRecord) {
-	c.Array(13)
+	c.Array(16)
 	c.Text(&r.key, stock.MaxKeyBytes)
 	c.SKUName(&r.sku)
+	c.Text(&r.variant, stock.MaxNameBytes)
+	c.Text(&r.ref, stock.MaxRefBytes)
+	c.Bool(&r.hasRef)
 	c.Text(&r.totals, maxCartBytes)
 	stock.Uint(c, &r.caller, math.MaxUint32)
 	c.Bool(&r.restock)
@@ -257,10 +320,13 @@ func codeReturnRecord(c *stock.Codec, r *returnRecord) {
 // returnRecord is an accepted Return, kept so that a retry gets the same outcome.
 type returnRecord struct {
 	key string
-	// sku is as requested. totals has the returned units of a cart's parts afterwards, as varints.
-	sku, totals string
+	// sku, variant, ref and hasRef are as requested.
+	sku, variant, ref string
+	// totals has the returned units of a cart's lines afterwards, as varints.
+	totals string
 
 	caller   uint32
+	hasRef   bool
 	restock  bool
 	paid     bool
 	state    stock.State
@@ -277,8 +343,8 @@ func (r *returnRecord) hash(i uint64) uint64 {
 		return 0
 	}
 	d := statehash.Digest(i)
-	d.Words(uint64(r.state) | bit(r.restock)<<8 | bit(r.paid)<<9 | uint64(r.caller)<<32)
-	d.Texts(r.key, r.sku, r.totals)
+	d.Words(uint64(r.state) | bit(r.restock)<<8 | bit(r.paid)<<9 | bit(r.hasRef)<<10 | uint64(r.caller)<<32)
+	d.Texts(r.key, r.sku, r.variant, r.ref, r.totals)
 	d.Words(uint64(r.qty), r.counter, r.previous, uint64(r.total), uint64(r.at), r.version)
 	return uint64(d)
 }

@@ -15,8 +15,8 @@ const (
 	// ServeIntervalMS is how often the leader evaluates the serving rule. A queue therefore writes
 	// at most four log entries a second (ADR 49).
 	ServeIntervalMS = 250
-	// RetryIntervalMS is how long a user must wait after a refusal for lack of stock. It keeps a
-	// script that retries in a loop from taking every returned unit.
+	// RetryIntervalMS is how long a user must wait after a variant is refused for lack of stock.
+	// It keeps a script that retries in a loop from taking every returned unit.
 	RetryIntervalMS = 2000
 
 	// cohortMS is how long a cohort stays open after its first join. Within it the draw decides,
@@ -28,6 +28,8 @@ const (
 	// maxRetrying bounds the refused users per SKU. Further users are neither counted nor limited.
 	// The limit bounds the leader's memory.
 	maxRetrying = 65536
+	// maxPauses bounds the refused variants per user. A user who reaches it waits for all variants.
+	maxPauses = 64
 	// maxCounted bounds queueLeader.counted. A further user counts again in each cohort.
 	maxCounted = 65536
 	// pollingMS is how long a user counts as present after a poll, at least. Users near the front
@@ -66,10 +68,19 @@ type queueLeader struct {
 	reservedUntil stock.Time
 	// refused holds each user's last refusal for lack of stock, by the hash of the name.
 	refused map[uint64]stock.Time
+	// paused holds the refusals within RetryIntervalMS in the same way, oldest first.
+	paused map[uint64][]pause
 	// untracked counts the refusals beyond maxRetrying since the last TakeUntracked.
 	untracked int64
 	// samples covers the longest hold, oldest first.
 	samples []orderSample
+}
+
+// pause keeps a user from ordering a variant. All orders with any_of share the variant 0, which a
+// SKU with variants does not use otherwise.
+type pause struct {
+	variant variant
+	until   stock.Time
 }
 
 type nodeSync struct {
@@ -93,6 +104,7 @@ func (a *Admission) leadQueue(l *Ledger, clock stock.Time) *queueLeader {
 				showUp: 0.5, learnedAt: clock, orders: l.queue.Orders, mostOrders: l.queue.Orders, idleSince: clock, stalledSince: clock,
 			},
 			counted: make(map[uint64]uint32), nodes: make(map[string]nodeSync), refused: make(map[uint64]stock.Time),
+			paused: make(map[uint64][]pause),
 		}
 		a.queue.takeOver(l, clock)
 	}
@@ -184,7 +196,7 @@ func (a *Admission) ServeQueue(l *Ledger, clock stock.Time) *AdvanceQueue {
 func (s *queueLeader) servingInput(l *Ledger, now stock.Time) servingInput {
 	d := servingInput{retrying: int64(len(s.refused))}
 	q := &l.queue.Queue
-	if l.balance.Unsold() == 0 && l.queue.Activated > 0 {
+	if l.unsold() == 0 && l.queue.Activated > 0 {
 		s.reservedUntil = now.Add(s.soldOutPollMS(l) + headStartMS)
 	}
 	if l.selling(now) && now >= s.reservedUntil {
@@ -261,6 +273,7 @@ func (s *queueLeader) prune(q *stock.Queue, now stock.Time) {
 		s.polling[i] = slices.DeleteFunc(s.polling[i], q.Active)
 	}
 	maps.DeleteFunc(s.refused, func(_ uint64, at stock.Time) bool { return now >= at.Add(retryingMS) })
+	maps.DeleteFunc(s.paused, func(_ uint64, all []pause) bool { return now >= all[len(all)-1].until })
 	maps.DeleteFunc(s.nodes, func(_ string, n nodeSync) bool { return now >= n.at.Add(syncExpiryMS) })
 }
 
@@ -307,29 +320,53 @@ func (s *queueLeader) likely(l *Ledger, now stock.Time) int64 {
 	showUp := min(1, float64(r.Orders+int64(len(s.refused))+5)/float64(r.Activated+20))
 	// The factor 2 and the 30 extra units are a margin for chance and for errors of the estimates.
 	// A user who leaves too early loses more than a user who waits in vain.
-	return int64(min(float64(2*l.balance.Unsold()+30)/(showUp*s.paidShare(l, now)), maxStep))
+	return int64(min(float64(2*l.unsold()+30)/(showUp*s.paidShare(l, now)), maxStep))
 }
 
-// retriesTooSoon reports whether the user was refused for lack of stock within RetryIntervalMS.
-// Otherwise the user no longer counts as retrying.
-func (s *queueLeader) retriesTooSoon(user string, now stock.Time) bool {
+// retriesTooSoon reports whether the user was refused a variant of the demand within
+// RetryIntervalMS. Otherwise the user no longer counts as retrying.
+func (s *queueLeader) retriesTooSoon(user string, d *demand, now stock.Time) bool {
 	hash := hashindex.TextHash(user)
-	at, refused := s.refused[hash]
-	if refused && now >= at.Add(RetryIntervalMS) {
-		delete(s.refused, hash)
-		return false
+	all := s.pausesOf(hash, now)
+	if len(all) >= maxPauses || slices.ContainsFunc(all, d.isPausedBy) {
+		return true
 	}
-	return refused
+	delete(s.refused, hash)
+	return false
 }
 
-// noteRefusal counts the user as retrying if the refusal was for lack of stock.
-func (s *queueLeader) noteRefusal(user string, code stock.Code, now stock.Time) {
+func (s *queueLeader) pausesOf(user uint64, now stock.Time) []pause {
+	all := s.paused[user]
+	for len(all) > 0 && now >= all[0].until {
+		all = all[1:]
+	}
+	return all
+}
+
+func (d *demand) isPausedBy(p pause) bool {
 	switch {
-	case code != stock.SoldOut && code != stock.SoldOutPending && code != stock.InsufficientStock:
-	case len(s.refused) < maxRetrying:
-		s.refused[hashindex.TextHash(user)] = now
-	default:
+	case len(d.lines) == 0:
+		return p.variant == d.variant
+	case d.anyOf != nil && p.variant == 0:
+		return true
+	}
+	return d.lacks.of(p.variant) > 0
+}
+
+// noteRefusal starts a pause and counts the user as retrying, if the refusal was for lack of stock.
+func (s *queueLeader) noteRefusal(user string, v variant, code stock.Code, now stock.Time) {
+	if code != stock.SoldOut && code != stock.SoldOutPending && code != stock.InsufficientStock {
+		return
+	}
+	hash := hashindex.TextHash(user)
+	noRoom := len(s.paused) >= maxRetrying && s.paused[hash] == nil
+	if noRoom || len(s.refused) >= maxRetrying {
 		s.untracked++
+		return
+	}
+	s.refused[hash] = now
+	if all := s.pausesOf(hash, now); len(all) < maxPauses {
+		s.paused[hash] = append(all, pause{v, now.Add(RetryIntervalMS)})
 	}
 }
 

@@ -310,7 +310,7 @@ func TestUsedTicketsAreSparseAndCopiedOnWrite(t *testing.T) {
 	for _, l := range []*Ledger{r.ledger, restored(t, r.book).slots[0].ledger} {
 		for user := range users {
 			c := r.order(fmt.Sprint(user), stock.QueuePosition{})
-			d := l.demandOf(c.Caller, &Ask{User: c.User, Qty: 1, Ticket: c.Ticket})
+			d := l.demandOf(c.Caller, &Ask{User: c.User, Lines: []Line{{Qty: 1}}, Ticket: c.Ticket})
 			if used := l.ticketUsed(&d); used != (user == 0 || user >= users-2) {
 				t.Fatalf("the ticket of user %d is used: %t", user, used)
 			}
@@ -429,7 +429,7 @@ func TestQueueGoldenFiles(t *testing.T) {
 	if err != nil || !reflect.DeepEqual(rs, queueRequests()) || !reflect.DeepEqual(outs, queueOutcomes()) {
 		t.Errorf("read %+v, %+v, %v", rs, outs, err)
 	}
-	if hash := queueBook(t).Hash(); hash != 0xcc9459d0a7de9ff4 {
+	if hash := queueBook(t).Hash(); hash != 0x8613d5e85b768173 {
 		t.Errorf("the state hash changed to %#x", hash)
 	}
 }

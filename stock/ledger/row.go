@@ -15,7 +15,7 @@ import (
 // row is an unpacked order or fence, stored at position counter-1. State 0 means no row.
 type row struct {
 	key, clientRef, paymentID []byte
-	// cart is an encoded cart, or empty for an order that has one SKU and was never changed.
+	// cart is an encoded cart, or empty for an unchanged order of one line without a ref.
 	cart          []byte
 	qty, returned int64
 	amount        stock.Amount
@@ -29,6 +29,11 @@ type row struct {
 
 	entry rowEntry
 
+	// variant is that of the only line. If the row has a cart, it is valid only for an entry.
+	variant variant
+	// anyOf is keyedLine.anyOf of the request, if that had one line without a ref.
+	anyOf uint32
+
 	firstVersion, version uint64
 	user, caller          uint32
 	issuer                stock.Issuer
@@ -37,11 +42,8 @@ type row struct {
 
 // isOrder reports whether clients and storage can see the row.
 func (r *row) isOrder() bool {
-	return r.state != 0 && r.state != stock.StateFence && r.state != stock.StatePlacing
+	return r.state != 0 && r.state != stock.StateFence && r.state != stock.StatePlacing && !r.participant()
 }
-
-// hasKey is false for a participant's row and for an aborted placement.
-func (r *row) hasKey() bool { return len(r.key) > 0 || len(r.cart) == 0 }
 
 func (r *row) pending() bool { return r.state.Pending() }
 
@@ -63,7 +65,7 @@ func (r *row) returnable() int64 { return r.qty - r.returned }
 
 // codeRow encodes or decodes a row of a snapshot.
 func codeRow(c *stock.Codec, r *row) {
-	c.Array(20)
+	c.Array(22)
 	stock.Uint(c, &r.state, stock.StatePlacing)
 	stock.Uint(c, &r.issuer, stock.MaxIssuer)
 	stock.Uint(c, &r.user, math.MaxUint32)
@@ -86,6 +88,8 @@ func codeRow(c *stock.Codec, r *row) {
 	c.Time(&r.placedExpires)
 	c.TextBytes(&r.cart, maxCartBytes)
 	codeRowEntry(c, &r.entry)
+	stock.Uint(c, &r.variant, stock.MaxVariants)
+	stock.Uint(c, &r.anyOf, math.MaxUint32)
 	c.Check(r.amended() || r.placedExpires == 0, "first deadline of an unchanged order")
 }
 
@@ -112,6 +116,9 @@ func (r *row) hash(counter uint64) uint64 {
 	if r.amount.Present() {
 		h = statehash.Mix(statehash.Mix(h, 6), uint64(r.amount))
 	}
+	if chosen := uint64(r.variant) | uint64(r.anyOf)<<32; chosen != 0 {
+		h = statehash.Mix(statehash.Mix(h, 7), chosen)
+	}
 	if r.amended() {
 		h = statehash.Mix(statehash.Mix(statehash.Mix(h, 3), uint64(r.placedQty)), uint64(r.placedExpires))
 	}
@@ -133,7 +140,7 @@ func (l *Ledger) viewInto(o *stock.Order, counter uint64, r *row) {
 	l.viewWithTexts(o, counter, r)
 	if len(r.cart) > 0 {
 		k := r.loadCart()
-		o.Cart = &stock.Cart{Link: k.Link, Contents: k.Contents}
+		l.showCart(o, &stock.Cart{Revision: k.Revision, Contents: k.Contents})
 	}
 	o.PaymentID = string(r.paymentID)
 	o.ReturnedQty = r.returned
@@ -167,10 +174,29 @@ func (l *Ledger) viewAsPlaced(counter uint64, r *row) *stock.Order {
 		o.ExpiresAt = 0
 	}
 	if len(r.cart) > 0 {
-		o.Cart = r.loadCart().asPlaced(l.address())
-		o.Amount = o.Cart.PartOf(l.address()).Amount
+		l.showCart(o, r.loadCart().asPlaced())
 	}
 	return o
+}
+
+func (l *Ledger) showCart(o *stock.Order, k *stock.Cart) {
+	own := k.SumOf(l.address())
+	o.Cart = k
+	o.Variant = own.Variant
+	o.Amount = own.Amount
+}
+
+// onlyLine returns the line of a row without a cart.
+func (l *Ledger) onlyLine(r *row) stock.Line {
+	return stock.Line{Address: l.address(), Variant: l.variantName(r.variant), Qty: r.qty, Returned: r.returned, Amount: r.amount}
+}
+
+// linesOf returns a copy of all lines of an order.
+func (l *Ledger) linesOf(r *row) []stock.Line {
+	if len(r.cart) > 0 {
+		return r.loadCart().Lines
+	}
+	return []stock.Line{l.onlyLine(r)}
 }
 
 func (l *Ledger) viewWithTexts(o *stock.Order, counter uint64, r *row) {
@@ -197,6 +223,9 @@ func (l *Ledger) baseView(o *stock.Order, counter uint64, r *row) {
 		ID:  l.idOf(counter, r),
 		SKU: l.spec.SKU, Caller: l.callers[r.caller], Qty: r.qty, State: l.initialState(), Mode: l.spec.Mode,
 		CreatedAt: r.created, ExpiresAt: r.expires, UpdatedAt: r.created, Version: r.firstVersion, Amount: r.amount,
+	}
+	if r.variant != 0 {
+		o.Variant = l.variantName(r.variant)
 	}
 	if l.allocation != nil || r.entry.entered {
 		o.Entry = l.entryAsPlaced(r)

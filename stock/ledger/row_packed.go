@@ -29,6 +29,7 @@ import (
 //	[issuer]         uvarint; the default is rowBase.issuer
 //	[placed]         the original qty, and the original deadline as a delta from created
 //	[extension]      a byte of more bits, then [score] [wave] [won, a delta from created] [amount]
+//	                 [twice the variant, plus 1 if anyOf follows as a delta from rowBase.anyOf]
 //	cart             the remaining bytes
 type packedRow []byte
 
@@ -39,12 +40,13 @@ type rowBase struct {
 	version uint64
 	issuer  stock.Issuer
 	user    uint32
+	anyOf   uint32
 	// The prefixes are set by the first settled row that has such a text.
 	key, ref, payment packedtext.Prefix
 }
 
 func baseOf(r *row) rowBase {
-	base := rowBase{created: r.created, version: r.firstVersion, issuer: r.issuer, user: r.user}
+	base := rowBase{created: r.created, version: r.firstVersion, issuer: r.issuer, user: r.user, anyOf: r.anyOf}
 	if r.expires != 0 {
 		base.ttl = r.expires - r.created
 	}
@@ -84,6 +86,7 @@ const (
 	packedWave
 	packedWon
 	packedAmount
+	packedVariant
 
 	packedCart = 1 << 7
 )
@@ -146,20 +149,24 @@ func appendPacked(b []byte, base *rowBase, r *row) []byte {
 	if head&packedPlaced != 0 {
 		b = binary.AppendVarint(binary.AppendVarint(b, r.placedQty), int64(r.placedExpires-r.created))
 	}
-	if r.entry != (rowEntry{}) || r.amount.Present() {
-		b = r.appendExtension(b)
+	if r.entry != (rowEntry{}) || r.amount.Present() || r.variant != 0 || r.anyOf != 0 {
+		b = r.appendExtension(b, base)
 	}
 	return patchSize(append(b, r.cart...), from)
 }
 
-func (r *row) appendExtension(b []byte) []byte {
+func (r *row) appendExtension(b []byte, base *rowBase) []byte {
 	e := &r.entry
 	head := bitIf(e.entered, packedEntered) | bitIf(e.score != 0, packedScore) |
-		bitIf(e.wave != 0, packedWave) | bitIf(e.won != 0, packedWon) | bitIf(r.amount.Present(), packedAmount)
+		bitIf(e.wave != 0, packedWave) | bitIf(e.won != 0, packedWon) | bitIf(r.amount.Present(), packedAmount) |
+		bitIf(r.variant != 0 || r.anyOf != 0, packedVariant)
 	b = appendIf(append(b, byte(head)), head&packedScore, int64(e.score))
 	b = appendIf(b, head&packedWave, int64(e.wave))
 	b = appendIf(b, head&packedWon, int64(e.won-r.created))
-	return appendIf(b, head&packedAmount, int64(r.amount))
+	b = appendIf(b, head&packedAmount, int64(r.amount))
+	picked := bitIf(r.anyOf != 0, 1)
+	b = appendIf(b, head&packedVariant, int64(r.variant)<<1|int64(picked))
+	return appendIf(b, picked, int64(int32(r.anyOf-base.anyOf)))
 }
 
 func appendIf(b []byte, bit uint16, v int64) []byte {
@@ -282,7 +289,7 @@ func (b packedRow) unpack(base *rowBase, r *row, texts *packedtext.Buffer) {
 		r.placedExpires = r.created + stock.Time(u.varint())
 	}
 	if u.at < end && b[u.at] < packedCart {
-		u.extension(r)
+		u.extension(r, base)
 	}
 	r.updated = r.lastChange() + updated
 	if u.at < end {
@@ -291,7 +298,7 @@ func (b packedRow) unpack(base *rowBase, r *row, texts *packedtext.Buffer) {
 }
 
 // extension reads what appendExtension writes. It replaces the head, so it must come last.
-func (u *unpacker) extension(r *row) {
+func (u *unpacker) extension(r *row, base *rowBase) {
 	u.head = uint16(u.b[u.at])
 	u.at++
 	r.entry.entered = u.head&packedEntered != 0
@@ -299,6 +306,11 @@ func (u *unpacker) extension(r *row) {
 	r.entry.wave = uint8(u.optional(packedWave))
 	r.entry.won = u.time(packedWon, r.created)
 	r.amount = stock.Amount(u.optional(packedAmount))
+	chosen := u.optional(packedVariant)
+	r.variant = variant(chosen >> 1)
+	if chosen&1 != 0 {
+		r.anyOf = base.anyOf + uint32(u.varint())
+	}
 }
 
 // time reads an optional time that is stored as an offset from another time.

@@ -96,7 +96,10 @@ func (l *Ledger) countRow(r *row, n int64) {
 	case stock.StateHeld:
 		l.waiting += n
 		if r.qty > 0 && !r.participant() {
-			l.expiring.add(r.expires, n*r.qty)
+			l.expiring.add(r.expires/1000*1000, n*r.qty)
+			if l.hasVariants() {
+				l.countReleases(r, n)
+			}
 		}
 	case stock.StateOpen, stock.StateEntered:
 		l.waiting += n
@@ -135,9 +138,11 @@ func (l *Ledger) userAt(name string) (uint32, bool) {
 	return l.findUser(nameHash(xxhash.Sum64String(name)), []byte(name))
 }
 
-func (l *Ledger) newUser(name string) uint32 {
+func (l *Ledger) newUser(name string) uint32 { return l.addUser(name, xxhash.Sum64String(name)) }
+
+// addUser is newUser for a caller that has hashed the name.
+func (l *Ledger) addUser(name string, hash uint64) uint32 {
 	i := l.users.push([]byte(name))
-	hash := xxhash.Sum64String(name)
 	if name != "" { // the index has no empty name, as after an erasure
 		l.names.Add(nameHash(hash), i+1)
 	}

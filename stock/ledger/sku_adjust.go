@@ -13,6 +13,8 @@ type Adjust struct {
 	Delta  int64
 	Reason string
 	IfID   stock.SKUID // if not zero, the SKU must have this ID
+	// Variant is required on a SKU with variants.
+	Variant string
 }
 
 // Kind implements [Request].
@@ -25,33 +27,53 @@ func (c *Adjust) fields(codec *stock.Codec) {
 	codeByReflection(codec, c)
 	codec.Check(len(stock.PublicName(c.SKU)) <= stock.MaxNameBytes, "SKU too long")
 	codec.Check(len(c.Reason) <= stock.MaxReasonBytes, "reason too long")
+	codec.Check(len(c.Variant) <= stock.MaxNameBytes, "variant too long")
 }
 
 func (c *Adjust) apply(l *Ledger) stock.Outcome {
 	if a := l.adjustAt[adjustKey(c.Caller, c.Key)]; a != nil {
 		return a.replay(c)
 	}
+	v, refusal := l.selectVariant(c.Variant)
 	switch {
 	case l.broken:
 		return refuse(stock.Frozen)
 	case c.late(l.now):
 		return refuse(stock.DeadlineExceeded)
+	case refusal.Code != 0:
+		return refusal
 	case c.Delta > stock.MaxStock-l.balance.Stock():
-		return invalid("delta", "overflows a counter")
+		return aboutVariant(c.Variant, invalid("delta", "overflows a counter"))
 	}
-	for n := int64(0); l.balance.Takeable()+c.Delta < 0; n++ {
-		if n >= l.settings.ExpiryBatch || l.balance.Held() == 0 || !l.releaseOne() {
-			return refuseWith(stock.InsufficientStock, stock.Detail{Available: l.balance.Takeable()})
-		}
+	if out := c.releaseUnits(l, v); out.Code != 0 {
+		return out
 	}
-	l.balance.Adjust(c.Delta, l.now)
+	l.editBalance(v).Adjust(c.Delta, l.now)
+	l.saveBalance(v)
 	l.touch()
-	l.recordSKU(stock.EventAdjusted, skuChange{delta: c.Delta, reason: c.Reason})
+	l.recordSKU(stock.EventAdjusted, skuChange{delta: c.Delta, reason: c.Reason, variant: c.Variant})
 	l.addAdjustment(&adjustment{
 		Caller: strings.Clone(c.Caller), Key: strings.Clone(c.Key), Delta: c.Delta,
-		Reason: strings.Clone(c.Reason), At: l.now, SKU: *l.View(),
+		Reason: strings.Clone(c.Reason), At: l.now, SKU: *l.View(), Variant: l.viewIfNamed(v),
 	})
-	return stock.Outcome{Code: stock.OK, SKU: l.View()}
+	return stock.Outcome{Code: stock.OK, SKU: l.View(), Variant: l.viewIfNamed(v)}
+}
+
+// releaseUnits releases due holds until the units to remove are available (R3). If the holds of
+// other variants may have used up the batch, the command is not executed, and is retried.
+func (c *Adjust) releaseUnits(l *Ledger, v variant) stock.Outcome {
+	for n := int64(0); l.balanceOf(v).Takeable()+c.Delta < 0; n++ {
+		mayHelp := l.balanceOf(v).Held() > 0 && l.releaseMayHelp(stock.InsufficientStock, &demand{variant: v}, l.now)
+		switch {
+		case mayHelp && n < l.settings.ExpiryBatch:
+			l.releaseOne()
+		case mayHelp && v != 0:
+			return refuse(stock.Busy)
+		default:
+			return refuseWith(stock.InsufficientStock, stock.Detail{Available: l.balanceOf(v).Takeable(), Variant: l.variantName(v)})
+		}
+	}
+	return stock.Outcome{}
 }
 
 // claim covers the units that a negative Delta removes.
@@ -66,6 +88,7 @@ type adjustment struct {
 	Reason      string
 	At          stock.Time
 	SKU         stock.SKU
+	Variant     *stock.Variant // nil on a plain SKU
 }
 
 func adjustKey(caller, key string) outcomeKey { return outcomeKey{Caller: caller, Key: key} }
@@ -80,12 +103,20 @@ func (l *Ledger) addAdjustment(a *adjustment) {
 }
 
 func (a *adjustment) replay(c *Adjust) stock.Outcome {
-	d := differing(comparison{"delta", c.Delta == a.Delta}, comparison{"reason", c.Reason == a.Reason})
+	out := stock.Outcome{Code: stock.OK, Replayed: true, SKU: new(a.SKU)}
+	name := ""
+	if a.Variant != nil {
+		out.Variant = new(*a.Variant)
+		name = a.Variant.Name
+	}
+	d := differing(
+		comparison{"delta", c.Delta == a.Delta},
+		comparison{"reason", c.Reason == a.Reason},
+		comparison{"variant", c.Variant == name})
 	if d != nil {
 		return refuseWith(stock.IdempotencyKeyReused, stock.Detail{Differs: d})
 	}
-	sku := a.SKU
-	return stock.Outcome{Code: stock.OK, Replayed: true, SKU: &sku}
+	return out
 }
 
 // evictAdjusts drops adjustments past retention. The list is sorted by time.

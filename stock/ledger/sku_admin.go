@@ -14,6 +14,8 @@ type Create struct {
 	// Seed is the secret of a ranked SKU's draw, from crypto/rand. It is not part of the spec, so a
 	// repeated Create ignores it, and no event or row has it.
 	Seed stock.Hash
+	// Variants is empty for a plain SKU. Otherwise Spec.Stock must be 0.
+	Variants []stock.VariantSpec
 }
 
 // Kind implements [Request].
@@ -25,6 +27,10 @@ func (c *Create) Target() Target { return skuTarget(c.Spec.SKU) }
 func (c *Create) fields(codec *stock.Codec) {
 	codeByReflection(codec, c)
 	codec.Check(len(stock.PublicName(c.Spec.SKU)) <= stock.MaxNameBytes, "SKU too long")
+	codec.Check(len(c.Variants) <= stock.MaxNewVariants, "too many variants")
+	for _, v := range c.Variants {
+		codec.Check(max(len(v.Name), len(v.Group)) <= stock.MaxNameBytes, "variant too long")
+	}
 }
 
 // applyToShard creates the SKU. Book.Apply calls it only if the name is unused.
@@ -32,7 +38,11 @@ func (c *Create) applyToShard(b *Book, at stock.Position) stock.Outcome {
 	if out := b.checkCreation(c, &c.Spec, c.Seed, at.Now); out.Code != 0 {
 		return out
 	}
-	l := b.create(c.Spec, c.Seed, at)
+	variants := c.upserts()
+	if out := checkVariantList(variants, c.Spec.Stock != 0); out.Code != 0 {
+		return out
+	}
+	l := b.create(c.Spec, variants, c.Seed, at)
 	out := stock.Outcome{Code: stock.OK, SKU: l.View()}
 	l.outcomes.remember(adminKey(&c.Meta), c.Deadline, at.Now, out)
 	return out
@@ -78,13 +88,19 @@ func (b *Book) takeNumber(name string) uint32 {
 }
 
 // create adds the ledger of a new SKU.
-func (b *Book) create(spec stock.Spec, seed stock.Hash, at stock.Position) *Ledger {
+func (b *Book) create(spec stock.Spec, variants []UpsertVariant, seed stock.Hash, at stock.Position) *Ledger {
 	l := newLedger(spec, b.takeNumber(spec.SKU), b.epoch, b.issuer, b.settings, b.journal)
 	l.level = b.level
 	l.now = at.Now
 	l.index = at.Index
 	l.createdAt = at.Now
 	l.balance = balance.New(spec.Stock, at.Now)
+	if len(variants) > 0 {
+		l.startVariants(digestVariants(variants))
+	}
+	for i := range variants {
+		l.addVariant(&variants[i])
+	}
 	l.startAllocation(seed)
 	l.switchQueue(&stock.Spec{})
 	l.switchUnpaid(&stock.Spec{})
@@ -96,9 +112,14 @@ func (b *Book) create(spec stock.Spec, seed stock.Hash, at stock.Position) *Ledg
 	return l
 }
 
-// apply handles a Create for an existing SKU. It succeeds if the spec matches the original.
+// apply handles a Create for an existing SKU. It succeeds if the spec and the variants match those
+// of the creation, whatever was changed or added since.
 func (c *Create) apply(l *Ledger) stock.Outcome {
-	if d := stock.SpecDifferences(l.created(), &c.Spec); d != nil {
+	d := stock.SpecDifferences(l.created(), &c.Spec)
+	if digestVariants(c.upserts()) != l.createdVariants() {
+		d = append(d, "variants")
+	}
+	if d != nil {
 		return refuseWith(stock.SKUExists, stock.Detail{Differs: d})
 	}
 	return stock.Outcome{Code: stock.OK, Replayed: true, SKU: l.View()}
@@ -205,7 +226,7 @@ func (c *Freeze) apply(l *Ledger) stock.Outcome {
 	}
 	switch {
 	case c.Recovery && l.Shadow():
-		return invalid("sku", "is a shadow SKU, which has no recovery")
+		return stock.FeatureShadow.Conflict(stock.FeatureRecovery).Refusal()
 	case c.Recovery && c.Frozen:
 		l.beginRecovery()
 	case c.Recovery:

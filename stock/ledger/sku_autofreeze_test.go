@@ -40,7 +40,7 @@ func (n *trial) take(qty int64) stock.OrderID {
 }
 
 func (n *trial) cart(lines quantities) stock.Outcome {
-	return n.run(n.placement("ann", n.key(), lines), "ann")
+	return n.run(n.placement("ann", n.key(), lines))
 }
 
 func (n *trial) wantFrozen(want bool) {
@@ -71,8 +71,8 @@ func TestAutoFreezeCountsCartsInBothRoles(t *testing.T) {
 			n := newTrial(t, stock.AutoFreeze{MaxUnitsPerMinute: 2})
 			n.cart(refused)
 			id := n.cart(lines).Order.ID
-			n.run(n.change(id, 1, refused), "ann")
-			n.run(n.change(id, 1, quantities{goods: 1, "coupon": 2}), "ann")
+			n.run(n.change(id, 1, refused))
+			n.run(n.change(id, 1, quantities{goods: 1, "coupon": 2}))
 			n.wantFrozen(false)
 			n.cart(lines)
 			n.wantFrozen(true)
@@ -81,13 +81,13 @@ func TestAutoFreezeCountsCartsInBothRoles(t *testing.T) {
 			n := newTrial(t, stock.AutoFreeze{MinOrders: 2, MaxAbandonedPercent: 50})
 			n.cart(refused)
 			removed := n.cart(lines).Order.ID
-			n.run(n.change(removed, 1, quantities{goods: 1}), "ann")
-			n.run(&Cancel{Order: removed}, "ann")
-			n.run(&Cancel{Order: n.cart(lines).Order.ID}, "ann")
+			n.run(n.change(removed, 1, quantities{goods: 1}))
+			n.run(&Cancel{Order: removed})
+			n.run(&Cancel{Order: n.cart(lines).Order.ID})
 			n.wantFrozen(false) // too few orders
-			n.run(&Confirm{Order: n.cart(lines).Order.ID, PaymentID: "p"}, "ann")
+			n.run(&Confirm{Order: n.cart(lines).Order.ID, PaymentID: "p"})
 			n.wantFrozen(false) // exactly the share
-			n.run(&Cancel{Order: n.cart(lines).Order.ID}, "ann")
+			n.run(&Cancel{Order: n.cart(lines).Order.ID})
 			n.wantFrozen(true)
 		})
 	}

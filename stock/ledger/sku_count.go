@@ -3,6 +3,8 @@
 package ledger
 
 import (
+	"bytes"
+
 	"holdfast/stock"
 	"holdfast/stock/balance"
 	"holdfast/stock/internal/paged"
@@ -39,17 +41,45 @@ func checkCountAlone(c *balance.Count, now stock.Time) stock.Outcome {
 	return stock.Outcome{}
 }
 
+// planCount adds a count, which may be nil, to the plan, or returns its refusal.
+func (p *upsertPlan) planCount(l *Ledger, v variant, c *balance.Count, now stock.Time) stock.Outcome {
+	before := l.balanceOf(v)
+	if c == nil || before.IsLastCount(c) {
+		return stock.Outcome{}
+	}
+	if out := l.checkCount(v, c, now); out.Code != 0 {
+		return out
+	}
+	after := *before
+	delta := after.Count(c)
+	p.sums.ReplacePart(before, &after)
+	if p.sums.CheckSum() != nil {
+		return invalid("on_hand", "overflows a counter")
+	}
+	p.counts = append(p.counts, plannedCount{v, c})
+	p.removed += max(0, -delta)
+	if after.Net() != before.Net() {
+		p.out.Result = stock.Updated
+	}
+	return stock.Outcome{}
+}
+
 // checkCount returns the refusal of a new count, or zero.
-func (l *Ledger) checkCount(c *balance.Count, now stock.Time) stock.Outcome {
+func (l *Ledger) checkCount(v variant, c *balance.Count, now stock.Time) stock.Outcome {
 	if out := checkCountAlone(c, now); out.Code != 0 {
 		return out
 	}
-	have := l.balance.Counters()
-	switch net := l.balance.NetAfter(c); {
+	owner := "SKU"
+	if v != 0 {
+		owner = "variant"
+	}
+	b := l.balanceOf(v)
+	have := b.Counters()
+	switch net := b.NetAfter(c); {
 	case c.SoldSeen > have.SoldTotal:
-		return invalid("sold_seen", "is above the SKU's sold_total; read sold_total again before you count")
-	case l.balance.UnseenReturns(c) < 0:
-		return invalid("returned_seen", "is above the SKU's returned_total; read returned_total again")
+		return invalid("sold_seen", "is above the "+owner+"'s sold_total; read sold_total again before you count")
+	case b.UnseenReturns(c) < 0:
+		return invalid("returned_seen", "is above the "+owner+"'s returned_total; read returned_total again")
 	case c.At <= have.CountedAt:
 		return refuseWith(stock.StaleCount, stock.Detail{CountedAt: have.CountedAt})
 	case c.ReturnedSeen == nil && c.At < have.ReturnedAt: // The count would undo that return.
@@ -64,14 +94,15 @@ func (l *Ledger) checkCount(c *balance.Count, now stock.Time) stock.Outcome {
 
 // applyCount replaces the available units and the shortfall. An ERP sends mostly counts that change
 // neither, so these write no row and no event.
-func (l *Ledger) applyCount(c *balance.Count) {
-	before := l.balance.Net()
-	delta := l.balance.Count(c)
-	if l.balance.Net() == before {
+func (l *Ledger) applyCount(v variant, c *balance.Count) {
+	before := l.balanceOf(v).Net()
+	delta := l.editBalance(v).Count(c)
+	l.saveBalance(v)
+	if l.balanceOf(v).Net() == before {
 		return
 	}
 	l.touch()
-	l.recordSKU(stock.EventCounted, skuChange{delta: delta})
+	l.recordSKU(stock.EventCounted, skuChange{delta: delta, variant: l.variantName(v)})
 }
 
 // MaxShortfallOrders is the most orders that GetShortfall returns.
@@ -81,6 +112,8 @@ const MaxShortfallOrders = 100
 // shortfall. Their users have waited the least, so a shop would cancel these first.
 type GetShortfall struct {
 	SKU string
+	// Variant is required on a SKU with variants.
+	Variant string
 }
 
 // Kind implements [Request].
@@ -90,36 +123,51 @@ func (*GetShortfall) Kind() Kind { return kindGetShortfall }
 func (q *GetShortfall) Target() Target { return skuTarget(q.SKU) }
 
 func (q *GetShortfall) fields(codec *stock.Codec) {
-	codeKind(codec, kindGetShortfall, 1)
+	codeKind(codec, kindGetShortfall, 2)
 	codec.SKUName(&q.SKU)
+	codec.Text(&q.Variant, stock.MaxNameBytes)
 }
 
 func (*GetShortfall) maxPageBytes() int { return maxOrderPageBytes(MaxShortfallOrders) }
 
 // answer runs in the actor that sells the SKU, so it skips the pages without unpaid orders. It then
-// scans at most one page for each held order that it finds.
-func (*GetShortfall) answer(_ *Admission, l *Ledger, _ stock.Time, _ *Flight) (Action, stock.Outcome) {
+// scans at most one page for each held order of the SKU.
+func (q *GetShortfall) answer(_ *Admission, l *Ledger, _ stock.Time, _ *Flight) (Action, stock.Outcome) {
+	v, refusal := l.selectVariant(q.Variant)
+	if refusal.Code != 0 {
+		return Reply, refusal
+	}
 	page := &stock.Page{SKU: l.spec.SKU, Number: l.number}
-	uncovered := min(l.balance.Shortfall(), l.balance.Held())
-	parts := 0
+	uncovered := min(l.balanceOf(v).Shortfall(), l.balanceOf(v).Held())
+	lines := 0
+	name := stock.NewEncoder(nil)
+	name.Text(&q.Variant, stock.MaxNameBytes)
 	for counter := l.rows.len(); counter > 0 && uncovered > 0 && len(page.Orders) < MaxShortfallOrders; counter-- {
 		if pg := l.rows.pages[(counter-1)/paged.PageRows]; pg == nil || pg.pending == 0 {
 			counter -= (counter - 1) % paged.PageRows
 			continue
 		}
-		if l.rows.state(counter-1) != stock.StateHeld {
+		if l.rows.state(counter-1) != stock.StateHeld || !l.mayHaveVariant(counter, v, name.Bytes()) {
 			continue
 		}
 		// A cart that has removed its coordinator's line would free nothing here.
-		if r := l.find(counter); r.qty > 0 {
-			o := l.view(counter, &r)
-			page.Orders = append(page.Orders, *o)
-			uncovered -= r.qty
-			parts += listedParts(o)
+		r := l.find(counter)
+		if units := l.rowPortions(&r).of(v); units > 0 {
+			uncovered -= units
+			lines += l.list(page, counter, &r)
 		}
-		if parts > maxPageParts(MaxShortfallOrders) {
+		if lines > maxPageLines(MaxShortfallOrders) {
 			break
 		}
 	}
-	return Reply, stock.Outcome{Code: stock.OK, SKU: l.View(), Page: page}
+	return Reply, stock.Outcome{Code: stock.OK, SKU: l.View(), Variant: l.viewIfNamed(v), Page: page}
+}
+
+// mayHaveVariant saves decoding the orders of other variants. It has no false negatives.
+func (l *Ledger) mayHaveVariant(counter uint64, v variant, encodedName []byte) bool {
+	r := l.rows.numbers(counter - 1)
+	if l.variantsInCart(&r) {
+		return bytes.Contains(r.cart, encodedName)
+	}
+	return r.variant == v
 }

@@ -5,6 +5,7 @@
 //
 // A later SKU with the same name is the ledger's successor. A request with a key that the deleted
 // ledger has goes to that ledger, so a retry cannot buy again from the successor (R4).
+// An order with several SKUs can outlive its key, and keeps the ledger in memory meanwhile (R44).
 
 package ledger
 
@@ -36,7 +37,7 @@ const (
 type Delete struct {
 	Meta
 	SKU string
-	// Purge makes both retentions zero for this ledger.
+	// Purge makes both retentions zero for this ledger, except for orders with several SKUs.
 	Purge bool
 	// Number is 0, except in the timed deletion that the leader proposes for Spec.DeleteAfterMS
 	// or Spec.ShadowTTLMS. It keeps a delayed command from deleting a successor.
@@ -158,7 +159,11 @@ func (l *Ledger) checkUnused() stock.Outcome {
 }
 
 func (l *Ledger) hasUnpaid() bool {
-	return l.waiting > 0 || len(l.records.voted) > 0 || len(l.inProgress) > 0
+	undelivered := len(l.inProgress)
+	if l.carts != nil {
+		undelivered -= l.carts.stubs
+	}
+	return l.waiting > 0 || len(l.records.voted) > 0 || undelivered > 0
 }
 
 func (l *Ledger) deletionTime() stock.Time { return l.entriesEndAt().Add(l.spec.DeleteAfterMS) }
@@ -207,7 +212,7 @@ func (l *Ledger) hasSuccessor() bool { return l.Deleted() && l.deletion.Succeede
 // hasKeys reports whether hasKeyOf is true for any request. Once it is false for a deleted ledger,
 // it stays false, because such a ledger accepts no new key.
 func (l *Ledger) hasKeys(now stock.Time) bool {
-	return l.rows.live() > 0 || len(l.adjusts) > 0 || l.outcomes.anyLive(now)
+	return l.keys.Len() > 0 || len(l.adjusts) > 0 || l.outcomes.anyLive(now)
 }
 
 // hasKeyOf reports whether the ledger has already decided a request for its name.
@@ -285,7 +290,7 @@ func (l *Ledger) removable(now stock.Time, flushed uint64) bool {
 	if !l.Deleted() || l.broken || l.version > l.evictableUpTo(flushed) || now < l.deletion.At.Add(l.soldRetention()) {
 		return false
 	}
-	return len(l.refundsOf) == 0 && !l.hasKeys(now)
+	return l.rows.live() == 0 && len(l.refundsOf) == 0 && !l.hasKeys(now)
 }
 
 // ownerAfterDeletion finds the owner of a request for a name that has deleted ledgers.

@@ -17,6 +17,7 @@ import (
 type conditional interface{ ifID() stock.SKUID }
 
 func (c *Update) ifID() stock.SKUID     { return c.IfID }
+func (c *Upsert) ifID() stock.SKUID     { return c.IfID }
 func (c *Adjust) ifID() stock.SKUID     { return c.IfID }
 func (c *Freeze) ifID() stock.SKUID     { return c.IfID }
 func (c *Delete) ifID() stock.SKUID     { return c.IfID }

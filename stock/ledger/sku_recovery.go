@@ -48,7 +48,8 @@ func (l *Ledger) mayBeLostEntry(d *demand) bool {
 	if !l.recovers(d) || !l.spec.Ranked() || l.allocation.Draw.Decided() {
 		return false
 	}
-	return !d.line && d.holdTTLMS == 0 && d.qty <= stock.MaxEntryQty
+	oneVariant := len(d.options.orZero().Lines) <= 1 && d.anyOf == nil
+	return oneVariant && !d.line && d.holdTTLMS == 0 && d.qty <= stock.MaxEntryQty
 }
 
 // repeatsWin reports whether a payment shows that its entry has won in the old cluster, and the
@@ -57,7 +58,7 @@ func (l *Ledger) repeatsWin(c *Pay, r *row) bool {
 	if !c.Recovery || !l.recovering() || r.state != stock.StateEntered || r.changedFrom(c.Revision) {
 		return false
 	}
-	return r.qty <= l.balance.Takeable() && l.allocation.fitsWave(r.entry.wave, r.qty)
+	return r.qty <= l.balanceOf(r.variant).Takeable() && l.allocation.fitsWave(r.entry.wave, r.qty)
 }
 
 func (l *Ledger) refuseFrozen() stock.Outcome {

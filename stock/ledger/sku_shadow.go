@@ -174,6 +174,7 @@ func (q *ListOrders) toShadow()   { q.SKU = stock.ShadowName(q.SKU) }
 func (q *SyncQueue) toShadow()    { q.SKU = stock.ShadowName(q.SKU) }
 func (q *GetSKU) toShadow()       { q.SKU = stock.ShadowName(q.SKU) }
 func (q *GetShortfall) toShadow() { q.SKU = stock.ShadowName(q.SKU) }
+func (q *ListVariants) toShadow() { q.SKU = stock.ShadowName(q.SKU) }
 func (q *GetDraw) toShadow()      { q.SKU = stock.ShadowName(q.SKU) }
 func (q *FindRefunds) toShadow()  { q.Shadow = true }
 

@@ -1,21 +1,24 @@
-// This file has the command behind an item of a SKU batch and behind a stock count. sku_count.go
-// has the rule for the count itself.
+// This file has the command behind an item of a SKU batch, a stock count and new variants.
+// sku_count.go has the rule for a count, and variant_add.go that for a variant.
 
 package ledger
 
 import (
+	"math"
+	"slices"
+
 	"holdfast/stock"
 	"holdfast/stock/balance"
 )
 
-// Upsert creates a SKU, or applies settings and a count to the existing SKU. It changes everything
-// or nothing. A success has Outcome.Result and, except in the dry run of a creation, the current
-// SKU.
+// Upsert creates a SKU, or applies settings, new variants and counts to the existing SKU. It
+// changes everything or nothing. A success has Outcome.Result and, except in the dry run of a
+// creation, the current SKU.
 type Upsert struct {
 	Meta
 	SKU string
-	// Stock is the stock of a new SKU; without it, no SKU is created. An existing SKU ignores it,
-	// so a repeated import cannot refill a sale.
+	// Stock is the stock of a new plain SKU; without it, none is created. An existing SKU ignores
+	// it, so a repeated import cannot refill a sale.
 	Stock *int64
 	// Patch has the settings. A new SKU gets the defaults for the rest.
 	Patch stock.Patch
@@ -25,6 +28,11 @@ type Upsert struct {
 	Count *balance.Count
 	// DryRun returns the outcome without a change. Admission answers it, so it needs no log entry.
 	DryRun bool
+	// Variants replaces Stock and Count on a SKU with variants.
+	Variants []UpsertVariant
+	// MustExist forbids creating the SKU.
+	MustExist bool
+	IfID      stock.SKUID // if not zero, the SKU must exist and have this ID
 }
 
 // Kind implements [Request].
@@ -34,7 +42,7 @@ func (*Upsert) Kind() Kind { return KindUpsert }
 func (c *Upsert) Target() Target { return skuTarget(c.SKU) }
 
 func (c *Upsert) fields(codec *stock.Codec) {
-	codeKeyed(codec, KindUpsert, &c.Meta, 6)
+	codeKeyed(codec, KindUpsert, &c.Meta, 9)
 	codec.SKUName(&c.SKU)
 	if stock.Present(codec, &c.Stock) {
 		codec.Int(c.Stock)
@@ -45,6 +53,11 @@ func (c *Upsert) fields(codec *stock.Codec) {
 		codeCount(codec, c.Count)
 	}
 	codec.Bool(&c.DryRun)
+	for i := range stock.Slice(codec, &c.Variants, stock.MaxNewVariants) {
+		codeUpsertVariant(codec, &c.Variants[i])
+	}
+	codec.Bool(&c.MustExist)
+	stock.Uint(codec, &c.IfID, math.MaxUint64)
 }
 
 // applyToShard creates the SKU. Book.Apply calls it only if the name is unused.
@@ -53,22 +66,31 @@ func (c *Upsert) applyToShard(b *Book, at stock.Position) stock.Outcome {
 	if out.Code != stock.OK || c.DryRun {
 		return out
 	}
-	l := b.create(spec, c.Seed, at)
+	l := b.create(spec, c.Variants, c.Seed, at)
 	if c.Count != nil {
 		l.balance.SetLastCount(c.Count)
 	}
 	l.outcomes.remember(adminKey(&c.Meta), c.Deadline, at.Now, out)
-	return l.withSKU(out)
+	return l.withSKU(c, out)
 }
 
 // planCreation returns the spec of the new SKU and the outcome. It changes nothing.
 func (c *Upsert) planCreation(b *Book, now stock.Time) (stock.Spec, stock.Outcome) {
-	if c.Stock == nil {
+	hasStock := c.Stock != nil || slices.ContainsFunc(c.Variants, func(u UpsertVariant) bool { return u.Stock != nil })
+	if c.MustExist || c.IfID != 0 || !hasStock {
 		return stock.Spec{}, b.NotFound(c)
 	}
 	spec := c.Patch.ApplyTo(stock.DefaultSpec(c.SKU))
-	spec.Stock = *c.Stock
+	if c.Stock != nil {
+		spec.Stock = *c.Stock
+	}
 	out := b.checkCreation(c, &spec, c.Seed, now)
+	if out.Code == 0 {
+		out = c.checkVariants()
+	}
+	for i := 0; i < len(c.Variants) && out.Code == 0; i++ {
+		out = aboutVariant(c.Variants[i].Name, c.Variants[i].checkNew(now))
+	}
 	if out.Code == 0 && c.Count != nil {
 		out = checkCountAlone(c.Count, now)
 	}
@@ -78,12 +100,26 @@ func (c *Upsert) planCreation(b *Book, now stock.Time) (stock.Spec, stock.Outcom
 	return spec, stock.Outcome{Code: stock.OK, Result: stock.Created}
 }
 
+func (c *Upsert) checkVariants() stock.Outcome {
+	return checkVariantList(c.Variants, c.Stock != nil || c.Count != nil)
+}
+
 // upsertPlan is what an Upsert would do to an existing SKU.
 type upsertPlan struct {
 	out stock.Outcome
-	// spec is nil if no setting changes. count is nil unless it becomes the last count.
+	// spec is nil if no setting changes.
 	spec  *stock.Spec
-	count *balance.Count
+	added []UpsertVariant
+	// counts omits each count that only repeats its variant's last count.
+	counts []plannedCount
+	// sums has the SKU's counters after the plan. removed is the available units that counts take.
+	sums    balance.Balance
+	removed int64
+}
+
+type plannedCount struct {
+	variant variant
+	count   *balance.Count
 }
 
 // plan decides the command without changing the ledger. Apply, admission and the dry run all use
@@ -101,22 +137,31 @@ func (c *Upsert) plan(l *Ledger, now stock.Time) upsertPlan {
 	if refusal := l.checkPatched(&c.Patch, &next, now); refusal.Code != 0 {
 		return upsertPlan{out: refusal}
 	}
-	p := upsertPlan{out: stock.Outcome{Code: stock.OK, Result: stock.Unchanged}}
+	p := upsertPlan{out: stock.Outcome{Code: stock.OK, Result: stock.Unchanged}, sums: l.balance}
 	if stock.SpecDifferences(&l.spec, &next) != nil {
 		p.spec = &next
 		p.out.Result = stock.Updated
 	}
-	if c.Count == nil || l.balance.IsLastCount(c.Count) {
-		return p
-	}
-	if refusal := l.checkCount(c.Count, now); refusal.Code != 0 {
+	if refusal := p.planUnits(l, c, now); refusal.Code != 0 {
 		return upsertPlan{out: refusal}
 	}
-	p.count = c.Count
-	if l.balance.NetAfter(c.Count) != l.balance.Net() {
-		p.out.Result = stock.Updated
-	}
 	return p
+}
+
+// planUnits adds the command's counts and variants to the plan, or returns the first refusal.
+func (p *upsertPlan) planUnits(l *Ledger, c *Upsert, now stock.Time) stock.Outcome {
+	if out := c.checkVariants(); out.Code != 0 {
+		return out
+	}
+	if c.Count != nil && l.hasVariants() {
+		return invalid("variant", stock.ReasonNeedsVariant)
+	}
+	for i := range c.Variants {
+		if out := p.planVariant(l, &c.Variants[i], now); out.Code != 0 {
+			return aboutVariant(c.Variants[i].Name, out)
+		}
+	}
+	return p.planCount(l, 0, c.Count, now)
 }
 
 // apply returns no SKU, so that the ledger remembers only the result. See Ledger.withSKU.
@@ -128,16 +173,24 @@ func (c *Upsert) apply(l *Ledger) stock.Outcome {
 	if p.spec != nil {
 		l.setSpec(*p.spec)
 	}
-	if p.count != nil {
-		l.applyCount(p.count)
+	for _, n := range p.counts {
+		l.applyCount(n.variant, n.count)
+	}
+	if len(p.added) > 0 {
+		l.addVariants(p.added)
 	}
 	return p.out
 }
 
-// withSKU adds the current SKU to the outcome of a successful Upsert.
-func (l *Ledger) withSKU(out stock.Outcome) stock.Outcome {
-	if out.Result != 0 {
-		out.SKU = l.View()
+// withSKU adds the current SKU to the outcome of a successful Upsert, and its only variant.
+func (l *Ledger) withSKU(c Command, out stock.Outcome) stock.Outcome {
+	if out.Result == 0 {
+		return out
+	}
+	out.SKU = l.View()
+	if u, ok := c.(*Upsert); ok && len(u.Variants) == 1 {
+		v, _ := l.findVariant(u.Variants[0].Name)
+		out.Variant = l.viewIfNamed(v)
 	}
 	return out
 }
@@ -148,26 +201,25 @@ func (l *Ledger) withSKU(out stock.Outcome) stock.Outcome {
 // and only a remembered outcome keeps that copy from undoing a later change (R5).
 func (c *Upsert) previewAt(l *Ledger, clock stock.Time) (stock.Outcome, bool) {
 	if out, known := l.outcomes.get(adminKey(&c.Meta), clock); known {
-		return l.withSKU(out), true
+		return l.withSKU(c, out), true
 	}
 	if l.Deleted() { // The remembered outcome has just expired, so the log picks the owner.
 		return stock.Outcome{}, false
 	}
+	if l.isForAnotherSKU(c, clock) {
+		return refuse(stock.SKUReplaced), true
+	}
 	p := c.plan(l, clock)
-	changes := p.spec != nil || p.count != nil
+	changes := p.spec != nil || len(p.counts) > 0 || len(p.added) > 0
 	if !c.DryRun && (changes || c.Retry) {
 		return stock.Outcome{}, false
 	}
-	return l.withSKU(p.out), true
+	return l.withSKU(c, p.out), true
 }
 
-// claim covers the available units that the count removes.
+// claim covers the available units that the counts remove.
 func (c *Upsert) claim(l *Ledger, clock stock.Time) claim {
-	count := c.plan(l, clock).count
-	if count == nil {
-		return claim{}
-	}
-	return claim{units: max(0, l.balance.Available()-max(0, l.balance.NetAfter(count)))}
+	return claim{units: c.plan(l, clock).removed}
 }
 
 func (c *Upsert) demotes() bool { return clearsHot(&c.Patch) }

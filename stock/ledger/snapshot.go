@@ -43,6 +43,8 @@ type LedgerCut struct {
 	users   userTable
 	returns paged.Table[returnRecord]
 	refunds paged.Table[refundRecord]
+	// variants is nil for a plain SKU.
+	variants *variantCut
 
 	yield func()
 }
@@ -93,13 +95,15 @@ type ledgerHead struct {
 	UnpaidAfter uint64
 	Counts      balance.Counts
 
-	CreatedAt stock.Time
-	Deletion  *deletion
-	Records   []record
+	CreatedAt     stock.Time
+	Deletion      *deletion
+	Records       []record
+	ForgottenUpTo stock.Time
 
 	Allocation *allocationState
 	Activity   *activity
 	Recovery   *recovery
+	Variants   *variantHead
 }
 
 // Cut captures the shard's state. The caller adds the detached ledgers with Cut.Add.
@@ -140,6 +144,9 @@ func (l *Ledger) Cut() *LedgerCut {
 		c.returns = l.returns.Cut()
 		c.refunds = l.refunds.Cut()
 	}
+	if t := l.variants; t != nil {
+		c.variants = &variantCut{t.labels, t.rows.Cut()}
+	}
 	return c
 }
 
@@ -159,6 +166,9 @@ func (l *Ledger) head() ledgerHead {
 	if l.recovery != nil {
 		h.Recovery = new(*l.recovery)
 	}
+	if h.Variants != nil {
+		h.Variants = new(*h.Variants)
+	}
 	if h.Allocation != nil {
 		h.Allocation = new(*h.Allocation)
 	}
@@ -175,7 +185,7 @@ func (l *Ledger) scalars() ledgerHead {
 		Waiting: l.waiting, Rows: l.rows.len(), Users: l.users.len(), Returns: l.returns.Len(), Tables: l.hash,
 		Refunds: l.refunds.Len(), MaybeSold: l.maybeSold, Queue: l.queue, UnpaidAfter: l.unpaidAfter, Counts: c.Counts,
 		CreatedAt: l.createdAt, Deletion: l.deletion, Allocation: l.storedAllocation(), Activity: l.activity,
-		Recovery: l.recovery,
+		Recovery: l.recovery, ForgottenUpTo: l.forgottenUpTo, Variants: l.variants.head(),
 	}
 }
 
@@ -195,13 +205,14 @@ const (
 	frameLedgerEnd
 	frameEnd
 	frameRefunds
-	lastFrame = frameRefunds
+	frameVariants
+	lastFrame = frameVariants
 )
 
 const (
 	frameHeadBytes = 8
-	// maxFrameBytes bounds what a reader allocates for one frame.
-	maxFrameBytes = 64 << 20
+	// maxFrameBytes bounds what a reader allocates for a frame. A chunk of the largest carts fits.
+	maxFrameBytes = chunkRows * (maxCartBytes + stock.MaxOrderBytes)
 	// chunkRows share a frame, so that neither writer nor reader buffers a whole SKU.
 	chunkRows = 256
 )
@@ -287,6 +298,7 @@ func (f *frameWriter) flush() {
 }
 
 func (f *frameWriter) tables(l *LedgerCut) {
+	f.variants(l)
 	l.users.each(l.yield, func(i uint32, u *userRow) {
 		f.beginRow(frameUsers, uint64(i))
 		codeUser(&f.c, u)

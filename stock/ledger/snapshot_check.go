@@ -8,8 +8,10 @@ import (
 	"cmp"
 	"fmt"
 	"math"
+	"reflect"
 
 	"holdfast/stock"
+	"holdfast/stock/balance"
 )
 
 func malformed(problem string) error { return fmt.Errorf("%w: %s", stock.ErrMalformed, problem) }
@@ -60,6 +62,8 @@ func (h *ledgerHead) problem() string {
 	switch {
 	case h.Creation.SKU != spec.SKU, h.Creation.Mode != spec.Mode:
 		return "the name or the mode has changed since the creation"
+	case h.Variants != nil && (h.Variants.Count == 0 || h.Creation.Stock != 0):
+		return "a SKU with variants was not created with variants"
 	case h.Version > h.Index:
 		return "the version is newer than the last command"
 	case h.Recovery != nil && h.Recovery.PayUntil == 0 && !h.Frozen:
@@ -178,6 +182,8 @@ func (l *Ledger) rowProblem(r *row) string {
 		return "has returned units out of range"
 	case r.state == 0:
 		return "has no state"
+	case (r.variant != 0 || r.entry.entered) && !l.validVariant(r.variant):
+		return "has an unknown variant"
 	case r.pending() && r.state != l.initialState():
 		return "has a state of another mode"
 	case !r.sold() && r.returned != 0:
@@ -218,6 +224,8 @@ func (l *Ledger) singleRowProblem(r *row) string {
 		return "is a placement without a cart"
 	case r.qty == 0:
 		return "has no units"
+	case !l.validVariant(r.variant):
+		return "has no variant"
 	case r.pending() && r.expires < r.created:
 		return "expires before its creation"
 	case r.state == stock.StateConfirmed && r.returnable() == 0:
@@ -247,7 +255,7 @@ func (l *Ledger) entryProblem(r *row) string {
 		return "has won, but is entered or lost"
 	case e.won != 0:
 		return unless(r.created <= e.won && e.won <= r.updated, "has won before its creation or after its last change")
-	case !r.enteredOrLost() && r.state != stock.StateCancelled, r.expires != 0, len(r.cart) > 0:
+	case !r.enteredOrLost() && r.state != stock.StateCancelled, r.expires != 0:
 		return "has had a hold without a win"
 	case r.qty > stock.MaxEntryQty:
 		return "has too many units for an entry"
@@ -269,28 +277,43 @@ func (l *Ledger) cartProblem(r *row) string {
 	if err := c.End(); err != nil {
 		return "has an unreadable cart (" + err.Error() + ")"
 	}
+	for _, line := range k.LinesOf(l.address()) {
+		if _, ok := l.findVariant(line.Variant); !ok {
+			return "has an unknown variant"
+		}
+	}
 	open := k.open != nil
-	own := k.PartOf(l.address())
+	own := k.SumOf(l.address())
+	others := k.Others(l.address())
 	switch {
 	case r.state == stock.StateFence:
 		return "is a fence with a cart"
-	case k.participant:
-		return cmp.Or(
-			unless(r.isOrder() && r.qty > 0, "is a participant without units"),
-			unless(len(r.key) == 0, "is a participant with a key"),
-			unless(0 <= k.discarded && k.discarded <= r.returned, "has discarded units out of range"))
+	case k.participant && (r.state == stock.StatePlacing || r.qty == 0):
+		return "is a participant without units"
 	case r.state == stock.StatePlacing:
 		return cmp.Or(
-			unless(len(k.Parts) == 0, "has lines before its commit"),
+			unless(len(k.Lines) == 0 && !r.several(), "has lines before its commit"),
 			unless(open == (len(r.key) > 0), "is a placement whose key does not match its transaction"),
-			unless(open || k.unresolvedSince != 0, "is a placement that has ended"))
-	case len(k.Parts) == 0:
+			unless(open || k.unresolvedSince != 0, "is a placement that has ended"),
+			unless(!open || !k.evicted, "is evicted, but has an open transaction"))
+	case len(k.Lines) == 0:
 		return "has no lines"
 	case own.Qty != r.qty, own.Returned != r.returned, own.Amount != r.amount:
 		return "differs from its own line"
+	case r.state == stock.StateEntered && (len(k.Lines) != 1 || own.Variant != l.variantName(r.variant)):
+		return "is an entry with other lines than its variant"
+	case k.participant:
+		return cmp.Or(
+			unless(len(r.key) == 0, "is a participant with a key"),
+			unless(others == 0, "is a participant with the lines of another SKU"),
+			unless(l.cartRows[k.order] == 0, "is the second reservation of an order"))
 	case !r.amended():
 		return "lacks the quantity that it was placed with"
-	case open && !r.pending():
+	case k.evicted:
+		return "is evicted, but has lines"
+	case others == 0 && k.flags() != 0, others > 0 && len(k.windows) != len(k.Addresses()):
+		return "has terms that do not match its SKUs"
+	case open && !r.pending() && (r.state != stock.StateExpired || others == 0):
 		return "is settled, but has an open transaction"
 	}
 	return ""
@@ -304,13 +327,23 @@ func (l *Ledger) recordProblem(r *record) string {
 		return "has an unknown caller"
 	case !r.Voted:
 		tombstone := record{Order: r.Order, Seq: r.Seq, Until: r.Until, Caller: r.Caller}
-		return unless(*r == tombstone, "is a tombstone with the fields of a vote")
+		return unless(reflect.DeepEqual(*r, tombstone), "is a tombstone with the fields of a vote")
 	case uint64(r.User) >= l.users.len():
 		return "has an unknown user"
 	case r.Units < 0, r.Units > stock.MaxStock:
 		return "has units out of range"
 	case r.At > l.now:
 		return "is newer than its SKU"
+	case r.Pick != "" && stock.Decode((*stock.Codec).Contents, []byte(r.Pick), new(stock.Contents)) != nil:
+		return "has an unreadable pick"
+	}
+	for i, p := range r.Takes {
+		switch {
+		case !l.validVariant(p.Variant), i > 0 && r.Takes[i-1].Variant >= p.Variant:
+			return "has an unknown or repeated variant"
+		case p.Units < 1, p.Units > stock.MaxStock:
+			return "has units out of range"
+		}
 	}
 	return ""
 }
@@ -368,6 +401,8 @@ func (l *Ledger) lengthsProblem(h *ledgerHead) string {
 	switch {
 	case h.Users != l.users.len():
 		return "the number of users differs from the head"
+	case l.hasVariants() && h.Variants.Count != l.variants.Count:
+		return "the number of variants differs from the head"
 	case h.Rows < l.rows.len():
 		return "more orders than the head counts"
 	case h.Returns < l.returns.Len():
@@ -385,21 +420,26 @@ func (l *Ledger) lengthsProblem(h *ledgerHead) string {
 // countersProblem compares the counters with the orders in memory. The sold and used units may be
 // higher than their sums, because of eviction.
 func (l *restorer) countersProblem(h *ledgerHead) string {
-	if err := l.balance.Check(); err != nil {
-		return err.Error()
+	if problem := cmp.Or(l.balancesProblem(), l.sums.problem(&l.balance)); problem != "" {
+		return problem
 	}
-	switch s := &l.sums; {
-	case s.held != h.Held:
-		return fmt.Sprintf("they hold %d units, and held is %d", s.held, h.Held)
-	case s.sold < 0, s.sold > h.Sold:
-		return fmt.Sprintf("they have bought %d units, and sold is %d", s.sold, h.Sold)
-	case l.waiting != h.Waiting:
+	if l.waiting != h.Waiting {
 		return fmt.Sprintf("%d are unpaid, and the head counts %d", l.waiting, h.Waiting)
 	}
 	for user, used := range l.sums.used {
 		if total := l.users.used(uint32(user)); used < 0 || used > total {
 			return fmt.Sprintf("user number %d has ordered %d units, and has a total of %d", user, used, total)
 		}
+	}
+	return ""
+}
+
+func (s unitSums) problem(b *balance.Balance) string {
+	switch {
+	case s.held != b.Held():
+		return fmt.Sprintf("they hold %d units, and held is %d", s.held, b.Held())
+	case s.sold < 0, s.sold > b.Sold():
+		return fmt.Sprintf("they have bought %d units, and sold is %d", s.sold, b.Sold())
 	}
 	return ""
 }

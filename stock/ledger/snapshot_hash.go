@@ -70,12 +70,15 @@ func (h *ledgerHead) hash(specs statehash.Digest, callers []string, of listHashe
 	d.Words(uint64(len(callers)))
 	d.Texts(callers...)
 	d.Words(h.Refunds, h.MaybeSold, h.UnpaidAfter)
-	d.Ints(int64(h.CreatedAt))
+	d.Ints(int64(h.CreatedAt), int64(h.ForgottenUpTo))
 	if x := h.Deletion; x != nil {
 		d.Words(uint64(x.At), uint64(x.KeepUntil), bit(x.Purge), bit(x.Succeeded))
 	}
 	if r := h.Recovery; r != nil {
 		d.Words(uint64(r.Since), uint64(r.PayUntil), bit(r.Extending), bit(r.StaysFrozen))
+	}
+	if v := h.Variants; v != nil {
+		d.Words(v.Count, v.Creation, v.Hash)
 	}
 	if h.Queue != nil {
 		hashQueue(&d, h.Queue)
@@ -127,6 +130,10 @@ func (c *Cut) headHash() uint64 {
 func (l *LedgerCut) hash() uint64 {
 	h := l.head
 	h.Tables = l.tablesHash()
+	if l.variants != nil {
+		h.Variants = new(*h.Variants)
+		h.Variants.Hash = l.variantsHash()
+	}
 	records := uint64(0)
 	for i := range h.Records {
 		records += h.Records[i].hash()
@@ -158,7 +165,7 @@ func hashSKU(d *statehash.Digest, s *stock.SKU) {
 	s.Spec.AddToHash(d)
 	d.Ints(s.Available, s.Held, s.Sold, s.SoldTotal, s.ReturnedTotal, s.Shortfall, int64(s.CountedAt))
 	d.Words(uint64(s.Number), bit(s.Frozen)|bit(s.Recovering)<<1, bit(s.Broken), s.Version)
-	d.Ints(int64(s.CreatedAt), int64(s.DeletedAt))
+	d.Ints(int64(s.CreatedAt), int64(s.DeletedAt), s.Variants)
 	if s.Entries != 0 || s.Ranked() {
 		d.Ints(s.Entries, int64(s.DrawsAt))
 		d.Texts(string(s.Commitment[:]))
@@ -175,7 +182,8 @@ func hashDetail(d *statehash.Digest, x *stock.Detail) {
 	d.Texts(x.Differs...)
 	d.Words(uint64(x.Order.Issuer), uint64(x.Order.Partition), uint64(x.Order.SKU), x.Order.Counter)
 	d.Ints(x.Ahead, int64(x.CountedAt), x.Revision)
-	d.Texts(x.SKU)
+	d.Texts(x.SKU, x.Variant, x.Ref)
+	d.Words(bit(x.OthersSell))
 }
 
 func hashOutcome(d *statehash.Digest, o *stock.Outcome) {
@@ -216,6 +224,7 @@ func (a *adjustment) hash() uint64 {
 	d.Texts(a.Reason)
 	d.Words(uint64(a.At))
 	hashSKU(&d, &a.SKU)
+	hashVariant(&d, a.Variant)
 	return uint64(d)
 }
 

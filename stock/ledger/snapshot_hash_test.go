@@ -121,6 +121,7 @@ func TestHashCoversUsersAndReturns(t *testing.T) {
 		func(r *returnRecord) { r.paid = true }, func(r *returnRecord) { r.state = stock.StateConfirmed }, func(r *returnRecord) { r.qty++ },
 		func(r *returnRecord) { r.counter++ }, func(r *returnRecord) { r.previous++ }, func(r *returnRecord) { r.total++ }, func(r *returnRecord) { r.at++ },
 		func(r *returnRecord) { r.version++ }, func(r *returnRecord) { r.sku = "s" }, func(r *returnRecord) { r.totals = "s" },
+		func(r *returnRecord) { r.variant = "s" }, func(r *returnRecord) { r.ref = "s" }, func(r *returnRecord) { r.hasRef = true },
 	}
 	distinct(t, "user", users, user, reflect.TypeFor[userRow]().NumField()+1)
 	distinct(t, "return", returns, back, reflect.TypeFor[returnRecord]().NumField()+1)
@@ -299,7 +300,7 @@ func TestLevel(t *testing.T) {
 
 // Replicas of different versions compare this hash, so it may change only with a new level.
 func TestGoldenStateHash(t *testing.T) {
-	if got := everyState(t, 300).Hash(); got != 0x7677ee51df4cb1fd {
+	if got := everyState(t, 300).Hash(); got != 0x3e364722f7b8554 {
 		t.Errorf("state hash changed to %#x", got)
 	}
 }

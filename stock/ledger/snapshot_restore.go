@@ -155,7 +155,11 @@ func (l *Ledger) restore(h *ledgerHead) error {
 		l.creation = new(h.Creation) // a copy, so that the head can be collected
 	}
 	l.allocTables()
+	if h.Variants != nil {
+		l.startVariants(h.Variants.Creation)
+	}
 	l.maybeSold = h.MaybeSold
+	l.forgottenUpTo = h.ForgottenUpTo
 	l.queue = h.Queue
 	l.unpaidAfter = h.UnpaidAfter
 	l.frozen = h.Frozen
@@ -199,9 +203,9 @@ type restorer struct {
 	lastSale deadline.Item
 }
 
-// readTables reads users, rows, returns and refunds. Only a table's last chunk may be partial.
+// readTables reads the tables in their order. Only a table's last chunk may be partial.
 func (l *restorer) readTables(f *frameReader, h *ledgerHead) error {
-	order := [...]byte{frameUsers, frameRows, frameReturns, frameRefunds, frameLedgerEnd}
+	order := [...]byte{frameVariants, frameUsers, frameRows, frameReturns, frameRefunds, frameLedgerEnd}
 	table := 0
 	last := chunkRows
 	for {
@@ -216,7 +220,7 @@ func (l *restorer) readTables(f *frameReader, h *ledgerHead) error {
 		switch {
 		case table == len(order) || (table == was && last != chunkRows):
 			return fmt.Errorf("%w: snapshot frame %d out of order", stock.ErrMalformed, kind)
-		case kind != frameUsers && l.sums.used == nil:
+		case kind != frameVariants && kind != frameUsers && l.sums.used == nil:
 			l.sums.used = make([]int64, l.users.len())
 		}
 		if kind == frameLedgerEnd && len(payload) == 0 {
@@ -238,6 +242,8 @@ func (l *restorer) readChunk(kind byte, payload []byte) (rows int, err error) {
 		var i uint64
 		stock.Uint(c, &i, stock.MaxOrders-1)
 		switch kind {
+		case frameVariants:
+			l.restoreVariant(c, i)
 		case frameUsers:
 			l.restoreUser(c, i)
 		case frameRows:
@@ -318,7 +324,7 @@ func (l *restorer) finishRestore(h *ledgerHead) error {
 	l.returns.Extend(h.Returns)
 	l.refunds.Extend(h.Refunds)
 	l.hash += (&LedgerCut{returns: l.returns, refunds: l.refunds}).tablesHash()
-	if l.hash != h.Tables {
+	if l.hash != h.Tables || (l.hasVariants() && l.variants.Hash != h.Variants.Hash) {
 		return fmt.Errorf("%w: table hash mismatch", stock.ErrMalformed)
 	}
 	if !l.names.Build(&l.nameSlots, l.sameName) {
@@ -337,7 +343,9 @@ func (l *restorer) finishRestore(h *ledgerHead) error {
 		l.addRecord(r)
 	}
 	for _, r := range l.records.voted {
-		l.sums.held += r.Units
+		for _, p := range r.Takes {
+			l.sums.addUnits(p.Variant, p.Units, 0)
+		}
 		l.sums.used[r.User] += r.Units
 	}
 	if l.broken {
@@ -350,8 +358,21 @@ func (l *restorer) finishRestore(h *ledgerHead) error {
 
 // rowSums holds the counters recomputed from the orders in memory.
 type rowSums struct {
-	held, sold int64
-	used       []int64 // by user
+	unitSums
+	variants []unitSums // by position
+	used     []int64    // by user
+}
+
+type unitSums struct{ held, sold int64 }
+
+// addUnits counts units of a valid variant.
+func (s *rowSums) addUnits(v variant, held, sold int64) {
+	s.held += held
+	s.sold += sold
+	if v != 0 {
+		s.variants[v-1].held += held
+		s.variants[v-1].sold += sold
+	}
 }
 
 // sameName and sameKey compare two positions of an index.
@@ -373,6 +394,9 @@ func (l *restorer) indexRow(counter uint64, r *row) {
 	if len(r.cart) > 0 {
 		k := r.loadCart()
 		l.indexCart(counter, k)
+		if k.evicted {
+			l.carts.stubs++
+		}
 		if k.open != nil {
 			l.due.Push(deadline.Item{At: k.until, Counter: counter})
 		}
@@ -383,13 +407,15 @@ func (l *restorer) indexRow(counter uint64, r *row) {
 	switch e := (deadline.Item{At: r.updated, Counter: counter}); {
 	case r.pending() && !r.participant():
 		l.due.Push(deadline.Item{At: r.expires, Counter: counter})
+	case r.settled() && r.followsCart():
+		l.queueCart(counter, r)
 	case r.settled() && !r.sold():
 		l.settled.Push(e)
 	case l.isSale(counter) && (l.lastSale.Counter < firstOfGroup(counter) || e.Before(l.lastSale)):
 		l.sales.Push(e)
 		l.lastSale = e
 	}
-	l.sums.add(r)
+	l.sumRow(r)
 	l.countRow(r, 1)
 	l.countUnpaid(counter, r, 1)
 	if r.state == stock.StateEntered {
@@ -400,15 +426,26 @@ func (l *restorer) indexRow(counter uint64, r *row) {
 	}
 }
 
-func (s *rowSums) add(r *row) {
-	switch r.state {
-	case stock.StateHeld:
-		s.held += r.qty
-	case stock.StateOpen, stock.StateEntered:
-	case stock.StateConfirmed:
-		s.sold += r.returnable()
-	default:
+func (l *restorer) sumRow(r *row) {
+	if stageOf(r.state) == stageFree {
 		return
 	}
-	s.used[r.user] += r.returnable()
+	l.sums.used[r.user] += r.returnable()
+	if !l.variantsInCart(r) {
+		l.sums.addLine(r.variant, r.state, r.returnable())
+		return
+	}
+	for _, line := range r.loadCart().LinesOf(l.address()) {
+		v, _ := l.findVariant(line.Variant)
+		l.sums.addLine(v, r.state, line.Qty-line.Returned)
+	}
+}
+
+func (s *rowSums) addLine(v variant, state stock.State, units int64) {
+	switch state {
+	case stock.StateHeld:
+		s.addUnits(v, units, 0)
+	case stock.StateConfirmed:
+		s.addUnits(v, 0, units)
+	}
 }

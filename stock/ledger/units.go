@@ -1,22 +1,16 @@
-// This file connects orders to the SKU's balance. Ledger.move is the only function that moves an
-// order's units, so a rule names two stages and cannot forget a consequence.
+// This file connects orders to the balances of a SKU's variants. Only its functions move an order's
+// units, so a rule names two stages and cannot forget a consequence.
 //
-// A ledger has one balance, Ledger.balance. Besides move, it has these users:
-//
-//   - Rules call checkStock or Balance.Takeable before they take units.
-//   - Adjust and Upsert change the stock itself, and a Repair voids a sale.
-//   - takeBack records a return for later counts.
-//   - The queue paces its users by it, and admission sizes its limits by it.
-//   - View, Availability and the events report it.
-//   - checkInvariants checks it, and ledgerHead stores it for snapshots and the state hash.
-//
-// A second balance of a SKU would go beside that field, and package balance would not change. The
-// holder would select the balance for move, as it selects a wave. The first two kinds of users
-// above need the same choice, the third needs the sum, and the last two need all balances.
+// A move has two halves. moveStock changes the balance of one variant. moveQuota changes what
+// counts for the SKU as a whole, such as the user's total. So a change of size moves stock, but no
+// quota (R43).
 
 package ledger
 
 import (
+	"cmp"
+	"slices"
+
 	"holdfast/stock"
 	"holdfast/stock/balance"
 )
@@ -83,6 +77,8 @@ func (l *Ledger) recordStage() stage {
 // holder is the order whose units move. Prepared units have only a user.
 type holder struct {
 	user uint32
+	// variant is used only by move.
+	variant variant
 	// wave is the position in Spec.Waves plus 1, or 0.
 	wave uint8
 	// placedAt is the log index of the order's placement. If it is 0, the move uses up no ticket.
@@ -90,27 +86,58 @@ type holder struct {
 }
 
 func (r *row) holder() holder {
-	return holder{user: r.user, wave: r.entry.wave, placedAt: r.firstVersion}
+	return holder{user: r.user, variant: r.variant, wave: r.entry.wave, placedAt: r.firstVersion}
 }
 
-// move takes units of an order from one stage to another, and updates all that follows from it: the
-// balance, the SKU's version, the user's total, the user's queue tickets, the wave and auto_freeze.
+// move takes units of one variant from one stage to another, and updates all that follows from it.
 // The caller has checked that the units can be taken. It also stores the order's row, from which
 // countRow derives the numbers of orders, such as Ledger.waiting.
 func (l *Ledger) move(h holder, units int64, from, to stage) {
+	l.moveStock(h.variant, units, from, to)
+	l.moveQuota(h, units, from, to)
+}
+
+// moveAll is move for several variants.
+func (l *Ledger) moveAll(h holder, all portions, from, to stage) {
+	for _, p := range all {
+		l.moveStock(p.Variant, p.Units, from, to)
+	}
+	l.moveQuota(h, all.sum(), from, to)
+}
+
+// moveRow moves all units of a row that has had no return.
+func (l *Ledger) moveRow(r *row, from, to stage) {
+	if l.variantsInCart(r) {
+		l.moveAll(r.holder(), l.rowPortions(r), from, to)
+		return
+	}
+	l.moveStock(r.variant, r.qty, from, to)
+	l.moveQuota(r.holder(), r.qty, from, to)
+}
+
+// moveStock updates a variant's balance and the SKU's version.
+func (l *Ledger) moveStock(v variant, units int64, from, to stage) {
 	before := &stages[from]
 	after := &stages[to]
 	switch {
 	case before.account != after.account:
-		l.balance.Move(units, before.account, after.account)
+		l.editBalance(v).Move(units, before.account, after.account)
+		l.saveBalance(v)
 		l.version = l.index
 		if from == stagePrepared || to == stagePrepared {
 			l.noteChange(0) // No row changes, so nothing else would flush the counters.
 		}
 	case before.entry != after.entry:
 		l.version = l.index
+	case from == stagePrepared && v != 0:
+		l.reportVariant(v) // Preparing the units had no event.
 	}
+}
 
+// moveQuota updates the user's total, the user's queue tickets, the wave and auto_freeze.
+func (l *Ledger) moveQuota(h holder, units int64, from, to stage) {
+	before := &stages[from]
+	after := &stages[to]
 	taken := units * int64(after.taken-before.taken)
 	if h.wave != 0 {
 		l.allocation.Taken[h.wave-1] += taken
@@ -128,28 +155,93 @@ func (l *Ledger) move(h holder, units int64, from, to stage) {
 	}
 }
 
-// checkStock returns 0 if qty units can be taken besides those in flight, and otherwise the
-// refusal.
-func (l *Ledger) checkStock(qty, inFlight int64) stock.Code {
-	switch takeable := l.balance.Takeable(); {
-	case takeable-inFlight >= qty:
-		return 0
-	case takeable > 0:
-		return stock.InsufficientStock
-	case l.balance.Held() > 0:
-		return stock.SoldOutPending
-	}
-	return stock.SoldOut
+// portion is a number of units of one variant.
+type portion struct {
+	Variant variant
+	Units   int64
 }
 
-// explainStock adds the details to a result of checkStock.
-func (l *Ledger) explainStock(code stock.Code) stock.Outcome {
-	switch code {
-	case stock.InsufficientStock:
-		return refuseWith(code, stock.Detail{Available: l.balance.Takeable()})
-	case stock.SoldOutPending:
-		at, _ := l.NextDue()
-		return refuseWith(code, stock.Detail{Held: l.balance.Held(), NextReleaseAt: at})
+// portions is sorted by variant. It has each variant once, and none with 0 units.
+type portions []portion
+
+func (all portions) search(v variant) (int, bool) {
+	return slices.BinarySearchFunc(all, v, func(p portion, v variant) int { return cmp.Compare(p.Variant, v) })
+}
+
+func (all portions) of(v variant) int64 {
+	if len(all) == 0 {
+		return 0
 	}
-	return refuse(code)
+	if i, found := all.search(v); found {
+		return all[i].Units
+	}
+	return 0
+}
+
+func (all portions) sum() (units int64) {
+	for _, p := range all {
+		units += p.Units
+	}
+	return units
+}
+
+// add changes the list in place. The units may be negative.
+func (all *portions) add(v variant, units int64) {
+	switch i, found := all.search(v); {
+	case units == 0:
+	case !found:
+		*all = slices.Insert(*all, i, portion{v, units})
+	case (*all)[i].Units+units == 0:
+		*all = slices.Delete(*all, i, i+1)
+	default:
+		(*all)[i].Units += units
+	}
+}
+
+// mergePortions sorts a list and adds up its equal variants, in place. For a long list, a call of
+// add for each element would take quadratic time.
+func mergePortions(list []portion) portions {
+	slices.SortFunc(list, func(a, b portion) int { return cmp.Compare(a.Variant, b.Variant) })
+	merged := list[:0]
+	for _, p := range list {
+		if last := len(merged) - 1; last >= 0 && merged[last].Variant == p.Variant {
+			merged[last].Units += p.Units
+		} else {
+			merged = append(merged, p)
+		}
+	}
+	return merged
+}
+
+// beyond returns a new list with the units that other lacks.
+func (all portions) beyond(other portions) (rest portions) {
+	for _, p := range all {
+		if units := p.Units - other.of(p.Variant); units > 0 {
+			rest = append(rest, portion{p.Variant, units})
+		}
+	}
+	return rest
+}
+
+// portionsOf adds up the lines of this SKU, and ignores the others. Returns do not lower the units.
+func (l *Ledger) portionsOf(lines []stock.Line) (all portions) {
+	for i := range lines {
+		if lines[i].Address == l.address() {
+			v, _ := l.findVariant(lines[i].Variant)
+			all.add(v, lines[i].Qty)
+		}
+	}
+	return all
+}
+
+// variantsInCart is false if all units of the row belong to row.variant.
+func (l *Ledger) variantsInCart(r *row) bool { return len(r.cart) > 0 && l.hasVariants() }
+
+// rowPortions divides row.qty among the variants.
+func (l *Ledger) rowPortions(r *row) (all portions) {
+	if l.variantsInCart(r) {
+		return l.portionsOf(r.loadCart().Lines)
+	}
+	all.add(r.variant, r.qty)
+	return all
 }

@@ -11,7 +11,7 @@ import (
 	"holdfast/stock"
 )
 
-// The compiler keeps the counters private. It cannot keep a rule from bypassing Ledger.move, or
+// The compiler keeps the counters private. It cannot keep a rule from bypassing units.go, or
 // from replacing the whole balance.
 func TestOnlyMoveMovesUnits(t *testing.T) {
 	files, err := filepath.Glob("*.go")

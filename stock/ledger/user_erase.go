@@ -92,9 +92,11 @@ func (l *Ledger) withdrawUser(user uint32) *stock.Erased {
 	var entries []uint64
 	found := &stock.Erased{SKUs: 1}
 	for counter := l.newestOrder(user); counter != 0; counter = l.rows.link(counter).older {
-		switch l.rows.state(uint64(counter) - 1) {
-		case stock.StatePlacing:
+		r := l.rows.numbers(uint64(counter) - 1)
+		if !r.isOrder() {
 			continue
+		}
+		switch r.state {
 		case stock.StateEntered:
 			found.Entries++
 			entries = append(entries, uint64(counter))

@@ -76,17 +76,39 @@ type Request struct {
 	Lines   []Line   `json:"lines"`
 }
 
-// Line is a line of a request. Lines of one SKU are added up, and need the same price and shop.
+// Identity distinguishes the lines of a cart. Promotions see only the SKU.
+type Identity struct {
+	SKU     string   `json:"sku"`
+	Variant string   `json:"variant,omitempty"`
+	AnyOf   []string `json:"any_of,omitempty"`
+	Ref     string   `json:"ref,omitempty"`
+}
+
+func (a Identity) compare(b Identity) int {
+	return cmp.Or(cmp.Compare(a.SKU, b.SKU), cmp.Compare(a.Variant, b.Variant), slices.Compare(a.AnyOf, b.AnyOf),
+		cmp.Compare(a.Ref, b.Ref))
+}
+
+// Line is a line of a request. Lines with one identity are added up, and need the same price. Lines
+// of one SKU need the same shop. The caller checks the texts of Variant, AnyOf and Ref.
 type Line struct {
-	SKU       string `json:"sku"`
+	Identity
 	Qty       int64  `json:"qty"`
 	UnitPrice int64  `json:"unit_price"`
 	Shop      string `json:"shop,omitempty"`
 }
 
+// product has the lines of one SKU. Promotions price it as one line, so that a buyer neither gains
+// nor loses by ordering different sizes.
+type product struct {
+	sku, shop   string
+	qty, amount int64
+	lines       []Line // sorted, each identity once
+}
+
 // Match is a cart with the promotions that concern it.
 type Match struct {
-	lines        []Line      // one for each SKU, sorted by name
+	products     []product   // sorted by SKU
 	candidates   []candidate // sorted by ID
 	unknownCodes []string
 }
@@ -94,7 +116,7 @@ type Match struct {
 // candidate is a promotion that matches a line or a code.
 type candidate struct {
 	*Promotion
-	lines []int  // ascending positions in Match.lines; empty if only the code matches
+	lines []int  // ascending positions in Match.products; empty if only the code matches
 	skip  Reason // empty if the promotion is open to this request
 }
 
@@ -103,13 +125,13 @@ func (s *Set) Match(r Request, now time.Time) (*Match, error) {
 	if err := r.check(); err != nil {
 		return nil, err
 	}
-	lines, err := merge(r.Lines)
+	products, err := merge(r.Lines)
 	if err != nil {
 		return nil, err
 	}
-	m := &Match{lines: lines}
+	m := &Match{products: products}
 	covered := map[*Promotion][]int{}
-	s.cover(covered, "", lines)
+	s.cover(covered, "", products)
 	seen := map[string]bool{}
 	for _, typed := range r.Codes {
 		code := fold(typed)
@@ -121,7 +143,7 @@ func (s *Set) Match(r Request, now time.Time) (*Match, error) {
 			m.unknownCodes = append(m.unknownCodes, typed)
 			continue
 		}
-		s.cover(covered, code, lines)
+		s.cover(covered, code, products)
 	}
 
 	for p, positions := range covered {
@@ -137,7 +159,7 @@ func (s *Set) Match(r Request, now time.Time) (*Match, error) {
 }
 
 // cover adds the promotions that need exactly this code to covered, each with its lines.
-func (s *Set) cover(covered map[*Promotion][]int, code string, lines []Line) {
+func (s *Set) cover(covered map[*Promotion][]int, code string, products []product) {
 	for _, p := range s.byCode[code] {
 		covered[p] = nil
 	}
@@ -146,12 +168,12 @@ func (s *Set) cover(covered map[*Promotion][]int, code string, lines []Line) {
 			covered[p] = append(covered[p], position)
 		}
 	}
-	for i, line := range lines {
+	for i, p := range products {
 		add(i, "", "")
-		add(i, "", line.SKU)
-		if line.Shop != "" {
-			add(i, line.Shop, "")
-			add(i, line.Shop, line.SKU)
+		add(i, "", p.sku)
+		if p.shop != "" {
+			add(i, p.shop, "")
+			add(i, p.shop, p.sku)
 		}
 	}
 }
@@ -238,33 +260,50 @@ func checkList(field string, list []string, limit int, check func(string) string
 	return nil
 }
 
-// merge sorts the lines and adds up those of one SKU. It bounds the subtotal by MaxAmount, so no
-// later sum of amounts can overflow.
-func merge(lines []Line) ([]Line, error) {
-	invalid := func(format string, args ...any) error {
-		return &InvalidError{Field: "lines", Reason: fmt.Sprintf(format, args...)}
-	}
+// merge groups the lines by SKU. It bounds the subtotal by MaxAmount, so no later sum of amounts
+// can overflow.
+func merge(lines []Line) ([]product, error) {
 	sorted := slices.Clone(lines)
-	slices.SortFunc(sorted, func(a, b Line) int { return cmp.Compare(a.SKU, b.SKU) })
-	merged := make([]Line, 0, len(lines))
+	slices.SortFunc(sorted, func(a, b Line) int { return a.compare(b.Identity) })
+	products := make([]product, 0, len(lines))
 	room := int64(MaxAmount)
 	for i, line := range sorted {
 		if line.UnitPrice > room/line.Qty {
-			return nil, invalid("must cost at most %d together", int64(MaxAmount))
+			return nil, invalidLines("must cost at most %d together", int64(MaxAmount))
 		}
 		room -= line.Qty * line.UnitPrice
 		if i == 0 || sorted[i-1].SKU != line.SKU {
-			merged = append(merged, line)
-			continue
+			products = append(products, product{sku: line.SKU, shop: line.Shop})
 		}
-		sum := &merged[len(merged)-1]
-		if sum.UnitPrice != line.UnitPrice || sum.Shop != line.Shop {
-			return nil, invalid("has %q with two prices or shops; an order has only one line for each SKU", line.SKU)
-		}
-		sum.Qty += line.Qty
-		if sum.Qty > maxQty {
-			return nil, invalid("must have at most %d units of %q", int64(maxQty), line.SKU)
+		if err := products[len(products)-1].add(line); err != nil {
+			return nil, err
 		}
 	}
-	return merged, nil
+	return products, nil
+}
+
+func (p *product) add(line Line) error {
+	p.qty += line.Qty
+	p.amount += line.Qty * line.UnitPrice
+	same := slices.IndexFunc(p.lines, func(l Line) bool { return l.compare(line.Identity) == 0 })
+	hasAnyOf := func(l Line) bool { return len(l.AnyOf) > 0 }
+	switch {
+	case p.qty > maxQty:
+		return invalidLines("must have at most %d units of %q", int64(maxQty), p.sku)
+	case line.Shop != p.shop:
+		return invalidLines("has %q with two shops", p.sku)
+	case same >= 0 && p.lines[same].UnitPrice != line.UnitPrice:
+		return invalidLines("has %q with two prices; give the lines different values of ref", p.sku)
+	case same >= 0:
+		p.lines[same].Qty += line.Qty
+	case hasAnyOf(line) && slices.ContainsFunc(p.lines, hasAnyOf):
+		return invalidLines("has %q twice with any_of, but an order can have only one such line for each SKU", p.sku)
+	default:
+		p.lines = append(p.lines, line)
+	}
+	return nil
+}
+
+func invalidLines(format string, args ...any) error {
+	return &InvalidError{Field: "lines", Reason: fmt.Sprintf(format, args...)}
 }

@@ -48,7 +48,7 @@ type Scope string
 
 // The scopes.
 const (
-	Item     Scope = "item"     // each line of SKUs by itself
+	Item     Scope = "item"     // each of SKUs by itself, with all its lines
 	Bundle   Scope = "bundle"   // the complete sets of one unit of each of SKUs
 	Shop     Scope = "shop"     // the lines of Shop
 	Platform Scope = "platform" // all lines

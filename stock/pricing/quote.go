@@ -8,7 +8,7 @@ import (
 	"slices"
 )
 
-// Quote is the price of a cart. Lines are sorted by SKU, and promotions by ID.
+// Quote is the price of a cart. Lines are sorted by their identity, and promotions by ID.
 type Quote struct {
 	Subtotal     int64        `json:"subtotal"`
 	Discount     int64        `json:"discount"`
@@ -21,9 +21,9 @@ type Quote struct {
 	OrderLines   []OrderLine  `json:"order_lines"` // the goods, then gifts, then coupons
 }
 
-// QuotedLine has what the buyer pays for all units of a SKU.
+// QuotedLine has what the buyer pays for all units of a line.
 type QuotedLine struct {
-	SKU       string  `json:"sku"`
+	Identity
 	Qty       int64   `json:"qty"`
 	Amount    int64   `json:"amount"`
 	Discounts []Share `json:"discounts"` // in the order in which they were applied
@@ -64,20 +64,19 @@ type Coupon struct {
 
 // OrderLine is a line of the order that buys the quoted cart.
 type OrderLine struct {
-	SKU      string `json:"sku"`
-	Qty      int64  `json:"qty"`
-	Amount   int64  `json:"amount"`
-	Optional bool   `json:"optional,omitempty"`
+	Identity
+	Qty      int64 `json:"qty"`
+	Amount   int64 `json:"amount"`
+	Optional bool  `json:"optional,omitempty"`
 }
 
 // Quote applies the promotions, in one step for each scope and type. open has those of [Match.SKUs]
 // that can be ordered. The error is an [*InvalidError] if the order would exceed [MaxLines].
 func (m *Match) Quote(open map[string]bool) (Quote, error) {
 	q := Quote{Applied: []string{}, Skipped: []Skipped{}, UnknownCodes: m.unknownCodes}
-	for _, line := range m.lines {
-		amount := line.Qty * line.UnitPrice
-		q.Subtotal += amount
-		q.Lines = append(q.Lines, QuotedLine{SKU: line.SKU, Qty: line.Qty, Amount: amount, Discounts: []Share{}})
+	for _, p := range m.products {
+		q.Subtotal += p.amount
+		q.Lines = append(q.Lines, QuotedLine{Qty: p.qty, Amount: p.amount})
 	}
 	results := make([]result, len(m.candidates))
 	for i, c := range m.candidates {
@@ -94,11 +93,11 @@ func (m *Match) Quote(open map[string]bool) (Quote, error) {
 		}
 	}
 
+	q.spread(m.products)
 	q.summarize(results)
 	if len(q.OrderLines) > MaxLines {
-		reason := fmt.Sprintf("would be %d with gifts and coupons, but an order has at most %d; split the cart",
+		return Quote{}, invalidLines("would be %d with gifts and coupons, but an order has at most %d; split the cart",
 			len(q.OrderLines), MaxLines)
-		return Quote{}, &InvalidError{Field: "lines", Reason: reason}
 	}
 	return q, nil
 }
@@ -183,10 +182,9 @@ func betterFirst(a, b offer) int {
 // amounts returns what each line of an offer costs now. For a bundle, only the units in complete
 // sets count, and their part of the line is rounded down.
 func (q *Quote) amounts(o offer) []int64 {
-	amounts := make([]int64, len(o.lines))
+	amounts := q.lineAmounts(o.lines)
 	sets := int64(maxQty)
-	for i, line := range o.lines {
-		amounts[i] = q.Lines[line].Amount
+	for _, line := range o.lines {
 		sets = min(sets, q.Lines[line].Qty)
 	}
 	if o.result.Scope == Bundle {
@@ -197,14 +195,44 @@ func (q *Quote) amounts(o offer) []int64 {
 	return amounts
 }
 
+func (q *Quote) lineAmounts(positions []int) []int64 {
+	amounts := make([]int64, len(positions))
+	for i, line := range positions {
+		amounts[i] = q.Lines[line].Amount
+	}
+	return amounts
+}
+
 func (q *Quote) apply(o offer) {
 	o.result.applied = true
 	q.Discount += o.off
-	for i, share := range split(o.off, q.amounts(o)) {
+	q.deduct(Share{o.result.ID, o.off}, o.lines, q.amounts(o))
+}
+
+// deduct splits a saving among some lines, in proportion to amounts.
+func (q *Quote) deduct(saving Share, positions []int, amounts []int64) {
+	for i, share := range split(saving.Amount, amounts) {
 		if share > 0 {
-			line := &q.Lines[o.lines[i]]
+			line := &q.Lines[positions[i]]
 			line.Amount -= share
-			line.Discounts = append(line.Discounts, Share{o.result.ID, share})
+			line.Discounts = append(line.Discounts, Share{saving.Promotion, share})
+		}
+	}
+}
+
+// spread replaces the one line of each product with its requested lines, and splits its
+// discounts among them.
+func (q *Quote) spread(products []product) {
+	sums := q.Lines
+	q.Lines = make([]QuotedLine, 0, len(sums))
+	for i, p := range products {
+		var positions []int
+		for _, line := range p.lines {
+			positions = append(positions, len(q.Lines))
+			q.Lines = append(q.Lines, QuotedLine{line.Identity, line.Qty, line.Qty * line.UnitPrice, []Share{}})
+		}
+		for _, saving := range sums[i].Discounts {
+			q.deduct(saving, positions, q.lineAmounts(positions))
 		}
 	}
 }
@@ -229,14 +257,25 @@ func (q *Quote) summarize(results []result) {
 		}
 	}
 	for _, line := range q.Lines {
-		q.OrderLines = append(q.OrderLines, OrderLine{SKU: line.SKU, Qty: line.Qty, Amount: line.Amount})
+		q.OrderLines = append(q.OrderLines, OrderLine{Identity: line.Identity, Qty: line.Qty, Amount: line.Amount})
 	}
 	for _, sku := range slices.Sorted(maps.Keys(gifts)) {
-		q.OrderLines = append(q.OrderLines, OrderLine{SKU: sku, Qty: gifts[sku], Optional: true})
+		q.OrderLines = append(q.OrderLines, OrderLine{Identity: q.unusedIdentity(sku, "gift"), Qty: gifts[sku], Optional: true})
 	}
 	for _, sku := range slices.Sorted(maps.Keys(coupons)) {
-		q.OrderLines = append(q.OrderLines, OrderLine{SKU: sku, Qty: coupons[sku]})
+		q.OrderLines = append(q.OrderLines, OrderLine{Identity: q.unusedIdentity(sku, "coupon"), Qty: coupons[sku]})
 	}
+}
+
+// unusedIdentity labels a gift or a coupon if the order has another line of its SKU without a
+// label, because an order cannot have two lines with amounts and one identity.
+func (q *Quote) unusedIdentity(sku, label string) Identity {
+	id := Identity{SKU: sku}
+	used := func(line OrderLine) bool { return line.compare(id) == 0 }
+	for n := 1; slices.ContainsFunc(q.OrderLines, used); n++ {
+		id.Ref = fmt.Sprintf("%s-%d", label, n)
+	}
+	return id
 }
 
 func (r result) explain() Skipped {

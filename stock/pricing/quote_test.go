@@ -16,6 +16,8 @@ var (
 
 type failer interface{ Fatal(...any) }
 
+func plain(sku string) Identity { return Identity{SKU: sku} }
+
 func document(promotions string) string { return `{"promotions":[` + promotions + `]}` }
 
 func mustParse(t failer, doc string) *Set {
@@ -51,9 +53,9 @@ func Example() {
 	set, _ := Parse([]byte(`{"promotions":[
 		{"id":"spend","scope":"platform","type":"threshold","tiers":[{"min_amount":9900,"off":900}]}]}`))
 	match, _ := set.Match(Request{User: "ann", Lines: []Line{
-		{SKU: "cap", Qty: 1, UnitPrice: 3000},
-		{SKU: "scarf", Qty: 2, UnitPrice: 2000},
-		{SKU: "shoe", Qty: 1, UnitPrice: 5000},
+		{Identity: Identity{SKU: "cap"}, Qty: 1, UnitPrice: 3000},
+		{Identity: Identity{SKU: "scarf"}, Qty: 2, UnitPrice: 2000},
+		{Identity: Identity{SKU: "shoe"}, Qty: 1, UnitPrice: 5000},
 	}}, time.Now())
 	quote, _ := match.Quote(nil)
 	for _, line := range quote.Lines {
@@ -72,7 +74,7 @@ const stacked = `
 	{"id":"welcome","scope":"platform","type":"discount","percent_off":5,"code":"HELLO","coupon":"coupon"}`
 
 func TestPromotionsStack(t *testing.T) {
-	r := Request{User: "ann", Codes: []string{"hello", "Typo"}, Lines: []Line{{"shoe", 2, 6000, "north"}}}
+	r := Request{User: "ann", Codes: []string{"hello", "Typo"}, Lines: []Line{{plain("shoe"), 2, 6000, "north"}}}
 	got, _ := json.Marshal(mustQuote(t, mustParse(t, document(stacked)), r))
 	want := `{"subtotal":12000,"discount":2640,"total":9360,"lines":[{"sku":"shoe","qty":2,"amount":9360,"discounts":` +
 		`[{"promotion":"shoes","amount":1200},{"promotion":"welcome","amount":540},{"promotion":"spend","amount":900}]}],` +
@@ -81,6 +83,34 @@ func TestPromotionsStack(t *testing.T) {
 		`{"sku":"gift","qty":1,"amount":0,"optional":true},{"sku":"coupon","qty":1,"amount":0}]}`
 	if string(got) != want {
 		t.Errorf("got  %s\nwant %s", got, want)
+	}
+}
+
+func TestPromotionsSeeTheLinesOfASKUTogether(t *testing.T) {
+	r := Request{User: "ann", Lines: []Line{
+		{Identity{SKU: "shoe", Variant: "42"}, 1, 3000, ""},
+		{Identity{SKU: "shoe", AnyOf: []string{"small"}, Ref: "child"}, 1, 1000, ""},
+	}}
+	set := mustParse(t, document(`
+		{"id":"capped","scope":"item","type":"discount","skus":["shoe"],"percent_off":50,"max_off":400},
+		{"id":"incomplete","scope":"bundle","type":"discount","skus":["cap","shoe"],"percent_off":50}`))
+	got, _ := json.Marshal(mustQuote(t, set, r).OrderLines)
+	const want = `[{"sku":"shoe","any_of":["small"],"ref":"child","qty":1,"amount":900},{"sku":"shoe","variant":"42","qty":1,"amount":2700}]`
+	if string(got) != want {
+		t.Errorf("got  %s\nwant %s", got, want)
+	}
+}
+
+func TestGiftThatIsAlsoBoughtIsAnotherLine(t *testing.T) {
+	set := mustParse(t, document(`{"id":"p","scope":"platform","type":"gift","gift":"a"},
+		{"id":"q","scope":"platform","type":"discount","percent_off":50,"coupon":"a"}`))
+	r := Request{User: "ann", Lines: []Line{{plain("a"), 1, 5, ""}, {Identity{SKU: "a", Ref: "gift-1"}, 1, 7, ""}}}
+	var refs []string
+	for _, line := range mustQuote(t, set, r).OrderLines {
+		refs = append(refs, line.Ref)
+	}
+	if want := []string{"", "gift-1", "gift-2", "coupon-1"}; !slices.Equal(refs, want) {
+		t.Errorf("the labels are %q, want %q", refs, want)
 	}
 }
 
@@ -101,7 +131,7 @@ func TestSkipped(t *testing.T) {
 		"incomplete bundle":     {`"scope":"bundle","skus":["a","c"],"type":"discount","percent_off":5`, "[]"},
 	} {
 		set := mustParse(t, document(`{"id":"z",`+half+`},{"id":"p",`+c.members+`}`))
-		r := Request{User: "ann", Codes: []string{"hello"}, Lines: []Line{{"a", 1, 60, ""}, {"b", 1, 40, ""}}}
+		r := Request{User: "ann", Codes: []string{"hello"}, Lines: []Line{{plain("a"), 1, 60, ""}, {plain("b"), 1, 40, ""}}}
 		if got := fmt.Sprint(mustQuote(t, set, r).Skipped); got != c.want {
 			t.Errorf("%s: %s, want %s", name, got, c.want)
 		}
@@ -132,7 +162,7 @@ func TestRolloutsAreEvenAndIndependent(t *testing.T) {
 func cartOf(lines int) Request {
 	r := Request{User: "ann"}
 	for i := range lines {
-		r.Lines = append(r.Lines, Line{fmt.Sprint("sku-", i), 2, int64(1000 + i), "north"})
+		r.Lines = append(r.Lines, Line{plain(fmt.Sprint("sku-", i)), 2, int64(1000 + i), "north"})
 	}
 	return r
 }
@@ -144,13 +174,14 @@ func TestInvalidRequests(t *testing.T) {
 		field string
 	}{
 		"no lines":           {nil, "lines"},
-		"no units":           {[]Line{{"a", 0, 1, ""}}, "lines[0].qty"},
-		"negative price":     {[]Line{{"a", 1, 1, ""}, {"b", 1, -1, ""}}, "lines[1].unit_price"},
-		"product wraps to 0": {[]Line{{"a", 1 << 32, 1 << 32, ""}}, "lines"},
-		"sum too high":       {[]Line{{"a", 1, MaxAmount, ""}, {"b", 1, 1, ""}}, "lines"},
-		"too many units":     {[]Line{{"a", maxQty, 0, ""}, {"a", 1, 0, ""}}, "lines"},
-		"two prices":         {[]Line{{"a", 1, 1, ""}, {"a", 1, 2, ""}}, "lines"},
-		"two shops":          {[]Line{{"a", 1, 1, ""}, {"a", 1, 1, "north"}}, "lines"},
+		"no units":           {[]Line{{plain("a"), 0, 1, ""}}, "lines[0].qty"},
+		"negative price":     {[]Line{{plain("a"), 1, 1, ""}, {plain("b"), 1, -1, ""}}, "lines[1].unit_price"},
+		"product wraps to 0": {[]Line{{plain("a"), 1 << 32, 1 << 32, ""}}, "lines"},
+		"sum too high":       {[]Line{{plain("a"), 1, MaxAmount, ""}, {plain("b"), 1, 1, ""}}, "lines"},
+		"too many units":     {[]Line{{plain("a"), maxQty, 0, ""}, {plain("a"), 1, 0, ""}}, "lines"},
+		"two prices":         {[]Line{{plain("a"), 1, 1, ""}, {plain("a"), 1, 2, ""}}, "lines"},
+		"two shops":          {[]Line{{plain("a"), 1, 1, ""}, {plain("a"), 1, 1, "north"}}, "lines"},
+		"two picks":          {[]Line{{Identity{SKU: "a", AnyOf: []string{"x"}}, 1, 1, ""}, {Identity{SKU: "a", AnyOf: []string{"y"}}, 1, 1, ""}}, "lines"},
 		"no room for a gift": {cartOf(MaxLines).Lines, "lines"},
 	} {
 		_, err := quote(set, Request{User: "ann", Lines: c.lines})
@@ -159,7 +190,7 @@ func TestInvalidRequests(t *testing.T) {
 		}
 	}
 	mustQuote(t, set, cartOf(MaxLines-1))
-	mustQuote(t, set, Request{User: "ann", Lines: []Line{{"shoe", 1, MaxAmount, ""}}})
+	mustQuote(t, set, Request{User: "ann", Lines: []Line{{plain("shoe"), 1, MaxAmount, ""}}})
 }
 
 // BenchmarkQuote prices 20 lines that match 10 promotions. The other promotions are for other SKUs,

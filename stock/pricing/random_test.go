@@ -57,10 +57,27 @@ func drawRequest(t *rapid.T) Request {
 	r := Request{User: pick(t, "ann", "bob"), Codes: pick(t, nil, []string{"hELLO", "hello"}), Exclude: pick(t, nil, []string{"p1"})}
 	for _, sku := range goods[pick(t, 0, 1, 2, 4):] {
 		price := anAmount.Draw(t, "price")
-		line := Line{SKU: sku, Qty: pick[int64](t, 1, 2, 3), UnitPrice: pick(t, price, price, 0), Shop: pick(t, "north", "south", "")}
+		line := Line{Identity: plain(sku), Qty: pick[int64](t, 1, 2, 3), UnitPrice: pick(t, price, price, 0), Shop: pick(t, "north", "south", "")}
 		r.Lines = append(r.Lines, slices.Repeat([]Line{line}, pick(t, 1, 2))...)
+		if pick(t, false, true) {
+			r.Lines = append(r.Lines, Line{Identity{SKU: sku, Variant: "xl"}, 1, price / 3, line.Shop})
+		}
 	}
 	return r
+}
+
+// deduct takes a line from the model's sums for its SKU. Its discounts must have the model's order.
+func (m *model) deduct(t *rapid.T, line QuotedLine) {
+	m.amount[line.SKU] -= line.Amount
+	rest := m.shares[line.SKU]
+	for _, share := range line.Discounts {
+		i := slices.IndexFunc(rest, func(s Share) bool { return s.Promotion == share.Promotion })
+		if i < 0 || line.Amount < 0 || share.Amount <= 0 {
+			t.Fatalf("%+v, but the model has %v", line, m.shares[line.SKU])
+		}
+		rest[i].Amount -= share.Amount
+		rest = rest[i+1:]
+	}
 }
 
 func checkRandomQuote(t *rapid.T) {
@@ -74,12 +91,15 @@ func checkRandomQuote(t *rapid.T) {
 	want := runModel(promotions, r, openSKUs)
 	var total, discount, ordered int64
 	for _, line := range q.Lines {
-		if line.Amount < 0 || line.Amount != want.amount[line.SKU] || !slices.Equal(line.Discounts, want.shares[line.SKU]) {
-			t.Fatalf("%+v, but the model has %d after %v", line, want.amount[line.SKU], want.shares[line.SKU])
-		}
+		want.deduct(t, line)
 		total += line.Amount
 		for _, share := range line.Discounts {
 			discount += share.Amount
+		}
+	}
+	for sku, amount := range want.amount {
+		if amount != 0 || slices.ContainsFunc(want.shares[sku], func(s Share) bool { return s.Amount != 0 }) {
+			t.Fatalf("%s differs from the model by %d after %v: %+v", sku, amount, want.shares[sku], q.Lines)
 		}
 	}
 	for _, line := range q.OrderLines {

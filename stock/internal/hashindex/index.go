@@ -127,6 +127,9 @@ func (x *Index) table(hash uint32) *indexTable {
 	return x.tables[hash>>(32-x.depth)]
 }
 
+// Len returns the number of positions.
+func (x *Index) Len() int { return x.n }
+
 // Add inserts a position, which must be new and not 0.
 func (x *Index) Add(hash, pos uint32) {
 	t := x.table(hash)

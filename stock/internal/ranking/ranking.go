@@ -1,8 +1,9 @@
 // Package ranking sorts the entries of a raffle or a waitlist.
 //
 // An entry has a [Rank], which orders it, and a [Class], which decides whether it fits the
-// available units. [Ranking.First] returns the best entry that fits. A ranking is derived from the
-// rows, so it is in neither snapshot nor hash, and a restore rebuilds it.
+// available units. [Ranking.First] returns the best entry that fits. A SKU with variants has an
+// [Index] instead, with a Ranking for each variant. Both are derived from the rows, so they are in
+// neither snapshot nor hash, and a restore rebuilds them.
 package ranking
 
 import (
@@ -43,63 +44,78 @@ type Class struct {
 
 // Ranking has a B-tree for each class that has entries, so at most MaxWaves * MaxEntryQty. With a
 // single sorted list, finding the next entry could skip a million that do not fit.
-type Ranking []classRanking
-
-type classRanking struct {
-	class Class
-	tree  *btree.BTreeG[Rank]
-}
-
-// rankingDegree gives a node up to 63 entries, which fill 1 KiB.
-const rankingDegree = 32
-
-func (r Ranking) find(c Class) int {
-	return slices.IndexFunc(r, func(k classRanking) bool { return k.class == c })
-}
+type Ranking struct{ classes trees[Class, Rank] }
 
 // Add inserts an entry into its class.
-func (r *Ranking) Add(c Class, entry Rank) {
-	i := r.find(c)
-	if i < 0 {
-		i = len(*r)
-		noFreeList := btree.NewFreeListG[Rank](0)
-		*r = append(*r, classRanking{c, btree.NewWithFreeListG(rankingDegree, Rank.before, noFreeList)})
-	}
-	(*r)[i].tree.ReplaceOrInsert(entry)
-}
+func (r *Ranking) Add(c Class, entry Rank) { r.classes.add(c, entry, Rank.before) }
 
 // Remove requires that the entry is in the ranking.
-func (r *Ranking) Remove(c Class, entry Rank) {
-	i := r.find(c)
-	tree := (*r)[i].tree
-	tree.Delete(entry)
+func (r *Ranking) Remove(c Class, entry Rank) { r.classes.remove(c, entry) }
+
+// First returns the best entry of the classes that fit.
+func (r *Ranking) First(fits func(Class) bool) (c Class, best Rank, found bool) {
+	return first(r.classes, fits)
+}
+
+// Last returns the worst entry. The ranking must not be empty.
+func (r *Ranking) Last() (worst Rank) {
+	for i, k := range r.classes {
+		if tail, _ := k.tree.Max(); i == 0 || worst.before(tail) {
+			worst = tail
+		}
+	}
+	return worst
+}
+
+// trees has a sorted set for each of a few keys. Invariant: no set is empty.
+type trees[K, T comparable] []keyedTree[K, T]
+
+type keyedTree[K, T comparable] struct {
+	key  K
+	tree *btree.BTreeG[T]
+}
+
+// treeDegree gives a node up to 63 entries, which fill 1 KiB.
+const treeDegree = 32
+
+func (t trees[K, T]) find(key K) int {
+	return slices.IndexFunc(t, func(k keyedTree[K, T]) bool { return k.key == key })
+}
+
+func (t *trees[K, T]) add(key K, item T, less func(a, b T) bool) {
+	i := t.find(key)
+	if i < 0 {
+		i = len(*t)
+		noFreeList := btree.NewFreeListG[T](0)
+		*t = append(*t, keyedTree[K, T]{key, btree.NewWithFreeListG(treeDegree, less, noFreeList)})
+	}
+	(*t)[i].tree.ReplaceOrInsert(item)
+}
+
+func (t *trees[K, T]) remove(key K, item T) {
+	i := t.find(key)
+	tree := (*t)[i].tree
+	if head, _ := tree.Min(); head == item { // A winner or a picked seat needs no search.
+		tree.DeleteMin()
+	} else {
+		tree.Delete(item)
+	}
 	if tree.Len() == 0 {
-		*r = slices.Delete(*r, i, i+1)
+		*t = slices.Delete(*t, i, i+1)
 	}
 }
 
-// First returns the best entry of the classes that fit.
-func (r Ranking) First(fits func(Class) bool) (c Class, best Rank, found bool) {
-	for _, k := range r {
-		if !fits(k.class) {
+// first returns the best entry under the keys that match.
+func first[K comparable](t trees[K, Rank], matches func(K) bool) (key K, best Rank, found bool) {
+	for _, k := range t {
+		if !matches(k.key) {
 			continue
 		}
 		if head, _ := k.tree.Min(); !found || head.before(best) {
-			c = k.class
+			key = k.key
 			best = head
 			found = true
 		}
 	}
-	return c, best, found
-}
-
-// Last returns the worst entry. The ranking must not be empty.
-func (r Ranking) Last() (c Class, worst Rank) {
-	for i, k := range r {
-		if tail, _ := k.tree.Max(); i == 0 || worst.before(tail) {
-			c = k.class
-			worst = tail
-		}
-	}
-	return c, worst
+	return key, best, found
 }
