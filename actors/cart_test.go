@@ -17,13 +17,13 @@ func (n *node) beginCart(hot bool) *stock.Transaction {
 	plan := ledger.Plan{HoldTTLMS: 60_000, MaxHoldMS: 60_000}
 	for _, sku := range []string{"cap", "shoe"} {
 		created := n.must(spec(sku, 1, hot)).SKU
-		plan.Parts = append(plan.Parts, stock.Part{Address: stock.Address{SKU: sku, Number: created.Number}, Qty: 1})
+		plan.Parts = append(plan.Parts, stock.WantedPart{Address: stock.Address{SKU: sku, Number: created.Number}, Lines: []ledger.Line{{Qty: 1}}})
 	}
 	return n.must(&ledger.BeginPlace{Meta: ledger.Meta{Key: "cart"}, SKU: "cap", User: "ann", Plan: plan}).Transaction
 }
 
 func checkOf(sku string, qty int64) *ledger.Check {
-	return &ledger.Check{SKU: sku, Ask: ledger.Ask{User: "bob", Qty: qty}}
+	return &ledger.Check{SKU: sku, Ask: ledger.Ask{User: "bob", Lines: []ledger.Line{{Qty: qty}}}}
 }
 
 func TestCompletionPassesEveryOverload(t *testing.T) {
@@ -33,7 +33,7 @@ func TestCompletionPassesEveryOverload(t *testing.T) {
 			n := start(t, func(c *ReplicaConfig) { c.MaxTokens = 8 })
 			defer n.close()
 			tx := n.beginCart(hot)
-			n.must(ledger.NewPrepare(tx, tx.Voters[0], "ann", nil))
+			vote := n.must(ledger.NewPrepare(tx, tx.Voters[0], nil))
 
 			n.gateway.cfg.LogFull = func() bool { return true }
 			n.replica.SetMemoryPressure(ledger.CriticalPressure)
@@ -45,8 +45,8 @@ func TestCompletionPassesEveryOverload(t *testing.T) {
 			taken := n.replica.acquire(1000, &ledger.Freeze{}, nil)
 			defer n.replica.tokens.Add(-int64(taken))
 
-			d := n.must(ledger.NewDecide(tx, true)).Decision
-			n.must(ledger.NewResolve(d, d.To[0]))
+			d := n.must(ledger.NewDecide(tx, []stock.Outcome{vote})).Decision
+			n.must(ledger.NewDelivery(d, d.To[0]))
 			n.must(ledger.NewDone(d))
 			if held := n.available("shoe").Held; held != 1 {
 				t.Errorf("the participant holds %d units, want 1", held)
@@ -142,6 +142,35 @@ func TestLeaderReportsUnacknowledgedDecisions(t *testing.T) {
 			if reports.open() != nil {
 				t.Error("the decision is still reported after Done")
 			}
+		})
+	})
+}
+
+func TestEvictionIsReported(t *testing.T) {
+	t.Parallel()
+	forColdAndHot(t, func(t *testing.T, hot bool) {
+		synctest.Test(t, func(t *testing.T) {
+			var reports decisionReports
+			n := start(t, func(c *ReplicaConfig) {
+				shortRetention(c)
+				c.OnDecision = reports.report
+			})
+			defer n.close()
+			tx := n.beginCart(hot)
+			n.must(ledger.NewDecide(tx, []stock.Outcome{n.must(ledger.NewPrepare(tx, tx.Voters[0], nil))}))
+			sale := n.must(&ledger.Pay{Order: tx.Order, PaymentID: "p"}).Decision
+			n.must(ledger.NewDelivery(sale, sale.To[0]))
+			n.must(ledger.NewDone(sale))
+			advance(time.Minute)
+			n.flushed(n.replica.Applied())
+			advance(3 * time.Second)
+			d := reports.open()
+			if d == nil || !d.Forget {
+				t.Fatalf("after the eviction: %+v", d)
+			}
+			n.must(ledger.NewDelivery(d, d.To[0]))
+			n.must(ledger.NewDone(d))
+			n.sameAsReplay()
 		})
 	})
 }

@@ -22,6 +22,8 @@ type directoryRecord struct {
 	// pid is the hot SKU's actor, or nil while the shard actor owns the SKU.
 	pid       atomic.Pointer[actor.PID]
 	published atomic.Pointer[stock.Availability]
+	// variants is nil for a plain SKU.
+	variants atomic.Pointer[publishedVariants]
 	// tokens counts the SKU's share of Replica.tokens.
 	tokens atomic.Int64
 	// short is published.Shortfall > 0, and saves the SKU's actor a cache miss. No other goroutine

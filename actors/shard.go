@@ -354,6 +354,7 @@ func (s *shardActor) applyToShard(ctx actor.Context, at stock.Position, e *logEn
 	}
 	if ledger.TraitsOf(it.cmd).Broadcast() {
 		s.measureShadowSKUs(reach)
+		s.book.EachDecided(reach, func(l *ledger.Ledger) { s.touch(s.handler(ledger.Owner{Ledger: l, Number: l.Number()})) })
 	}
 	if ledger.TraitsOf(it.cmd).OpensTerm {
 		s.open(ctx, e.term)

@@ -138,6 +138,7 @@ func (r *Replica) reserveMemory(p *pending, l *ledger.Ledger) (bound string) {
 		if l == nil || l.Deleted() {
 			bytes = shadowSKUBytes
 		}
+		bytes += int32(ledger.NewVariantsBytes(req))
 		p.group.reserved.Add(bytes)
 		r.shadowReserved.Add(int64(bytes))
 	}

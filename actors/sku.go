@@ -232,6 +232,7 @@ func (h *skuHandler) publishAndReply() {
 
 func (h *skuHandler) publish() {
 	a := h.ledger.Availability()
+	h.dirRecord.publishVariants(h.ledger, a.Variants)
 	h.dirRecord.published.Store(&a)
 	if h.shadow {
 		h.r.directory.shadow.update(h.dirRecord, h.ledger)

@@ -154,6 +154,8 @@ func (r *Replica) Changes(ctx context.Context, since uint64, limit int) (stock.C
 				all.Orders = append(all.Orders, part.Orders...)
 			}
 			all.SKUs = append(all.SKUs, part.SKUs...)
+			all.Variants = append(all.Variants, part.Variants...)
+			all.DeletedVariants = append(all.DeletedVariants, part.DeletedVariants...)
 			all.Refunds = append(all.Refunds, part.Refunds...)
 		},
 	})

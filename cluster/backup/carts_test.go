@@ -58,58 +58,71 @@ func (s *shop) checkWhole() {
 		order stock.OrderID
 		sku   string
 	}
-	rows := map[line]stock.Order{}
+	reserved := map[line]ledger.Reservation{}
 	s.each(func(l *ledger.Ledger) {
 		s.checkCounters(l)
-		for _, o := range l.Orders() {
-			key := line{o.Link().Cart, o.SKU}
-			if o.IsParticipant() && o.State != stock.StateCancelled && o.State != stock.StateExpired {
-				if _, twice := rows[key]; twice {
-					s.t.Errorf("%v has two rows", key)
-				}
-				rows[key] = o
+		for _, r := range l.Reservations() {
+			if r.State != stock.StateCancelled && r.State != stock.StateExpired {
+				reserved[line{r.Order, l.Name()}] = r
 			}
 		}
 	})
+	covers := func(have, want stock.Units) bool {
+		return have.Variant == want.Variant && have.Qty == want.Qty && have.Returned >= want.Returned
+	}
 	for _, o := range s.orders() {
-		for _, p := range o.Parts() {
-			row, found := rows[line{o.ID, p.SKU}]
-			if p.SKU == o.SKU || o.State == stock.StateCancelled || o.State == stock.StateExpired || (o.State == stock.StateReturned && !found) {
+		contents := stock.Contents{Lines: o.Lines()}
+		for _, a := range contents.Addresses() {
+			r, found := reserved[line{o.ID, a.SKU}]
+			if a.SKU == o.SKU || o.State == stock.StateCancelled || o.State == stock.StateExpired || (o.State == stock.StateReturned && !found) {
 				continue
 			}
-			delete(rows, line{o.ID, p.SKU})
-			if row.Qty != p.Qty || row.ReturnedQty < p.Returned || (row.State == stock.StateHeld) != (o.State == stock.StateHeld) ||
-				row.PaymentID != o.PaymentID || row.ExpiresAt != o.ExpiresAt || row.Link().Revision != o.Link().Revision {
-				s.t.Errorf("the %v order %v has the part %+v, but the row %+v", o.State, o.ID, p, row)
+			delete(reserved, line{o.ID, a.SKU})
+			if p := contents.PartOf(a); !slices.EqualFunc(r.Units, p.Units, covers) || r.State.Sold() != o.State.Sold() {
+				s.t.Errorf("the %v order %v has the part %+v, but the reservation %+v", o.State, o.ID, p, r)
 			}
 		}
 	}
-	for key, row := range rows {
-		s.t.Errorf("%v is %v without an order", key, row.State)
+	for key, r := range reserved {
+		s.t.Errorf("%v is %v without an order", key, r.State)
 	}
 }
 
-// checkCounters compares sold_total and the users' limits with the rows.
+// checkCounters compares each variant and the users' limits with the orders and reservations.
 func (s *shop) checkCounters(l *ledger.Ledger) {
 	s.t.Helper()
-	var held, sold, total int64
-	used := map[string]int64{}
+	all := l.Reservations()
 	for _, o := range l.Orders() {
-		switch o.State {
-		case stock.StateHeld:
-			held += o.Qty
-		case stock.StateConfirmed, stock.StateReturned:
-			sold, total = sold+o.Qty-o.ReturnedQty, total+o.Qty
-		default:
-			continue
-		}
-		used[o.User] += o.Qty - o.ReturnedQty
+		own := (&stock.Contents{Lines: o.Lines()}).PartOf(stock.Address{SKU: o.SKU, Number: o.ID.SKU})
+		all = append(all, ledger.Reservation{User: o.User, State: o.State, Units: own.Units})
 	}
-	if v := l.View(); v.Broken || v.Held != held || v.Sold != sold || v.SoldTotal != total || len(l.InProgress()) > 0 {
-		s.t.Errorf("%+v has rows with %d held, %d sold and %d ever sold, and %v in progress", v, held, sold, total, l.InProgress())
+	held, sold := map[string]int64{}, map[string]int64{}
+	total, used := map[string]int64{}, map[string]int64{}
+	for _, r := range all {
+		for _, u := range r.Units {
+			switch r.State {
+			case stock.StateHeld:
+				held[u.Variant] += u.Qty
+			case stock.StateConfirmed, stock.StateReturned:
+				sold[u.Variant] += u.Qty - u.Returned
+				total[u.Variant] += u.Qty
+			default:
+				continue
+			}
+			used[r.User] += u.Qty - u.Returned
+		}
+	}
+	sku, variants := l.View(), l.Variants()
+	if len(variants) == 0 {
+		variants = []stock.Variant{{SKU: sku.SKU, Held: sku.Held, Sold: sku.Sold, SoldTotal: sku.SoldTotal}}
+	}
+	for _, v := range variants {
+		if sku.Broken || v.Held != held[v.Name] || v.Sold != sold[v.Name] || v.SoldTotal != total[v.Name] || len(l.InProgress()) > 0 {
+			s.t.Errorf("%+v has rows with %v held, %v sold and %v ever sold, and %v in progress", v, held, sold, total, l.InProgress())
+		}
 	}
 	for _, user := range shopUsers {
-		check := &ledger.Check{SKU: l.Name(), Ask: ledger.Ask{User: user, Qty: shopLimit + 1}}
+		check := &ledger.Check{SKU: l.Name(), Ask: ledger.Ask{User: user, Lines: []ledger.Line{{Variant: variants[0].Name, Qty: shopLimit + 1}}}}
 		_, out := new(ledger.Admission).Admit(l, 0, &ledger.Flight{Req: check})
 		if out.Code != stock.LimitExceeded || out.Detail.Used != used[user] {
 			s.t.Errorf("%s has %d of %s, but gets %v %+v", user, used[user], l.Name(), out.Code, out.Detail)
@@ -139,12 +152,13 @@ func (s *shop) checkAgainst(old *shop, c cut) {
 		b := last.order(was.ID)
 		i := slices.IndexFunc(s.cancelled, func(p ledger.PartialOrder) bool { return p.ID == was.ID })
 		if i < 0 {
-			if got.State != was.State || got.PaymentID != was.PaymentID || !reflect.DeepEqual(got.Parts(), was.Parts()) {
+			if got.State != was.State || got.PaymentID != was.PaymentID || !reflect.DeepEqual(got.Lines(), was.Lines()) {
 				s.t.Errorf("%+v was %+v, and is not printed", got, was)
 			}
 			continue
 		}
-		if a.State != 0 && holdsUnits(b.State) && a.Link() == b.Link() && reflect.DeepEqual(a.Parts(), b.Parts()) {
+		unchanged := a.Revision() == b.Revision() && a.PaidLate() == b.PaidLate()
+		if a.State != 0 && holdsUnits(b.State) && unchanged && reflect.DeepEqual(a.Lines(), b.Lines()) {
 			s.t.Errorf("%+v is cancelled, although it did not change during the backup", s.cancelled[i])
 		}
 		refunds := s.ledger(was.SKU).Refunds()
@@ -167,10 +181,10 @@ func (s *shop) checkChangeable() {
 			continue
 		}
 		trial := s.at(cut{n, n, n})
-		plan := trial.plan(lines{skuA: 1, skuB: 1, skuC: 1, skuD: 1})
-		tx := trial.do(&ledger.BeginChange{Meta: trial.meta(), Order: o.ID, Revision: o.Link().Revision, Plan: plan}).Transaction
+		plan := trial.plan(lines{skuA: 1, skuB: 1, skuC: 1, skuD: 1, skuSizes + " 42": 1})
+		tx := trial.do(&ledger.BeginChange{Meta: trial.meta(), Order: o.ID, Revision: o.Revision(), Plan: plan}).Transaction
 		for i := 0; tx != nil && i < len(tx.Voters); i++ {
-			if trial.do(ledger.NewPrepare(tx, tx.Voters[i], o.User, nil)).Code == stock.Outdated {
+			if trial.do(ledger.NewPrepare(tx, tx.Voters[i], nil)).Code == stock.Outdated {
 				s.t.Fatalf("%s refuses a change of %v as outdated", tx.Voters[i].SKU, o.ID)
 			}
 		}
@@ -192,7 +206,7 @@ func (s *shop) sell() (m moments) {
 	m.held = s.settle()
 	s.pay(m.order)
 	m.paid = s.settle()
-	s.send(&ledger.Return{Meta: ledger.Meta{Key: "return"}, Order: m.order, SKU: skuB, Qty: 1, Restock: true}, "")
+	s.send(&ledger.Return{Meta: ledger.Meta{Key: "return"}, Order: m.order, SKU: skuB, Qty: 1, Restock: true})
 	m.returned = s.settle()
 	return m
 }
@@ -242,10 +256,13 @@ var cartCuts = map[string]struct {
 	"the return is newer":      {func(_ *shop, m moments) (int, int) { return m.paid, m.returned }, "confirmed 0/2/2 0/2/3"},
 	"a held line has a return": {func(_ *shop, m moments) (int, int) { return m.held, m.returned }, "cancelled 0/0/0 0/0/0"},
 	"a returned order is not refunded twice": {func(s *shop, m moments) (int, int) {
-		s.send(&ledger.Return{Meta: s.meta(), Order: m.order, Restock: true}, "")
+		s.send(&ledger.Return{Meta: s.meta(), Order: m.order, Restock: true})
 		return s.settle(), m.before
 	}, "returned 0/0/2 0/0/0"},
-	"the row is evicted":   {func(s *shop, m moments) (int, int) { return m.returned, s.evict(1) }, "confirmed 0/2/2 0/2/3"},
+	"the reservation is forgotten": {func(s *shop, m moments) (int, int) {
+		s.evict(0)
+		return m.returned, s.settle()
+	}, "confirmed 0/2/2 0/2/3"},
 	"the order is evicted": {func(s *shop, m moments) (int, int) { return s.evict(0), m.returned }, "gone 0/2/2 0/2/3"},
 	"an old sale and an older participant": {func(s *shop, m moments) (int, int) {
 		s.now += shopRetention
@@ -305,7 +322,7 @@ func TestRestoreCartsCountsRepeatedCallsOnce(t *testing.T) {
 	for _, c := range []cut{{m.held, m.paid, m.paid}, {m.paid, m.returned, m.paid}} {
 		s := old.restore(c)
 		s.pay(m.order)
-		s.send(&ledger.Return{Meta: ledger.Meta{Key: "return"}, Order: m.order, SKU: skuB, Qty: 1, Restock: true}, "")
+		s.send(&ledger.Return{Meta: ledger.Meta{Key: "return"}, Order: m.order, SKU: skuB, Qty: 1, Restock: true})
 		s.settle()
 		if got, want := s.describe(m.order), old.describe(m.order); got != want {
 			t.Errorf("cut %v: got %q, want %q", c, got, want)

@@ -57,7 +57,7 @@ func (s *shop) allocate(sku string) (winners []stock.OrderID) {
 func publishedRanking(ids []stock.OrderID) []stock.OrderID {
 	digest := sha256.Sum256(raffleSeed[:])
 	for _, id := range ids {
-		digest = sha256.Sum256(fmt.Appendf(digest[:], "%v,1,0,", id))
+		digest = sha256.Sum256(fmt.Appendf(digest[:], "%v,1,0,,", id))
 	}
 	key := sha256.Sum256(slices.Concat(raffleSeed[:], digest[:]))
 	rank := func(id stock.OrderID) string {

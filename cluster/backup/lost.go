@@ -5,6 +5,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -38,7 +39,7 @@ type Loss struct {
 	Gaps []string
 }
 
-// LostOrder is an order as the old cluster has it. A cart appears once, with all its parts.
+// LostOrder is an order as the old cluster has it.
 type LostOrder struct {
 	stock.Order
 	// Promoted is the new cluster's state of the order with this ID, or 0 if it has none.
@@ -55,13 +56,21 @@ type LostRefund struct {
 	StillDue bool
 }
 
-// LostSKU is a SKU whose counters differ. Counters are nil where the SKU does not exist.
+// LostSKU is a SKU whose counters or variants differ. Counters are nil where it does not exist.
 type LostSKU struct {
 	Name          string
 	Old, Promoted *Counters
+	// Variants can differ although the sums agree, for example after a change of size.
+	Variants []LostVariant
 }
 
-// Counters are the units of a SKU.
+// LostVariant is a variant whose counters differ. Counters are nil where it does not exist.
+type LostVariant struct {
+	Name, Group   string
+	Old, Promoted *Counters
+}
+
+// Counters are the units of a SKU or a variant.
 type Counters struct{ Stock, Held, Sold int64 }
 
 // Lost compares the disks with a cluster that is restored from the archive. Missing and damaged
@@ -167,7 +176,7 @@ func (l *Loss) compare(shard uint32, old *ledger.Book, past *history, promoted *
 		l.compareOrders(past.ordersOf(target), target.Number(), promoted)
 		l.compareRefunds(past.refundsOf(target), target.Number(), promoted)
 	}
-	l.compareSKUs(countersOf(old), countersOf(promoted))
+	l.compareSKUs(existingSKUs(old), existingSKUs(promoted))
 	l.compareLedgers(ledgers, promoted)
 	for user, index := range past.erased {
 		kept := slices.ContainsFunc(promoted.Erasures(), func(e stock.Erasure) bool { return e.User == user && e.Index == index })
@@ -191,8 +200,8 @@ func (l *Loss) compareOrders(old []stock.Order, number uint32, promoted *ledger.
 	for _, o := range old {
 		i, found := slices.BinarySearchFunc(kept, o.ID, func(k stock.Order, id stock.OrderID) int { return k.ID.Compare(id) })
 		switch {
-		case o.IsParticipant(), !found && evicted(promoted, o.Version):
-		case !found, kept[i].IsParticipant():
+		case !found && evicted(promoted, o.Version):
+		case !found:
 			l.Orders = append(l.Orders, LostOrder{Order: o})
 		case o.Key != kept[i].Key || o.Caller != kept[i].Caller || o.SKU != kept[i].SKU:
 			l.Orders = append(l.Orders, LostOrder{Order: o, Promoted: kept[i].State, Reused: true})
@@ -205,12 +214,12 @@ func (l *Loss) compareOrders(old []stock.Order, number uint32, promoted *ledger.
 // sameContent ignores times and versions, which differ if a request was proposed twice. It
 // compares the length of the hold instead, which shows an extension.
 func sameContent(a, b *stock.Order) bool {
-	samePart := func(p, q stock.Part) bool {
-		return p.SKU == q.SKU && p.Qty == q.Qty && p.Returned == q.Returned && p.Amount == q.Amount
+	sameLine := func(p, q stock.Line) bool {
+		return p.Compare(&q) == 0 && p.Qty == q.Qty && p.Returned == q.Returned && p.Amount == q.Amount
 	}
 	sameHold := a.ExpiresAt == b.ExpiresAt || a.ExpiresAt-a.CreatedAt == b.ExpiresAt-b.CreatedAt
 	return sameHold && a.ClientRef == b.ClientRef && a.User == b.User && a.State == b.State && a.PaymentID == b.PaymentID &&
-		slices.EqualFunc(a.Parts(), b.Parts(), samePart)
+		slices.EqualFunc(a.Lines(), b.Lines(), sameLine)
 }
 
 func (l *Loss) compareRefunds(old []stock.Refund, number uint32, promoted *ledger.Book) {
@@ -230,24 +239,66 @@ func (l *Loss) compareRefunds(old []stock.Refund, number uint32, promoted *ledge
 	}
 }
 
-func countersOf(b *ledger.Book) map[string]*Counters {
-	all := make(map[string]*Counters)
+func existingSKUs(b *ledger.Book) map[string]*ledger.Ledger {
+	all := make(map[string]*ledger.Ledger)
 	b.EachReal(func(l *ledger.Ledger) {
-		if v := l.View(); !l.Deleted() {
-			all[l.Name()] = &Counters{v.Spec.Stock, v.Held, v.Sold}
+		if !l.Deleted() {
+			all[l.Name()] = l
 		}
 	})
 	return all
 }
 
-func (l *Loss) compareSKUs(old, promoted map[string]*Counters) {
-	both := maps.Clone(old)
-	maps.Copy(both, promoted)
-	for _, name := range slices.Sorted(maps.Keys(both)) {
-		a := old[name]
-		b := promoted[name]
-		if a == nil || b == nil || *a != *b {
-			l.SKUs = append(l.SKUs, LostSKU{name, a, b})
+func (l *Loss) compareSKUs(old, promoted map[string]*ledger.Ledger) {
+	for _, name := range namesOfBoth(old, promoted) {
+		s := LostSKU{Name: name, Old: countersOf(old[name]), Promoted: countersOf(promoted[name])}
+		s.Variants = lostVariants(variantsOf(old[name]), variantsOf(promoted[name]))
+		if s.Old.differ(s.Promoted) || len(s.Variants) > 0 {
+			l.SKUs = append(l.SKUs, s)
 		}
 	}
+}
+
+func lostVariants(old, promoted map[string]*stock.Variant) (lost []LostVariant) {
+	counters := func(v *stock.Variant) *Counters {
+		if v == nil {
+			return nil
+		}
+		return &Counters{v.Stock, v.Held, v.Sold}
+	}
+	for _, name := range namesOfBoth(old, promoted) {
+		v := LostVariant{name, cmp.Or(old[name], promoted[name]).Group, counters(old[name]), counters(promoted[name])}
+		if v.Old.differ(v.Promoted) {
+			lost = append(lost, v)
+		}
+	}
+	return lost
+}
+
+func (c *Counters) differ(other *Counters) bool { return c == nil || other == nil || *c != *other }
+
+// countersOf and variantsOf take nil for a SKU that does not exist.
+func countersOf(l *ledger.Ledger) *Counters {
+	if l == nil {
+		return nil
+	}
+	v := l.View()
+	return &Counters{v.Spec.Stock, v.Held, v.Sold}
+}
+
+func variantsOf(l *ledger.Ledger) map[string]*stock.Variant {
+	if l == nil {
+		return nil
+	}
+	all := make(map[string]*stock.Variant)
+	for _, v := range l.Variants() {
+		all[v.Name] = &v
+	}
+	return all
+}
+
+func namesOfBoth[T any](a, b map[string]T) []string {
+	names := slices.AppendSeq(slices.Collect(maps.Keys(a)), maps.Keys(b))
+	slices.Sort(names)
+	return slices.Compact(names)
 }

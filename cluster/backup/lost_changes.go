@@ -18,7 +18,8 @@ type LostChange struct {
 	// SKU is empty for the cluster's settings, limits and promotions.
 	SKU string
 	// Field is a name in the API. For the creation or deletion of a SKU, it is created_at or
-	// deleted_at. The other values of a created SKU are compared with the defaults.
+	// deleted_at. The other values of a created SKU are compared with the defaults. A variant's
+	// field is variants.NAME.FIELD.
 	Field         string
 	Old, Promoted string
 }
@@ -81,11 +82,26 @@ func (l *Loss) compareLedgers(old []*ledger.Ledger, promoted *ledger.Book) {
 		case kept != nil && kept.Name() == target.Name():
 			l.compareViews(target.View(), kept.View())
 			l.compareValue(target.Name(), "draw", drawOf(target), drawOf(kept))
+			l.compareCounts(target, kept)
 		case !evicted(promoted, target.View().Version):
 			sku := target.View()
 			l.compareValue(sku.SKU, "created_at", sku.CreatedAt, stock.Time(0))
 			l.compareViews(sku, &stock.SKU{Spec: stock.DefaultSpec(sku.SKU), CountedAt: sku.CountedAt, Commitment: sku.Commitment})
 			l.compareValue(sku.SKU, "draw", drawOf(target), "")
+		}
+	}
+}
+
+// compareCounts finds the lost counts of variants that the units do not show.
+func (l *Loss) compareCounts(old, promoted *ledger.Ledger) {
+	if old.Deleted() {
+		return
+	}
+	kept := variantsOf(promoted)
+	for _, v := range old.Variants() {
+		if k := kept[v.Name]; k != nil {
+			l.compareValue(v.SKU, "variants."+v.Name+".counted_at", v.CountedAt, k.CountedAt)
+			l.compareValue(v.SKU, "variants."+v.Name+".shortfall", v.Shortfall, k.Shortfall)
 		}
 	}
 }

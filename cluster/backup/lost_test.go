@@ -57,6 +57,9 @@ func (l Loss) summary() string {
 	}
 	for _, s := range l.SKUs {
 		all = append(all, strings.ReplaceAll(fmt.Sprintf("%.1s %v was %v", s.Name, s.Old, s.Promoted), "&", ""))
+		for _, v := range s.Variants {
+			all = append(all, strings.ReplaceAll(fmt.Sprintf("size %s %v was %v", v.Name, v.Old, v.Promoted), "&", ""))
+		}
 	}
 	for _, c := range l.Changes {
 		all = append(all, fmt.Sprintf("%.1s %s", c.SKU, c.Field))
@@ -107,6 +110,20 @@ var losses = map[string]struct {
 		m := s.sell()
 		return s.at(cut{m.paid, m.paid, m.paid})
 	}, "ann confirmed was confirmed; b {40 0 2} was {40 0 3}"},
+	"a change of size": {func(s *shop) *shop {
+		id := s.place("ann", lines{skuSizes + " 41": 1})
+		standby := s.standby()
+		s.change(s.order(id), lines{skuSizes + " 42": 1})
+		return standby
+	}, "ann held was held; b {45 1 0} was {45 1 0}; size 41 {5 0 0} was {5 1 0}; size 42 {40 1 0} was {40 0 0}"},
+	"a new size without stock, and adjustments that cancel out": {func(s *shop) *shop {
+		standby := s.standby()
+		s.now++
+		s.must(&ledger.Upsert{Meta: s.meta(), SKU: skuSizes, Variants: []ledger.UpsertVariant{{Name: "43", Stock: new(int64)}}})
+		s.must(&ledger.Adjust{Meta: s.meta(), SKU: skuSizes, Variant: "41", Delta: 1})
+		s.must(&ledger.Adjust{Meta: s.meta(), SKU: skuSizes, Variant: "41", Delta: -1})
+		return standby
+	}, "b {45 0 0} was {45 0 0}; size 43 {0 0 0} was <nil>; b counted_at; b variants.41.counted_at"},
 	"a raffle entry and a win": {func(s *shop) *shop {
 		sku := s.openRaffle()
 		s.place("ann", lines{sku: 1})
@@ -278,7 +295,7 @@ func TestLostMatchesRestore(t *testing.T) {
 		var want []LostOrder
 		for _, o := range s.orders() {
 			if kept := next.order(o.ID); kept.State != o.State || kept.User != o.User || kept.ExpiresAt != o.ExpiresAt ||
-				!reflect.DeepEqual(kept.Parts(), o.Parts()) {
+				!reflect.DeepEqual(kept.Lines(), o.Lines()) {
 				want = append(want, LostOrder{Order: o, Promoted: kept.State})
 			}
 		}

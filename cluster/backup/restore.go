@@ -138,7 +138,7 @@ func (c *Contents) verifyShard(id uint32, owned []stock.Partition, from io.Reade
 	}
 	s := ShardSummary{ID: id, Index: book.Index(), Epoch: book.Epoch(), Level: book.Level(), Clock: book.Now()}
 	book.EachReal(func(l *ledger.Ledger) {
-		s.Orders += l.Live()
+		s.Orders += l.Live() - uint64(len(l.Reservations()))
 		s.hasCarts = s.hasCarts || l.HasCarts()
 		if l.Deleted() {
 			return

@@ -3,6 +3,7 @@ package backup
 import (
 	"bytes"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -24,11 +25,12 @@ const (
 var (
 	shopTable = meta.Partitions(shopShards)
 	shopUsers = []string{"ann", "bob", "cy"}
-	// The SKUs a, b and c are on the shards 0, 1 and 2. d and the quota share a shard with a and b.
+	// The SKUs a, b and c are on the shards 0, 1 and 2. Only skuSizes has variants.
 	skuA     = shopSKU("a", 0)
 	skuB     = shopSKU("b", 1)
 	skuC     = shopSKU("c", 2)
 	skuD     = shopSKU("d", 0)
+	skuSizes = shopSKU("bs", 1)
 	skuQuota = shopSKU("p", 1)
 )
 
@@ -89,6 +91,14 @@ func newShop(t *testing.T) *shop {
 	for _, sku := range []string{skuA, skuB, skuC, skuD, skuQuota} {
 		s.create(sku)
 	}
+	sizes := &ledger.Create{Meta: s.meta(), Spec: s.ledger(skuA).View().Spec, Variants: []stock.VariantSpec{
+		{Name: "41", Group: "any", Stock: 5}, {Name: "42", Group: "any", Stock: shopStock},
+	}}
+	sizes.Spec.SKU, sizes.Spec.Stock = skuSizes, 0
+	s.must(sizes)
+	for _, sku := range []string{skuA, skuB, skuC, skuSizes} {
+		s.must(&ledger.Update{Meta: s.meta(), SKU: sku, Patch: stock.Patch{LatePaymentMS: new(int64(10 * shopHoldMS))}})
+	}
 	return s
 }
 
@@ -138,10 +148,9 @@ func (s *shop) each(visit func(*ledger.Ledger)) {
 	}
 }
 
-// orders returns the orders without the rows of participants.
 func (s *shop) orders() (list []stock.Order) {
 	s.each(func(l *ledger.Ledger) { list = append(list, l.Orders()...) })
-	return slices.DeleteFunc(list, func(o stock.Order) bool { return o.IsParticipant() })
+	return list
 }
 
 func (s *shop) order(id stock.OrderID) stock.Order {
@@ -153,20 +162,27 @@ func (s *shop) order(id stock.OrderID) stock.Order {
 	return stock.Order{}
 }
 
+// lines has quantities by "SKU" or "SKU VARIANT". The variant "any" is picked by the SKU.
 type lines map[string]int64
 
-// plan adds a line for the quota that the SKUs c and d share.
 func (s *shop) plan(want lines) ledger.Plan {
 	p := ledger.Plan{HoldTTLMS: shopHoldMS, MaxHoldMS: 10 * shopHoldMS}
-	part := func(sku string, qty int64) stock.Part {
-		return stock.Part{Address: stock.Address{SKU: sku, Number: s.ledger(sku).Number()}, Qty: qty}
+	var all []ledger.Line
+	for _, name := range slices.Sorted(maps.Keys(want)) {
+		line := ledger.Line{Qty: want[name]}
+		line.SKU, line.Variant, _ = strings.Cut(name, " ")
+		if line.Variant == "any" {
+			line.Variant, line.AnyOf = "", []string{"any"}
+		}
+		all = append(all, line)
 	}
-	for sku, qty := range want {
-		p.Parts = append(p.Parts, part(sku, qty))
-	}
-	slices.SortFunc(p.Parts, func(a, b stock.Part) int { return strings.Compare(a.SKU, b.SKU) })
-	if shared := want[skuC] + want[skuD]; shared > 0 {
-		p.Parts = append(p.Parts, part(skuQuota, shared))
+	all, _ = ledger.NormalizeLines(all)
+	for i, line := range all {
+		if i == 0 || line.SKU != all[i-1].SKU {
+			p.Parts = append(p.Parts, stock.WantedPart{Address: stock.Address{SKU: line.SKU, Number: s.ledger(line.SKU).Number()}})
+		}
+		part := &p.Parts[len(p.Parts)-1]
+		part.Lines = append(part.Lines, line)
 	}
 	return p
 }
@@ -176,9 +192,11 @@ func (s *shop) place(user string, want lines) stock.OrderID {
 	p := s.plan(want)
 	var c ledger.Command = &ledger.BeginPlace{Meta: s.meta(), SKU: p.Parts[0].SKU, User: user, ClientRef: "ref", Plan: p}
 	if len(p.Parts) == 1 {
-		c = &ledger.Place{Meta: s.meta(), SKU: p.Parts[0].SKU, User: user, Qty: p.Parts[0].Qty}
+		single := &ledger.Place{Meta: s.meta(), User: user}
+		single.SetLines(p.Parts[0].Lines)
+		c = single
 	}
-	out := s.send(c, user)
+	out := s.send(c)
 	switch {
 	case out.Transaction != nil:
 		return out.Transaction.Order
@@ -189,25 +207,24 @@ func (s *shop) place(user string, want lines) stock.OrderID {
 }
 
 func (s *shop) change(o stock.Order, want lines) {
-	s.send(&ledger.BeginChange{Meta: s.meta(), Order: o.ID, Revision: o.Link().Revision, Plan: s.plan(want)}, o.User)
+	s.send(&ledger.BeginChange{Meta: s.meta(), Order: o.ID, Revision: o.Revision(), Plan: s.plan(want)})
 }
 
 func (s *shop) pay(id stock.OrderID) stock.Outcome {
-	return s.send(&ledger.Pay{Meta: s.meta(), Order: id, PaymentID: "pay-" + id.String()}, "")
+	return s.send(&ledger.Pay{Meta: s.meta(), Order: id, PaymentID: "pay-" + id.String()})
 }
 
 // send applies a command, and queues the steps that an entry node would send next.
-func (s *shop) send(c ledger.Command, user string) stock.Outcome {
+func (s *shop) send(c ledger.Command) stock.Outcome {
 	out := s.do(c)
 	if tx := out.Transaction; tx != nil {
-		waiting, commit := len(tx.Voters), true
-		for _, voter := range tx.Voters {
+		waiting, votes := len(tx.Voters), make([]stock.Outcome, len(tx.Voters))
+		for i, voter := range tx.Voters {
 			s.steps = append(s.steps, func() {
-				vote := s.do(ledger.NewPrepare(tx, voter, user, nil)).Code
-				commit = commit && vote == stock.OK
+				votes[i] = s.do(ledger.NewPrepare(tx, voter, nil))
 				waiting--
 				if waiting == 0 {
-					s.steps = append(s.steps, func() { s.send(ledger.NewDecide(tx, commit), user) })
+					s.steps = append(s.steps, func() { s.send(ledger.NewDecide(tx, votes)) })
 				}
 			})
 		}
@@ -223,7 +240,7 @@ func (s *shop) deliver(d *stock.Decision) {
 	waiting := len(d.To)
 	for _, to := range d.To {
 		s.steps = append(s.steps, func() {
-			s.do(ledger.NewResolve(d, to))
+			s.do(ledger.NewDelivery(d, to))
 			waiting--
 			if waiting == 0 {
 				s.steps = append(s.steps, func() { s.do(ledger.NewDone(d)) })
@@ -264,7 +281,7 @@ func (s *shop) evict(shards ...int) int {
 
 // load lets buyers act at random, while the steps of their carts overtake each other.
 func (s *shop) load(r *rand.Rand, actions int) {
-	skus := []string{skuA, skuB, skuC, skuD}
+	skus := []string{skuA, skuB, skuC, skuD, skuSizes + " 41", skuSizes + " 42", skuSizes + " any"}
 	draw := func() lines {
 		want := lines{}
 		for range 1 + r.IntN(3) {
@@ -277,29 +294,32 @@ func (s *shop) load(r *rand.Rand, actions int) {
 		for len(s.steps) > 0 && r.IntN(6) > 0 {
 			s.step(r.IntN(len(s.steps)))
 		}
-		live := slices.DeleteFunc(s.orders(), func(o stock.Order) bool { return !holdsUnits(o.State) })
+		live := slices.DeleteFunc(s.orders(), func(o stock.Order) bool { return !holdsUnits(o.State) && o.State != stock.StateExpired })
 		if len(live) == 0 || r.IntN(4) == 0 {
 			s.place(shopUsers[r.IntN(len(shopUsers))], draw())
 			continue
 		}
-		o, sku := live[r.IntN(len(live))], skus[r.IntN(len(skus))]
+		o := live[r.IntN(len(live))]
+		line := o.Lines()[r.IntN(len(o.Lines()))]
 		switch n := r.IntN(20); {
+		case o.State == stock.StateExpired:
+			s.pay(o.ID)
 		case o.State == stock.StateConfirmed && n < 2:
-			s.send(&ledger.Return{Meta: s.meta(), Order: o.ID, Restock: true}, "")
+			s.send(&ledger.Return{Meta: s.meta(), Order: o.ID, Restock: true})
 		case o.State == stock.StateConfirmed:
-			s.send(&ledger.Return{Meta: s.meta(), Order: o.ID, SKU: sku, Qty: 1, Restock: n%2 == 0}, "")
+			s.send(&ledger.Return{Meta: s.meta(), Order: o.ID, SKU: line.SKU, Variant: line.Variant, Qty: 1, Restock: n%2 == 0})
 		case n < 9:
 			s.change(o, draw())
 		case n < 14:
 			s.pay(o.ID)
 		case n < 16:
-			s.send(&ledger.Cancel{Meta: s.meta(), Order: o.ID}, "")
+			s.send(&ledger.Cancel{Meta: s.meta(), Order: o.ID})
 		case n < 18:
-			s.send(&ledger.Amend{Meta: s.meta(), Order: o.ID, ExpiresAt: o.ExpiresAt + 1}, "")
+			s.send(&ledger.Amend{Meta: s.meta(), Order: o.ID, ExpiresAt: o.ExpiresAt + 1})
 		case n < 19:
-			s.must(&ledger.EraseUser{Meta: s.meta(), Partition: stock.PartitionOf(sku), User: "cy"})
+			s.must(&ledger.EraseUser{Meta: s.meta(), Partition: stock.PartitionOf(line.SKU), User: "cy"})
 		default:
-			s.now += shopHoldMS / 2
+			s.now += shopHoldMS
 			s.must(&ledger.Expire{SKU: o.SKU})
 		}
 	}

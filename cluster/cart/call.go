@@ -4,7 +4,6 @@ package cart
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"holdfast/internal/share"
@@ -28,15 +27,16 @@ type call struct {
 	*EntryNode
 	meta ledger.Meta
 	goal goal
-	// change is nil for a placement.
-	change *Change
+	// change and payment are nil for a placement.
+	change  *Change
+	payment *ledger.Pay
 	// newBegin returns a new command each time, because an actor may still read the previous copy.
 	newBegin func(ledger.Meta, *ledger.Plan) ledger.Command
 
 	lines   []Line
 	verify  Verifier
 	tickets map[string]*stock.Ticket
-	// recovery is Placement.Recovery or Change.Recovery.
+	// recovery is the request's field Recovery.
 	recovery bool
 
 	// hasSlot is set from the acquisition of a slot until a goroutine takes it over.
@@ -58,7 +58,12 @@ func (e *EntryNode) newCall(m ledger.Meta, lines []Line, verify Verifier) *call 
 }
 
 // shadow is valid once the goal has its coordinator, which precedes every use of a slot.
-func (c *call) shadow() bool { return stock.IsShadow(c.goal.coordinator) }
+func (c *call) shadow() bool {
+	if c.payment != nil {
+		return c.payment.Order.Shadow()
+	}
+	return stock.IsShadow(c.goal.coordinator)
+}
 
 func (c *call) party() ledger.Party {
 	if c.shadow() {
@@ -67,10 +72,13 @@ func (c *call) party() ledger.Party {
 	return ledger.Party(c.meta.Caller)
 }
 
-// run repeats the attempts until the request has an outcome for the client.
-func (c *call) run(ctx context.Context) stock.Outcome {
+// run places or changes the order.
+func (c *call) run(ctx context.Context) stock.Outcome { return c.repeat(ctx, c.attempt) }
+
+// repeat makes attempts until the request has an outcome for the client.
+func (c *call) repeat(ctx context.Context, attempt func(ctx context.Context, repeated bool) stock.Outcome) stock.Outcome {
 	for n := 1; ; n++ {
-		out := c.attempt(ctx, n > 1)
+		out := attempt(ctx, n > 1)
 		c.releaseSlot()
 		switch {
 		case out.Code != stock.Aborted && out.Code != stock.Outdated:
@@ -264,7 +272,7 @@ func (c *call) follow(ctx context.Context, begun stock.Outcome) stock.Outcome {
 func (c *call) prepares(t *stock.Transaction) []ledger.Request {
 	prepares := make([]ledger.Request, len(t.Voters))
 	for i, voter := range t.Voters {
-		prepares[i] = ledger.NewPrepare(t, voter, c.goal.user, c.ticket(voter.SKU))
+		prepares[i] = ledger.NewPrepare(t, voter, c.ticket(voter.SKU))
 	}
 	return prepares
 }
@@ -272,8 +280,9 @@ func (c *call) prepares(t *stock.Transaction) []ledger.Request {
 // decision is the outcome of step 4.
 type decision struct {
 	stock.Outcome
-	// overload is a vote of Overloaded, if there was one.
-	overload stock.Outcome
+	// obstacle is a vote that ends the request. More attempts would add to an overload, and a late
+	// payment has no step 1 that would report a freeze.
+	obstacle stock.Outcome
 }
 
 // decide runs steps 3 and 4, regardless of the request's deadline.
@@ -281,20 +290,25 @@ func (e *EntryNode) decide(t *stock.Transaction, prepares []ledger.Request) (d d
 	voting, cancel := context.WithTimeout(e.ctx, voteTimeout)
 	votes := e.cfg.Forwarder.DoAll(voting, prepares)
 	cancel()
-	commit := !slices.ContainsFunc(votes, func(vote stock.Outcome) bool { return vote.Code != stock.OK })
-	if i := slices.IndexFunc(votes, func(vote stock.Outcome) bool { return vote.Code == stock.Overloaded }); i >= 0 {
-		d.overload = votes[i]
+	for i, vote := range votes {
+		switch {
+		case d.obstacle.Code != 0:
+		case vote.Code == stock.Overloaded:
+			d.obstacle = vote
+		case t.Late && vote.Code == stock.Frozen:
+			d.obstacle = listRefusal(vote, t.Voters[i].SKU)
+		}
 	}
 	deciding, cancel := context.WithTimeout(e.ctx, decideTimeout)
 	defer cancel()
-	d.Outcome = e.cfg.Forwarder.Do(deciding, ledger.NewDecide(t, commit))
+	d.Outcome = e.cfg.Forwarder.Do(deciding, ledger.NewDecide(t, votes))
 	metrics := e.metricsOf(t.Order.Shadow())
-	switch d.Code {
-	case stock.OK:
-		metrics.committed.Inc()
-	case stock.Aborted:
+	switch {
+	case d.Code == stock.Aborted, d.Refund != nil:
 		metrics.aborted.Inc()
-	case stock.Outdated:
+	case d.Code == stock.OK:
+		metrics.committed.Inc()
+	case d.Code == stock.Outdated:
 		metrics.outdated.Inc()
 	default:
 		metrics.unknown.Inc()
@@ -304,13 +318,16 @@ func (e *EntryNode) decide(t *stock.Transaction, prepares []ledger.Request) (d d
 
 // interpret returns the outcome of an attempt that reached step 4.
 func (c *call) interpret(d *decision) stock.Outcome {
+	if c.payment != nil && d.Code == stock.Frozen {
+		return stock.Outcome{Code: d.Code, Detail: d.Detail}
+	}
 	switch d.Code {
 	case stock.OK:
-		return stock.Outcome{Code: stock.OK, Order: d.Order}
+		return stock.Outcome{Code: stock.OK, Order: d.Order, Refund: d.Refund}
 	case stock.Aborted:
 		c.undecided = false
-		if d.overload.Code != 0 { // More attempts would add to the load.
-			return d.overload
+		if d.obstacle.Code != 0 {
+			return d.obstacle
 		}
 	case stock.Outdated: // The next attempt looks up the key, in case the first decision committed.
 		c.mayHaveCommitted = c.mayHaveCommitted || d.Resent

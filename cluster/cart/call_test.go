@@ -33,8 +33,8 @@ func TestStepsOfACart(t *testing.T) {
 		w.want(w.place("single", "b"), "ok b=1")
 		w.wantSteps("Place")
 		w.idle()
-		if got := count(w.metrics.committed); got != 3 || o.Link().Revision != 3 {
-			t.Errorf("counted %v commits of revision %d, want 3", got, o.Link().Revision)
+		if got := count(w.metrics.committed); got != 3 || o.Revision() != 3 {
+			t.Errorf("counted %v commits of revision %d, want 3", got, o.Revision())
 		}
 	})
 }
@@ -70,13 +70,8 @@ func TestChangeLooksAtStateAndRevisionFirst(t *testing.T) {
 		foreign.Admin, foreign.Lines = true, parseLines("a c")
 		third := w.want(w.Change(w.request(), foreign), "ok a=1 c=1")
 
-		var row stock.Order
-		w.each(func(l *ledger.Ledger) {
-			if l.Name() == "c" {
-				row = l.Orders()[0]
-			}
-		})
-		w.want(w.change(&row, "c"), "invalid_state")
+		reservation := stock.OrderID{Issuer: third.ID.Issuer, Partition: stock.PartitionOf("c"), SKU: 1, Counter: 1}
+		w.want(w.change(&stock.Order{ID: reservation}, "c"), "order_not_found")
 		w.Do(w.request(), &ledger.Cancel{Meta: ledger.Meta{Caller: shop}, Order: third.ID})
 		w.want(w.change(third, "a=9"), "invalid_state")
 		w.idle()
@@ -329,7 +324,7 @@ func (w *ledgers) begin(c *call) (ledger.Command, stock.Outcome) {
 }
 
 func (w *ledgers) placing(key, text string) *call {
-	lines, _ := addUp(parseLines(text))
+	lines, _ := normalize(parseLines(text))
 	return w.newPlacement(placement(key, text), lines)
 }
 
@@ -373,7 +368,7 @@ func TestCrossingCartsSellTheLastUnits(t *testing.T) {
 func TestRandomFaults(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(longtest.Or(100, 10)) {
-		withLedgers(t, "a=6 b=4 p=6 s=4 t=4", func(t *testing.T, w *ledgers) {
+		withLedgers(t, "a=6 b=4 p=6 s=4 t=4 v=x:2,y:2,z:2", func(t *testing.T, w *ledgers) {
 			var mu sync.Mutex
 			source := rand.New(rand.NewPCG(seed, 0))
 			draw := func(n int) int {
@@ -417,7 +412,7 @@ func TestRandomFaults(t *testing.T) {
 
 // randomBuyer places, changes and settles an order, and returns the outcome of the placement.
 func (w *ledgers) randomBuyer(key string, draw func(int) int) stock.Outcome {
-	carts := []string{"a b", "p=2 s t", "a s=2?", "b? p t", "p t", "a=2 b p s"}
+	carts := []string{"a b", "p=2 s t", "a s=2?", "b? p t", "p t", "a=2 b p s", "a v*all=2", "p v/x v*z,y?", "v/y"}
 	public := func(out stock.Outcome) stock.Outcome {
 		switch out.Code {
 		case stock.Busy, stock.Aborted, stock.Outdated:
@@ -433,6 +428,9 @@ func (w *ledgers) randomBuyer(key string, draw func(int) int) stock.Outcome {
 		return placed
 	}
 	public(w.change(placed.Order, carts[draw(len(carts))]))
+	if draw(2) == 0 {
+		expire(placed.Order)
+	}
 	meta := ledger.Meta{Caller: shop, Key: key}
 	endings := []ledger.Request{
 		&ledger.Cancel{Meta: meta, Order: placed.Order.ID}, &ledger.Pay{Meta: meta, Order: placed.Order.ID, PaymentID: key},

@@ -48,12 +48,12 @@ func (w *ledgers) fillWaitlist() *stock.Order {
 	return w.enter("cy", "list", 2, ledger.PlaceOptions{Waitlist: true})
 }
 
-func TestLinesHaveNoRanksOrWaves(t *testing.T) {
+func TestSeveralSKUsHaveNoRanksOrWaves(t *testing.T) {
 	t.Parallel()
 	for name, lines := range map[string]string{
-		"ranked participant": "a raffle", "ranked coordinator": "raffle z", "only line": "raffle", "added up": "raffle raffle",
+		"ranked participant": "a raffle", "ranked coordinator": "raffle z",
 		"optional line": "a raffle?", "beside a refusal": "none raffle",
-		"participant with waves": "a waves", "only line with waves": "waves",
+		"participant with waves": "a waves",
 	} {
 		t.Run(name, func(t *testing.T) {
 			offers(t, func(t *testing.T, w *ledgers) {
@@ -140,5 +140,19 @@ func TestChangesOfEntriesAndWinners(t *testing.T) {
 		w.want(w.change(inRaffle, "a raffle=2"), "invalid_value raffle lines")
 		w.want(w.change(inRaffle, "raffle"), "ok raffle=1")
 		w.want(w.change(waiting, "a list=2"), "ok a=1 list=2")
+	})
+}
+
+func TestLinesOfOneSKUHaveRanksAndWaves(t *testing.T) {
+	offers(t, func(t *testing.T, w *ledgers) {
+		if o := w.want(w.place("k", "raffle raffle"), "ok raffle=2"); o.State != stock.StateEntered {
+			t.Errorf("the order is %s", o.State)
+		}
+		p := placement("k", "waves#adult waves#child")
+		p.Wave = "all"
+		w.want(w.Place(w.request(), p), "ok waves#adult=1 waves#child=1")
+		p.Lines = parseLines("a z")
+		w.want(w.Place(w.request(), p), "invalid_value lines")
+		w.wantSteps("Place, Place")
 	})
 }

@@ -4,7 +4,8 @@
 // The node with the client's connection is the entry node. It sends each step as an ordinary
 // request for one SKU, so actors never wait for each other, and the forwarder handles leader
 // changes (R18). Start reading at [EntryNode.Place] and [call.run]. plan.go has the rules of
-// step 1, and resolver.go delivers what entry nodes leave undone. R31 to R36 are the rules.
+// step 1, and resolver.go delivers what entry nodes leave undone. R31 to R36, R44 and R45 are the
+// rules.
 //
 // Invariants:
 //   - A Decide commits only if every voter that the coordinator named has voted yes (R32).
@@ -126,7 +127,8 @@ func (e *EntryNode) Close() {
 	e.wg.Wait()
 }
 
-// Do executes one request. A decision about a cart is delivered to its participants.
+// Do executes one request. A decision about a cart is delivered to its participants, a late
+// payment gets its votes, and a page gets its whole orders.
 func (e *EntryNode) Do(ctx context.Context, r ledger.Request) stock.Outcome {
 	out := e.cfg.Forwarder.Do(ctx, r)
 	if unfinished(&out) {
@@ -148,7 +150,7 @@ func (e *EntryNode) DoAll(ctx context.Context, rs []ledger.Request) []stock.Outc
 }
 
 func unfinished(out *stock.Outcome) bool {
-	return out.Decision != nil || out.Code == stock.Busy
+	return out.Decision != nil || out.Transaction != nil || out.Page != nil || out.Code == stock.Busy
 }
 
 func (e *EntryNode) finishAll(ctx context.Context, rs []ledger.Request, outs []stock.Outcome) {
@@ -166,7 +168,13 @@ func (e *EntryNode) finishAll(ctx context.Context, rs []ledger.Request, outs []s
 }
 
 func (e *EntryNode) finish(ctx context.Context, r ledger.Request, out stock.Outcome) stock.Outcome {
+	if pay, ok := r.(*ledger.Pay); ok && out.Transaction != nil {
+		return e.payLate(ctx, pay, out)
+	}
 	caller, _ := ledger.CallerOf(r)
+	if out.Page != nil {
+		return e.completePage(ctx, caller, out)
+	}
 	return e.settle(ctx, ledger.Party(caller), out)
 }
 
@@ -211,7 +219,7 @@ func (e *EntryNode) resolve(d *stock.Decision) bool {
 	defer cancel()
 	steps := make([]ledger.Request, len(d.To))
 	for i, to := range d.To {
-		steps[i] = ledger.NewResolve(d, to)
+		steps[i] = ledger.NewDelivery(d, to)
 	}
 	all := true
 	for i, out := range e.cfg.Forwarder.DoAll(ctx, steps) {
@@ -281,7 +289,7 @@ func newCartMetrics(reg prometheus.Registerer, pending func() int64) cartMetrics
 		Name: "holdfast_cart_pending_transactions", Help: "Transactions and deliveries that this node runs (max-carts).",
 	}, func() float64 { return float64(pending()) })
 	results := f.NewCounterVec(prometheus.CounterOpts{
-		Name: "holdfast_cart_transactions_total", Help: "Attempts of this node to place or change a cart, by result.",
+		Name: "holdfast_cart_transactions_total", Help: "Attempts of this node to place, change or pay late for a cart, by result.",
 	}, []string{"result"})
 	return cartMetrics{
 		committed: results.WithLabelValues("committed"), aborted: results.WithLabelValues("aborted"),

@@ -44,7 +44,7 @@ type ledgers struct {
 }
 
 // withLedgers runs a test in virtual time and audits the ledgers afterwards. skus is like
-// "a=1 b=2": each SKU has its stock.
+// "a=1 b=2": each SKU has its stock. "a=x:1,y:2" has two variants, in the group all.
 func withLedgers(t *testing.T, skus string, test func(t *testing.T, w *ledgers)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -66,8 +66,16 @@ func (w *ledgers) create(text string, edit func(*stock.Spec)) {
 	spec := stock.DefaultSpec(name)
 	spec.Stock, _ = strconv.ParseInt(units, 10, 64)
 	spec.MaxQty = 100
+	spec.LatePaymentMS = 60_000
 	edit(&spec)
-	w.want(w.commit(&ledger.Create{Spec: spec, Seed: stock.Hash{1}}), "ok")
+	var variants []stock.VariantSpec
+	for variant := range strings.SplitSeq(units, ",") {
+		if name, count, named := strings.Cut(variant, ":"); named {
+			n, _ := strconv.ParseInt(count, 10, 64)
+			variants = append(variants, stock.VariantSpec{Name: name, Group: "all", Stock: n})
+		}
+	}
+	w.want(w.commit(&ledger.Create{Spec: spec, Variants: variants, Seed: stock.Hash{1}}), "ok")
 }
 
 // faultyNetwork has the methods of Forwarder, whose names ledgers uses for the EntryNode.
@@ -240,7 +248,7 @@ func (w *ledgers) recover() {
 	}
 }
 
-// units returns the units that each SKU has taken, and the units that the orders need of it.
+// units returns the units that each SKU and variant has taken, and the units that the orders need.
 func (w *ledgers) units() (taken, needed map[string]int64) {
 	taken, needed = make(map[string]int64), make(map[string]int64)
 	w.each(func(l *ledger.Ledger) {
@@ -249,11 +257,18 @@ func (w *ledgers) units() (taken, needed map[string]int64) {
 			w.t.Errorf("%s is broken", l.Name())
 		}
 		for _, o := range l.Orders() {
-			for _, part := range o.Parts() {
-				if !o.IsParticipant() && (o.State == stock.StateHeld || o.State == stock.StateConfirmed) {
-					needed[part.SKU] += part.Qty - part.Returned
+			for _, line := range o.Lines() {
+				if o.State != stock.StateHeld && o.State != stock.StateConfirmed {
+					continue
+				}
+				needed[line.SKU] += line.Qty - line.Returned
+				if line.Variant != "" {
+					needed[line.SKU+"/"+line.Variant] += line.Qty - line.Returned
 				}
 			}
+		}
+		for _, v := range l.Variants() {
+			taken[v.SKU+"/"+v.Name] += v.Held + v.Sold
 		}
 	})
 	return taken, needed
@@ -267,6 +282,11 @@ func (w *ledgers) audit() {
 		if l.Prepared() != 0 || len(l.InProgress()) > 0 || taken[l.Name()] != needed[l.Name()] {
 			w.t.Errorf("%s has %d units for orders of %d, %d prepared units and %d orders in progress",
 				l.Name(), taken[l.Name()], needed[l.Name()], l.Prepared(), len(l.InProgress()))
+		}
+		for _, v := range l.Variants() {
+			if name := v.SKU + "/" + v.Name; taken[name] != needed[name] {
+				w.t.Errorf("%s has %d units for orders of %d", name, taken[name], needed[name])
+			}
 		}
 	})
 	if w.Pending() != 0 || len(w.slotsBy) != 0 {
@@ -282,7 +302,7 @@ func (w *ledgers) idle() {
 }
 
 // parseLines reads lines like "a b=2 c?", in which c is optional. "a@t" has the ticket t, and
-// "a$5" the amount 5.
+// "a$5" the amount 5. "a/x#r" has the variant x and the ref r, and "a*x,y" is any of x and y.
 func parseLines(text string) (lines []Line) {
 	for field := range strings.FieldsSeq(text) {
 		line := Line{Qty: 1}
@@ -294,7 +314,12 @@ func parseLines(text string) (lines []Line) {
 			line.Amount = stock.AmountOf(value)
 		}
 		sku, qty, found := strings.Cut(field, "=")
-		line.SKU = sku
+		sku, line.Ref, _ = strings.Cut(sku, "#")
+		sku, anyOf, picks := strings.Cut(sku, "*")
+		if picks {
+			line.AnyOf = strings.Split(anyOf, ",")
+		}
+		line.SKU, line.Variant, _ = strings.Cut(sku, "/")
 		if found {
 			line.Qty, _ = strconv.ParseInt(qty, 10, 64)
 		}
@@ -308,7 +333,7 @@ func placement(key, lines string) *Placement {
 }
 
 func changeOf(o *stock.Order, lines string) *Change {
-	return &Change{Meta: ledger.Meta{Caller: shop}, Order: o.ID, Revision: o.Link().Revision, Lines: parseLines(lines)}
+	return &Change{Meta: ledger.Meta{Caller: shop}, Order: o.ID, Revision: o.Revision(), Lines: parseLines(lines)}
 }
 
 func (w *ledgers) within(timeout time.Duration) context.Context {
@@ -327,6 +352,10 @@ func (w *ledgers) change(o *stock.Order, lines string) stock.Outcome {
 	return w.Change(w.request(), changeOf(o, lines))
 }
 
+func lineName(sku, variant, ref string) string {
+	return strings.TrimSuffix(strings.TrimSuffix(sku+"/"+variant, "/")+"#"+ref, "#")
+}
+
 // show renders an outcome, such as "ok a=1 -c:sold_out" or "sold_out b [b:sold_out]".
 func show(out stock.Outcome) string {
 	words := []string{out.Code.String()}
@@ -334,21 +363,21 @@ func show(out stock.Outcome) string {
 		words = append(words, "replayed")
 	}
 	if o := out.Order; o != nil {
-		for _, part := range o.Parts() {
+		for _, part := range o.Lines() {
 			format := "%s=%d"
 			if part.Amount.Present() {
 				format += "$" + part.Amount.String()
 			}
-			words = append(words, fmt.Sprintf(format, part.SKU, part.Qty))
+			words = append(words, fmt.Sprintf(format, lineName(part.SKU, part.Variant, part.Ref), part.Qty))
 		}
 		for _, line := range cmp.Or(o.Cart, &stock.Cart{}).Dropped {
-			words = append(words, fmt.Sprintf("-%s:%s", line.SKU, line.Code))
+			words = append(words, fmt.Sprintf("-%s:%s", lineName(line.SKU, line.Variant, line.Ref), line.Code))
 		}
 	}
 	if d := out.Detail; d != nil {
 		var refused []string
 		for _, r := range d.Refused {
-			refused = append(refused, r.SKU+":"+r.Code.String())
+			refused = append(refused, lineName(r.SKU, r.Variant, r.Ref)+":"+r.Code.String())
 		}
 		words = slices.Concat(words, []string{d.SKU, d.Field, d.Bound}, d.Differs, []string{strings.TrimSuffix(fmt.Sprint(refused), "[]")})
 	}
@@ -379,7 +408,7 @@ func describe(r ledger.Request) string {
 	}
 	switch r := r.(type) {
 	case *ledger.Check:
-		return fmt.Sprintf("Check %s=%d", r.SKU, r.Qty)
+		return fmt.Sprintf("Check %s=%d", r.SKU, r.Lines[0].Qty)
 	case *ledger.BeginPlace:
 		return begin(&r.Meta, &r.Plan)
 	case *ledger.BeginChange:

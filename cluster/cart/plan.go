@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strconv"
 
 	"holdfast/stock"
 	"holdfast/stock/ledger"
@@ -17,6 +16,8 @@ import (
 const (
 	fieldLines  = "lines"
 	fieldAmount = "amount"
+
+	needsOneLine = "needs an order with one line; send the complete new lines instead"
 )
 
 func invalid(field, reason string) stock.Outcome {
@@ -25,43 +26,15 @@ func invalid(field, reason string) stock.Outcome {
 
 func invalidLines(reason string) stock.Outcome { return invalid(fieldLines, reason) }
 
-// addUp returns one line for each SKU, sorted, or else the reason why the lines are invalid. Lines
-// that were checked separately could each fit, and together exceed the stock.
-func addUp(requested []Line) (lines []ledger.Line, problem string) {
-	if len(requested) == 0 || len(requested) > stock.MaxLines {
-		return nil, "must have 1 to " + strconv.Itoa(stock.MaxLines) + " lines"
-	}
-	lines = make([]ledger.Line, 0, len(requested))
-	for _, line := range requested {
-		i, found := slices.BinarySearchFunc(lines, line.SKU, func(l ledger.Line, sku string) int { return cmp.Compare(l.SKU, sku) })
-		if !found {
-			lines = slices.Insert(lines, i, ledger.Line{SKU: line.SKU, Optional: true})
-		}
-		switch {
-		case line.Qty < 1:
-			return nil, "must have a qty of at least 1"
-		case line.Qty > math.MaxInt64-lines[i].Qty:
-			return nil, "have quantities whose sum overflows"
-		case found && line.Amount.Present() != lines[i].Amount.Present():
-			return nil, fmt.Sprintf("have %s with and without an amount; give all its lines an amount, or none", quoted(line.SKU))
-		case line.Amount.Value() > stock.MaxAmount-lines[i].Amount.Value():
-			return nil, fmt.Sprintf("have amounts for %s that add up to more than %d", quoted(line.SKU), int64(stock.MaxAmount))
-		}
-		lines[i].Qty += line.Qty
-		lines[i].Amount = lines[i].Amount.Add(line.Amount)
-		lines[i].Optional = lines[i].Optional && line.Optional
-	}
-	return lines, ""
-}
-
 // goal is what a request wants the order to consist of.
 type goal struct {
 	coordinator, owner, user string
-	// lines is the result of addUp. A change may instead have the qty, the amount or both of the
-	// order's only line.
-	lines  []ledger.Line
-	qty    int64
-	amount stock.Amount
+	// lines is the result of normalize. A change may instead have the variant, the qty or the
+	// amount of the order's only line.
+	lines   []ledger.Line
+	variant string
+	qty     int64
+	amount  stock.Amount
 	// holdTTLMS is the hold that a placement requests, or 0.
 	holdTTLMS int64
 	// order is the order before a change, and nil for a placement.
@@ -79,33 +52,26 @@ func (g *goal) baseOn(o *stock.Order) {
 func (g *goal) changeable(revision int64) bool {
 	o := g.order
 	unpaid := o.State == stock.StateHeld || o.State == stock.StateOpen
-	return unpaid && !o.IsParticipant() && o.User != "" && o.Link().Revision == revision
+	return unpaid && o.User != "" && o.Revision() == revision
 }
 
-// item is a line during step 1.
+// item is one SKU during step 1. Its number comes from the order or from its Check.
 type item struct {
-	// Line.Qty falls to held if the line is dropped.
-	ledger.Line
-	// held is the quantity that the order has.
-	held int64
-	// heldAmount is the amount of the held units.
-	heldAmount stock.Amount
-	// number comes from the order or from a Check.
-	number uint32
-	// A Check sets either spec or refusal.
+	stock.WantedPart
+	// A Check sets either spec or refusal. If only optional lines rise, a refusal drops them.
 	spec    *stock.SKU
 	refusal *stock.Refusal
-	dropped bool
+	dropped []stock.DroppedLine
+	// picked is the number of lines that the Check's pick would give, if there was one.
+	picked int
 }
-
-func (it *item) rises() bool { return it.Qty > it.held }
 
 // planner runs step 1. The caller sends the checks, records their outcomes and reads the verdict.
 type planner struct {
 	*goal
-	// before has the parts of the order. lines are sorted by SKU.
-	before []stock.Part
-	lines  []*item
+	// before has the lines of the order. items are sorted by SKU.
+	before stock.Contents
+	items  []*item
 	bySKU  map[string]*item
 	// invalid is set for bad input, and unavailable if a SKU has not decided its Check.
 	invalid, unavailable stock.Outcome
@@ -113,68 +79,110 @@ type planner struct {
 
 func newPlanner(g *goal) *planner {
 	p := &planner{goal: g, bySKU: make(map[string]*item, len(g.lines))}
-	lines := g.lines
 	if g.order != nil {
-		p.before = g.order.Parts()
+		p.before.Lines = g.order.Lines()
 	}
-	for _, part := range p.before {
-		if len(g.lines) == 0 {
-			lines = append(lines, ledger.Line{SKU: part.SKU, Qty: cmp.Or(g.qty, part.Qty), Amount: g.amount})
+	switch {
+	case len(g.lines) > 0:
+		for _, line := range g.lines {
+			p.add(line, p.lineBefore(&line))
 		}
+	case len(p.before.Lines) == 1:
+		had := p.before.Lines[0]
+		p.add(ledger.Line{SKU: had.SKU, Variant: cmp.Or(g.variant, had.Variant), Ref: had.Ref, Qty: cmp.Or(g.qty, had.Qty), Amount: g.amount}, had)
+	case g.qty != 0:
+		p.invalid = invalid("qty", needsOneLine)
+	case g.variant != "":
+		p.invalid = invalid("variant", needsOneLine)
+	default:
+		p.invalid = invalid(fieldAmount, needsOneLine)
 	}
-	if len(g.lines) == 0 && len(lines) > 1 {
-		field := "qty"
-		if g.qty == 0 {
-			field = fieldAmount
+	for _, had := range p.before.Lines {
+		if it := p.bySKU[had.SKU]; it != nil {
+			it.Number = had.Number
 		}
-		p.invalid = invalid(field, "needs an order with one line; send the complete new lines instead")
-	}
-	for _, line := range lines {
-		part := p.partBefore(line.SKU)
-		it := &item{Line: line, held: part.Qty, heldAmount: part.Amount, number: part.Number}
-		p.lines = append(p.lines, it)
-		p.bySKU[line.SKU] = it
-	}
-	if p.invalid.Code == 0 {
-		p.invalid = p.keepAmounts()
 	}
 	return p
 }
 
-// keepAmounts gives each line without a new amount its amount in the order. It returns a zero
-// outcome unless the quantity of such a line changes, because only the shop has the new price.
-func (p *planner) keepAmounts() stock.Outcome {
-	for _, line := range p.lines {
-		if line.Amount.Present() || !line.heldAmount.Present() {
-			continue
+// lineBefore returns the order's line with the same identity, or a zero line.
+func (p *planner) lineBefore(line *ledger.Line) stock.Line {
+	for _, had := range p.before.Lines {
+		if sameIdentity(line, &had) && !line.Picks() {
+			return had
 		}
-		if line.Qty != line.held {
-			out := invalid(fieldAmount, stock.ReasonMissingAmount)
-			out.Detail.SKU = line.SKU
-			return out
-		}
-		line.Amount = line.heldAmount
 	}
-	return stock.Outcome{}
+	return stock.Line{}
 }
 
-func (p *planner) partBefore(sku string) stock.Part {
-	if i := slices.IndexFunc(p.before, func(part stock.Part) bool { return part.SKU == sku }); i >= 0 {
-		return p.before[i]
+// add adds a line in place of had. Without a new amount, it keeps the old one, and must keep its
+// quantity too, because only the shop has the new price.
+func (p *planner) add(line ledger.Line, had stock.Line) {
+	if !line.Amount.Present() && had.Amount.Present() {
+		line.Amount = had.Amount
+		if line.Qty != had.Qty {
+			p.reject(missingAmount(&line, stock.ReasonMissingAmount))
+		}
 	}
-	return stock.Part{}
+	if !line.Amount.Present() && had.Qty == 0 && p.removesAmount(line.SKU) {
+		p.reject(missingAmount(&line, stock.ReasonReplacedAmount))
+	}
+	line.Optional = line.Optional && line.Qty > had.Qty
+	if line.Optional {
+		line.Had = had.Qty
+		line.HadAmount = had.Amount
+	}
+	if p.bySKU[line.SKU] == nil {
+		p.bySKU[line.SKU] = &item{WantedPart: stock.WantedPart{Address: stock.Address{SKU: line.SKU}}}
+		p.items = append(p.items, p.bySKU[line.SKU])
+	}
+	it := p.bySKU[line.SKU]
+	it.Lines = append(it.Lines, line)
 }
 
-// checks returns a Check for each line that rises, without its ticket.
+// removesAmount reports whether the new lines omit a line of the SKU that has an amount. A new line
+// of that SKU then needs an amount too, or a return after a change of size would refund nothing.
+func (p *planner) removesAmount(sku string) bool {
+	return slices.ContainsFunc(p.before.Lines, func(had stock.Line) bool {
+		keeps := func(line ledger.Line) bool { return sameIdentity(&line, &had) }
+		return had.SKU == sku && had.Amount.Present() && !slices.ContainsFunc(p.lines, keeps)
+	})
+}
+
+func sameIdentity(line *ledger.Line, had *stock.Line) bool {
+	return had.SKU == line.SKU && had.Variant == line.Variant && had.Ref == line.Ref
+}
+
+func missingAmount(line *ledger.Line, reason string) stock.Outcome {
+	detail := stock.Detail{Field: fieldAmount, Reason: reason, SKU: line.SKU, Variant: line.Variant, Ref: line.Ref}
+	return stock.Outcome{Code: stock.InvalidValue, Detail: &detail}
+}
+
+// reject keeps the first mistake.
+func (p *planner) reject(out stock.Outcome) {
+	if p.invalid.Code == 0 {
+		p.invalid = out
+	}
+}
+
+// several reports whether one of the items is a participant.
+func (p *planner) several(items []*item) bool {
+	return slices.ContainsFunc(items, func(it *item) bool { return it.SKU != p.coordinator })
+}
+
+// checks returns a Check for each SKU that rises, without its ticket.
 func (p *planner) checks() (checks []*ledger.Check) {
 	if p.invalid.Code != 0 {
 		return nil
 	}
-	for _, it := range p.lines {
-		if !it.rises() {
+	for _, it := range p.items {
+		if !it.Rises(&p.before) {
 			continue
 		}
-		check := &ledger.Check{SKU: it.SKU, Caller: p.owner, Ask: ledger.Ask{User: p.user, Qty: it.Qty}, HoldTTLMS: p.holdTTLMS}
+		check := &ledger.Check{
+			SKU: it.SKU, Caller: p.owner, Ask: ledger.Ask{User: p.user, Lines: it.Lines},
+			HoldTTLMS: p.holdTTLMS, Several: p.several(p.items),
+		}
 		if p.order != nil {
 			check.Order = p.order.ID
 		}
@@ -189,25 +197,74 @@ func (p *planner) record(check *ledger.Check, out stock.Outcome) {
 	switch {
 	case out.Code == stock.OK:
 		it.spec = out.SKU
-		it.number = out.SKU.Number
+		it.Number = out.SKU.Number
+		it.picked = len(out.Vote.Lines)
+		it.drop(out.Vote.Dropped)
 	case out.Code == stock.InvalidValue: // It is the shop's mistake, so no optional line hides it.
-		if p.invalid.Code == 0 {
-			p.invalid = invalidPart(it.SKU, out)
-		}
+		p.reject(invalidPart(it.SKU, out))
 	case refusesLine(out.Code):
-		it.refusal = &stock.Refusal{SKU: it.SKU, Code: out.Code, Detail: out.Detail}
-		if it.Optional {
-			it.drop()
-		}
+		it.refusal = new(refusalBy(it.SKU, out))
+		p.dropOptional(it)
 	case p.unavailable.Code == 0:
 		p.unavailable = failedQuery(out)
 	}
 }
 
+// dropOptional drops all optional lines of a SKU that has refused, if the others need no units.
+func (p *planner) dropOptional(it *item) {
+	var optional []stock.DroppedLine
+	for _, line := range it.Lines {
+		if line.Optional {
+			optional = append(optional, stock.DroppedLine{SKU: it.SKU, Variant: line.Variant, Ref: line.Ref, Code: it.refusal.Code})
+		}
+	}
+	rest := *it
+	rest.drop(optional)
+	if len(rest.Lines) == 0 || !rest.Rises(&p.before) {
+		*it = rest
+	}
+}
+
+// drop leaves out optional lines. A line that the order has keeps its quantity and its amount. It
+// copies the lines, because an actor may still read them in a Check.
+func (it *item) drop(dropped []stock.DroppedLine) {
+	var kept []ledger.Line
+	// A line with any_of follows a line without a variant, and can have its identity. Such a SKU
+	// has no variants to pick, so the later line is dropped first.
+	unmatched := slices.Clone(dropped)
+	for _, line := range slices.Backward(it.Lines) {
+		i := slices.IndexFunc(unmatched, func(d stock.DroppedLine) bool { return d.Variant == line.Variant && d.Ref == line.Ref })
+		if i >= 0 && line.Optional {
+			unmatched = slices.Delete(unmatched, i, i+1)
+			line = ledger.Line{SKU: line.SKU, Variant: line.Variant, Ref: line.Ref, Qty: line.Had, Amount: line.HadAmount}
+		}
+		if line.Qty > 0 {
+			kept = append(kept, line)
+		}
+	}
+	slices.Reverse(kept)
+	it.Lines = kept
+	it.dropped = dropped
+}
+
+func refusalBy(sku string, out stock.Outcome) stock.Refusal {
+	d := cmp.Or(out.Detail, new(stock.Detail))
+	return stock.Refusal{SKU: sku, Variant: d.Variant, Ref: d.Ref, Code: out.Code, Detail: out.Detail}
+}
+
+// These rows keep a SKU out of an order with other SKUs.
+var (
+	excludedByMode  = stock.FeatureOnOrder.Conflict(stock.FeatureSeveralSKUs)
+	excludedByRanks = (stock.FeatureHold | stock.FeatureRaffle).Conflict(stock.FeatureSeveralSKUs)
+)
+
 // invalidPart names the SKU in the InvalidValue of its Check.
 func invalidPart(sku string, out stock.Outcome) stock.Outcome {
-	if out.Detail.Field == fieldLines {
-		return invalidLines(fmt.Sprintf("cannot have %s, which has ranks or waves; order it with sku and qty", quoted(sku)))
+	switch out.Detail.Reason {
+	case excludedByMode.Reason:
+		return invalidLines(fmt.Sprintf("%s, and %s is not", excludedByMode.Reason, quoted(sku)))
+	case excludedByRanks.Reason:
+		return invalidLines(fmt.Sprintf("cannot have %s, which has ranks or waves; order it without other SKUs", quoted(sku)))
 	}
 	return listRefusal(out, sku)
 }
@@ -221,13 +278,6 @@ func failedQuery(out stock.Outcome) stock.Outcome {
 		return stock.Outcome{Code: stock.DeadlineExceeded}
 	}
 	return out
-}
-
-// drop leaves out an optional line. A line that the order has keeps its quantity and its amount.
-func (it *item) drop() {
-	it.Qty = it.held
-	it.dropped = true
-	it.Amount = it.heldAmount
 }
 
 // verdict is the result of step 1.
@@ -246,19 +296,20 @@ func (p *planner) verdict() (v verdict) {
 		return v
 	}
 	var refused, dropped []stock.Refusal
-	for _, it := range p.lines {
+	for _, it := range p.items {
 		switch {
-		case it.dropped:
+		case it.refusal == nil:
+		case len(it.dropped) > 0:
 			dropped = append(dropped, *it.refusal)
-		case it.refusal != nil:
+		default:
 			refused = append(refused, *it.refusal)
 		}
 	}
-	items := slices.DeleteFunc(slices.Clone(p.lines), func(it *item) bool { return it.Qty == 0 })
+	items := slices.DeleteFunc(slices.Clone(p.items), func(it *item) bool { return len(it.Lines) == 0 })
 	if len(items) == 0 {
 		refused = dropped
 	}
-	v.require(p.checkSpecs(items))
+	v.require(p.checkWhole(items))
 	if len(refused) > 0 {
 		v.require(refusalOf(refused))
 	}
@@ -268,52 +319,46 @@ func (p *planner) verdict() (v verdict) {
 	}
 	v.plan = p.planOf(items)
 	v.needsVotes = slices.ContainsFunc(items, func(it *item) bool {
-		return it.SKU != p.coordinator && it.Qty > p.partBefore(it.SKU).Qty
+		return it.SKU != p.coordinator && it.Rises(&p.before)
 	})
 	return v
 }
 
-// checkSpecs returns a zero outcome if the SKUs can be in one order.
-func (p *planner) checkSpecs(items []*item) stock.Outcome {
-	several := p.order == nil || slices.ContainsFunc(items, func(it *item) bool { return it.SKU != p.coordinator })
-	var refusal stock.Outcome
-	check := func(sku string, features stock.Features) {
-		if e := features.Conflict(stock.FeatureSeveralSKUs.If(several)); e != nil {
-			refusal = invalidLines(fmt.Sprintf("%s, and %s is not", e.Reason, quoted(sku)))
-		}
+// checkWhole returns a zero outcome if the SKUs can be in one order.
+func (p *planner) checkWhole(items []*item) stock.Outcome {
+	if p.order != nil && p.order.Mode != stock.ModeHold && p.several(items) {
+		return invalidPart(p.coordinator, excludedByMode.Refusal()) // It may have had no Check.
 	}
-	if p.order != nil { // The coordinator checks its other settings itself.
-		check(p.coordinator, (&stock.Spec{Mode: p.order.Mode}).Features())
-	}
+	lines := 0
 	for _, it := range items {
-		if it.spec != nil {
-			check(it.SKU, it.spec.Features())
-		}
+		lines += cmp.Or(it.picked, len(it.Lines))
 	}
-	return refusal
+	if lines > stock.MaxLines {
+		return ledger.TooManyLines()
+	}
+	return stock.Outcome{}
 }
 
 // planOf returns the plan for the sorted items that have units.
 func (p *planner) planOf(items []*item) (plan ledger.Plan) {
-	plan.Parts = make([]stock.Part, len(items))
-	for i, it := range items {
-		part := &plan.Parts[i]
-		part.Address = stock.Address{SKU: it.SKU, Number: it.number}
-		part.Qty = it.Qty
-		part.Amount = it.Amount
-		if it.held == 0 {
+	for _, it := range items {
+		part := stock.WantedPart{Address: it.Address}
+		for _, line := range it.Lines {
+			plan.Optional = plan.Optional || (line.Optional && it.SKU == p.coordinator)
+			line.Optional = false
+			line.Had = 0
+			line.HadAmount = stock.NoAmount
+			part.Lines = append(part.Lines, line)
+		}
+		plan.Parts = append(plan.Parts, part)
+		if len(p.before.LinesOf(it.Address)) == 0 {
 			plan.HoldTTLMS = min(cmp.Or(plan.HoldTTLMS, math.MaxInt64), it.spec.HoldTTLMS)
 			plan.MaxHoldMS = min(cmp.Or(plan.MaxHoldMS, math.MaxInt64), it.spec.MaxHold())
 		}
-		if it.SKU == p.coordinator {
-			plan.Optional = it.Optional && it.rises()
-		}
 	}
 	plan.HoldTTLMS = cmp.Or(p.holdTTLMS, plan.HoldTTLMS)
-	for _, line := range p.lines {
-		if line.dropped {
-			plan.Dropped = append(plan.Dropped, stock.DroppedLine{SKU: line.SKU, Code: line.refusal.Code})
-		}
+	for _, it := range p.items {
+		plan.Dropped = append(plan.Dropped, it.dropped...)
 	}
 	return plan
 }
@@ -327,7 +372,7 @@ func (v *verdict) require(failure stock.Outcome) {
 	if refusesLine(failure.Code) {
 		detail := *failure.Detail
 		detail.Refused = nil
-		v.plan.Refusal = &stock.Refusal{SKU: detail.SKU, Code: failure.Code, Detail: &detail}
+		v.plan.Refusal = new(refusalBy(detail.SKU, stock.Outcome{Code: failure.Code, Detail: &detail}))
 	}
 }
 

@@ -47,14 +47,14 @@ func TestPlacements(t *testing.T) {
 		"coordinator not held":     {"later one", invalid},
 		"one line in another mode": {"now now", "ok now=2"},
 
-		"amounts":                  {"a=2$70 b$0 c", "ok a=2$70 b=1$0 c=1"},
-		"gift shares a line":       {"a$70 a$0? b$5 b$6", "ok a=2$70 b=2$11"},
-		"one line with an amount":  {"a$70 a$0?", "ok a=2$70"},
-		"dropped amount":           {"a$70 none$5?", "ok a=1$70 -none:sold_out"},
-		"amount only in the first": {"a$0 a", invalid},
-		"amount only in the last":  {"a a$0", invalid},
-		"largest amount":           {"a$999999999999999 a$1", "ok a=2$1000000000000000"},
-		"amounts above the limit":  {"a$1000000000000000 a$1", invalid},
+		"amounts":                   {"a=2$70 b$0 c", "ok a=2$70 b=1$0 c=1"},
+		"refs":                      {"a$70 a#gift$0? b#x$5 b#y$6", "ok a=1$70 a#gift=1$0 b#x=1$5 b#y=1$6"},
+		"one line with two amounts": {"a$70 a$0?", invalid},
+		"dropped amount":            {"a$70 none$5?", "ok a=1$70 -none:sold_out"},
+		"amount only in the first":  {"a$0 a", invalid},
+		"amount only in the last":   {"a a$0", invalid},
+		"largest amount":            {"a$999999999999999 a#x$1", "ok a=1$999999999999999 a#x=1$1"},
+		"amounts above the limit":   {"a$1000000000000000 a#x$1", invalid},
 	} {
 		t.Run(name, func(t *testing.T) {
 			catalogue(t, func(t *testing.T, w *ledgers) {
@@ -161,7 +161,7 @@ func TestMostSKUsOfAnOrder(t *testing.T) {
 	}
 	withLedgers(t, "a=1 "+strings.Join(skus, " "), func(t *testing.T, w *ledgers) {
 		w.want(w.place("k", "a "+strings.Join(lines, " ")), "invalid_value lines")
-		if out := w.place("k", strings.Join(lines, " ")); out.Code != stock.OK || len(out.Order.Parts()) != stock.MaxLines {
+		if out := w.place("k", strings.Join(lines, " ")); out.Code != stock.OK || len(out.Order.Lines()) != stock.MaxLines {
 			t.Error(show(out))
 		}
 	})
@@ -274,7 +274,7 @@ func TestKeyOfAChange(t *testing.T) {
 	t.Parallel()
 	key := func(c Change, lines string) string {
 		c.Lines = parseLines(lines)
-		sums, _ := addUp(c.Lines)
+		sums, _ := normalize(c.Lines)
 		return c.key(sums)
 	}
 	if key(Change{}, "a=2@x b@y") != key(Change{Meta: ledger.Meta{Retry: true}}, "b@y a@x a") {
@@ -285,6 +285,7 @@ func TestKeyOfAChange(t *testing.T) {
 		key(Change{}, "a"), key(Change{}, "b"), key(Change{}, "a=2"), key(Change{}, "a?"), key(Change{}, "a@x"),
 		key(Change{Revision: 1}, "a"), key(Change{ExpiresAt: 1}, "a"), key(Change{Order: stock.OrderID{Counter: 1}}, "a"),
 		key(Change{Qty: 1}, ""), key(Change{Qty: 2}, ""), key(Change{Qty: 2, Amount: stock.AmountOf(0)}, ""), key(Change{}, "a$0"),
+		key(Change{}, "a/x"), key(Change{}, "a#x"), key(Change{}, "a*x"), key(Change{Qty: 1, Variant: "x"}, ""),
 	} {
 		if seen[k] || len(k) > stock.MaxKeyBytes {
 			t.Errorf("change %d has the key %s, which is taken or too long", i, k)

@@ -18,7 +18,9 @@ import (
 
 // Line is a line as the client sent it. A SKU may be in several lines.
 type Line struct {
-	SKU      string
+	SKU, Variant, Ref string
+	// AnyOf lists variants or groups, of which the SKU picks.
+	AnyOf    []string
 	Qty      int64
 	Optional bool
 	// Amount is what the buyer pays for all units. In a change, a line without it keeps its amount,
@@ -45,6 +47,10 @@ type Placement struct {
 	ChosenCoordinator string
 	// Recovery gives every SKU a stock.RecoveryTicket.
 	Recovery bool
+	// Score, Wave and Waitlist are as in ledger.PlaceOptions. They need lines of one SKU.
+	Score    int32
+	Wave     string
+	Waitlist bool
 }
 
 // Change replaces the lines of an unpaid order. EntryNode.Change derives Meta.Key.
@@ -53,10 +59,11 @@ type Change struct {
 	Order stock.OrderID
 	// Revision is the revision that the change replaces.
 	Revision int64
-	// Lines are the complete new lines. Qty, Amount or both instead change an order's only line.
-	Lines  []Line
-	Qty    int64
-	Amount stock.Amount
+	// Lines are all new lines. Variant, Qty and Amount instead change an order's only line.
+	Lines   []Line
+	Variant string
+	Qty     int64
+	Amount  stock.Amount
 	// ExpiresAt extends the hold too, unless it is zero.
 	ExpiresAt stock.Time
 	Verify    Verifier
@@ -78,25 +85,44 @@ func (p *Placement) Coordinator() (sku string) {
 	return sku
 }
 
-// onlyLine keeps a cart with one line from becoming an entry. No reader changes it.
-var onlyLine = &ledger.PlaceOptions{Line: true}
+// normalize sorts the lines and adds up equal ones, or returns the reason why they are invalid.
+func normalize(requested []Line) (lines []ledger.Line, problem string) {
+	lines = make([]ledger.Line, len(requested))
+	for i, l := range requested {
+		lines[i] = ledger.Line{SKU: l.SKU, Variant: l.Variant, Ref: l.Ref, AnyOf: l.AnyOf, Qty: l.Qty, Amount: l.Amount, Optional: l.Optional}
+	}
+	return ledger.NormalizeLines(lines)
+}
 
 // Place holds all required lines or none. If lines refuse the order, Detail.Refused lists them, and
 // the outcome is that of Detail.SKU.
 func (e *EntryNode) Place(ctx context.Context, p *Placement) stock.Outcome {
-	lines, problem := addUp(p.Lines)
+	lines, problem := normalize(p.Lines)
 	switch {
 	case problem != "":
 		return invalidLines(problem)
 	case p.Coordinator() == "":
 		return invalidLines("must have a line that is not optional")
-	case len(lines) > 1:
-		return e.newPlacement(p, lines).run(ctx)
+	case lines[0].SKU == lines[len(lines)-1].SKU:
+		return e.placeAtOneSKU(ctx, p, lines)
 	}
+	options := stock.FeatureScore.If(p.Score != 0) | stock.FeatureWave.If(p.Wave != "") | stock.FeatureWaitlist.If(p.Waitlist)
+	if excluded := (stock.FeatureHold | options).Conflict(stock.FeatureSeveralSKUs); excluded != nil {
+		return excluded.Refusal()
+	}
+	return e.newPlacement(p, lines).run(ctx)
+}
+
+// placeAtOneSKU needs no transaction, however many lines the order has.
+func (e *EntryNode) placeAtOneSKU(ctx context.Context, p *Placement, lines []ledger.Line) stock.Outcome {
 	order := &ledger.Place{
-		Meta: p.Meta, SKU: lines[0].SKU, User: p.User, Qty: lines[0].Qty, ClientRef: p.ClientRef, HoldTTLMS: p.HoldTTLMS,
-		Amount: lines[0].Amount, Ticket: findTicket(p.Lines, p.Verify, p.User, lines[0].SKU), Options: onlyLine,
+		Meta: p.Meta, User: p.User, ClientRef: p.ClientRef, HoldTTLMS: p.HoldTTLMS,
+		Ticket: findTicket(p.Lines, p.Verify, p.User, lines[0].SKU),
 	}
+	if p.Score != 0 || p.Wave != "" || p.Waitlist {
+		order.Options = &ledger.PlaceOptions{Score: p.Score, Wave: p.Wave, Waitlist: p.Waitlist}
+	}
+	order.SetLines(lines)
 	if p.Recovery {
 		order.Ticket = stock.RecoveryTicket()
 	}
@@ -104,7 +130,7 @@ func (e *EntryNode) Place(ctx context.Context, p *Placement) stock.Outcome {
 	if out.Code == stock.IdempotencyKeyReused {
 		differs := slices.Clone(out.Detail.Differs)
 		for i, field := range differs {
-			if field == "qty" || field == fieldAmount {
+			if field == "qty" || field == fieldAmount || field == "variant" || field == "any_of" {
 				differs[i] = fieldLines
 			}
 		}
@@ -140,10 +166,12 @@ func (e *EntryNode) Change(ctx context.Context, change *Change) stock.Outcome {
 		return invalidLines("cannot be combined with qty")
 	case change.Amount.Present() && len(change.Lines) > 0:
 		return invalidLines("cannot be combined with amount; give each line its own amount")
-	case change.Qty > 0, change.Amount.Present():
+	case change.Variant != "" && len(change.Lines) > 0:
+		return invalidLines("cannot be combined with variant; give each line its variant")
+	case change.Qty > 0, change.Amount.Present(), change.Variant != "":
 		return e.newChange(change, nil).run(ctx)
 	}
-	lines, problem := addUp(change.Lines)
+	lines, problem := normalize(change.Lines)
 	if problem != "" {
 		return invalidLines(problem)
 	}
@@ -155,7 +183,7 @@ func (e *EntryNode) newChange(change *Change, lines []ledger.Line) *call {
 	c.recovery = change.Recovery
 	c.change = change
 	c.meta.Key = change.key(lines)
-	c.goal = goal{lines: lines, qty: change.Qty, amount: change.Amount}
+	c.goal = goal{lines: lines, variant: change.Variant, qty: change.Qty, amount: change.Amount}
 	begin := ledger.BeginChange{Order: change.Order, Revision: change.Revision, ExpiresAt: change.ExpiresAt}
 	c.newBegin = func(m ledger.Meta, plan *ledger.Plan) ledger.Command {
 		next := begin
@@ -169,9 +197,9 @@ func (e *EntryNode) newChange(change *Change, lines []ledger.Line) *call {
 // key is the same for all duplicates of a change, on every node (R36). It covers the tickets, so
 // that a remembered refusal for a missing ticket does not apply to a request that has it (R4).
 func (c *Change) key(lines []ledger.Line) string {
-	text := fmt.Appendf(nil, "%s %d %d %s %d", c.Order, c.Revision, c.Qty, c.Amount, c.ExpiresAt)
+	text := fmt.Appendf(nil, "%s %d %q %d %s %d", c.Order, c.Revision, c.Variant, c.Qty, c.Amount, c.ExpiresAt)
 	for _, line := range lines {
-		text = fmt.Appendf(text, " %q %d %s %t", line.SKU, line.Qty, line.Amount, line.Optional)
+		text = fmt.Appendf(text, " %q %q %q %q %d %s %t", line.SKU, line.Variant, line.Ref, line.AnyOf, line.Qty, line.Amount, line.Optional)
 	}
 	var tickets []string
 	for _, line := range c.Lines {
@@ -209,6 +237,6 @@ func listRefusal(out stock.Outcome, coordinator string) stock.Outcome {
 	if sku == "" || detail.Field == fieldLines {
 		return out
 	}
-	out.Detail = refusalOf([]stock.Refusal{{SKU: sku, Code: out.Code, Detail: out.Detail}}).Detail
+	out.Detail = refusalOf([]stock.Refusal{refusalBy(sku, out)}).Detail
 	return out
 }

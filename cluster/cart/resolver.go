@@ -1,5 +1,5 @@
-// This file delivers the decisions that no entry node has delivered (R34): those of expiries and
-// timeouts, and those whose entry node died or gave up.
+// This file delivers the decisions that no entry node has delivered (R34): those of expiries,
+// timeouts and evictions, and those whose entry node died or gave up.
 
 package cart
 
@@ -71,9 +71,10 @@ type lane struct {
 	wake   chan struct{}          // capacity 1
 }
 
-// message is a Resolve or a Done.
+// message is a Resolve, a Forget or a Done. to is zero for a Done.
 type message struct {
 	of      *delivery
+	to      stock.Address
 	command ledger.Command
 }
 
@@ -128,10 +129,10 @@ func (r *Resolver) Report(term context.Context, order stock.OrderID, decision *s
 	r.enqueueLaterLocked(d, resolveAfter-age)
 }
 
-// lacksEntryNode reports whether the deadline queue made the decision: an expiry, or the abort of a
+// lacksEntryNode reports whether the decision is an eviction, an expiry, or the abort of a
 // transaction that has just timed out. An extension at that moment is merely delivered twice.
 func lacksEntryNode(d *stock.Decision, now stock.Time) bool {
-	if d.State == stock.StateExpired {
+	if d.Forget || d.State == stock.StateExpired {
 		return true
 	}
 	timedOut := d.Until <= now && now < d.Until.Add(resolveAfter.Milliseconds())
@@ -239,11 +240,11 @@ func (r *Resolver) nextBatch(shard uint32) (batch []message) {
 
 func (r *Resolver) appendMessages(batch []message, d *delivery, shard uint32) []message {
 	if len(d.unacknowledged) == 0 && r.cfg.ShardOf(d.Order.Partition) == shard {
-		return append(batch, message{d, ledger.NewDone(d.Decision)})
+		return append(batch, message{of: d, command: ledger.NewDone(d.Decision)})
 	}
 	for _, p := range d.unacknowledged {
 		if r.shardOf(p) == shard {
-			batch = append(batch, message{d, ledger.NewResolve(d.Decision, p)})
+			batch = append(batch, message{d, p.Address, ledger.NewDelivery(d.Decision, p)})
 		}
 	}
 	return batch
@@ -254,27 +255,30 @@ func (r *Resolver) finish(m message, acknowledged bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	d := m.of
-	resolve, isResolve := m.command.(*ledger.Resolve)
 	switch {
 	case r.currentLocked(d.Order) != d:
 	case !acknowledged:
 		r.enqueueLaterLocked(d, resolveAfter)
-	case !isResolve:
+	case m.command.Kind() == ledger.KindDone:
 		r.forgetLocked(d.Order)
 	default:
-		d.unacknowledged = slices.DeleteFunc(d.unacknowledged, func(p stock.Part) bool { return p.Address == resolve.Part.Address })
+		d.unacknowledged = slices.DeleteFunc(d.unacknowledged, func(p stock.Part) bool { return p.Address == m.to })
 		if len(d.unacknowledged) == 0 {
 			r.enqueueLocked(d)
 		}
 	}
 }
 
-// acknowledged reports whether a Resolve or Done needs no repetition. It logs a return that found
-// the participant's row evicted, because an operator must then restock by hand.
+// acknowledged reports whether a message needs no repetition. It logs a return that found no
+// reservation, because an operator may want to restock a successor of the SKU by hand.
 func acknowledged(logger *slog.Logger, sent ledger.Request, out stock.Outcome) bool {
-	if c, ok := sent.(*ledger.Resolve); ok && !c.Order.Shadow() && out.Code == stock.OrderNotFound && c.Part.Returned > c.Part.Discarded {
-		logger.Warn("a returned line was not restocked, because its row has left memory; adjust the SKU's stock",
-			"order", c.Order.String(), "sku", c.Part.SKU, "returned_qty", c.Part.Returned)
+	if c, ok := sent.(*ledger.Resolve); ok && !c.Order.Shadow() && out.Code == stock.OrderNotFound {
+		for _, u := range c.Part.Units {
+			if u.Returned > u.Discarded {
+				logger.Warn("a returned line was not restocked, because its SKU was deleted or a restore lost the sale; adjust the stock if needed",
+					"order", c.Order.String(), "sku", c.Part.SKU, "variant", u.Variant, "returned_qty", u.Returned)
+			}
+		}
 	}
 	return ledger.Acknowledges(out.Code)
 }

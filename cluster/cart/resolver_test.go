@@ -77,6 +77,10 @@ func (r *recipients) answerLocked(req ledger.Request) stock.Code {
 		r.received[fmt.Sprintf("resolve %d/%d %s", c.Order.Counter, c.Seq, c.Part.SKU)]++
 		return max(r.codes[c.Part.SKU], stock.OK)
 	}
+	if c, ok := req.(*ledger.Forget); ok {
+		r.received["forget "+c.To.SKU]++
+		return max(r.codes[c.To.SKU], stock.OK)
+	}
 	c := req.(*ledger.Done)
 	r.received[fmt.Sprintf("done %d/%d", c.Order.Counter, c.Seq)]++
 	if r.doneFails > 0 {
@@ -111,7 +115,7 @@ func decisionNow(counter uint64, state stock.State, skus ...string) *stock.Decis
 	d := &stock.Decision{Since: now}
 	d.Status = stock.Status{Order: stock.OrderID{SKU: 1, Counter: counter}, Seq: 2, Until: now.Add(-60_000), State: state}
 	for _, sku := range skus {
-		d.To = append(d.To, stock.Part{Address: stock.Address{SKU: sku, Number: 1}, Qty: 1})
+		d.To = append(d.To, stock.Part{Address: stock.Address{SKU: sku, Number: 1}, Units: []stock.Units{{Qty: 1}}})
 	}
 	return d
 }
@@ -222,7 +226,7 @@ func TestReturnOfAnEvictedRowIsLogged(t *testing.T) {
 	withResolver(t, func(t *testing.T, r *recipients) {
 		r.change(func() { r.codes["shoe"], r.codes["sock"] = stock.OrderNotFound, stock.OrderNotFound })
 		d := decisionNow(1, stock.StateConfirmed, "shoe", "sock")
-		d.To[0].Returned = 1
+		d.To[0].Units[0].Returned = 1
 		r.report(t.Context(), d)
 		<-time.After(resolveAfter)
 		if r.count("done 1/2") != 1 {
@@ -230,6 +234,24 @@ func TestReturnOfAnEvictedRowIsLogged(t *testing.T) {
 		}
 		if log := r.log.String(); !strings.Contains(log, "sku=shoe") || strings.Contains(log, "sock") {
 			t.Errorf("log: %q", log)
+		}
+	})
+}
+
+func TestForgetIsRepeatedUntilItIsAcknowledged(t *testing.T) {
+	t.Parallel()
+	withResolver(t, func(t *testing.T, r *recipients) {
+		r.change(func() { r.codes["shoe"] = stock.NoLeader })
+		d := decisionNow(1, 0, "shoe", "sock")
+		d.Forget = true
+		r.report(t.Context(), d)
+		if r.count("forget shoe") != 1 || r.count("done 1/2") != 0 {
+			t.Errorf("without an acknowledgement: %v", r.received)
+		}
+		r.change(func() { r.codes["shoe"] = stock.OK })
+		<-time.After(resolveAfter)
+		if r.count("forget shoe") != 2 || r.count("forget sock") != 1 || r.count("done 1/2") != 1 {
+			t.Error(r.received)
 		}
 	})
 }

@@ -1,6 +1,7 @@
 package cart
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -44,21 +45,27 @@ func (tr trace) open(lines string) *stock.Transaction {
 
 // openChange begins a change, and returns its Begin too.
 func (tr trace) openChange(o *stock.Order, text string) (ledger.Command, *stock.Transaction) {
-	lines, _ := addUp(parseLines(text))
+	lines, _ := normalize(parseLines(text))
 	c := tr.newChange(changeOf(o, text), lines)
 	c.readOrder(tr.request())
 	begin, out := tr.begin(c)
 	return begin, out.Transaction
 }
 
-func (tr trace) vote(t *stock.Transaction, sku string, want stock.Code) {
+func (tr trace) vote(t *stock.Transaction, sku string, want stock.Code) stock.Outcome {
 	tr.t.Helper()
-	tr.send(ledger.NewPrepare(t, tr.partOf(t.Voters, sku), buyer, nil), want)
+	i := slices.IndexFunc(t.Voters, func(voter stock.WantedPart) bool { return voter.SKU == sku })
+	return tr.send(ledger.NewPrepare(t, t.Voters[i], nil), want)
+}
+
+// commitOf returns the Decide that a yes of every voter leads to.
+func commitOf(t *stock.Transaction) *ledger.Decide {
+	return ledger.NewDecide(t, slices.Repeat([]stock.Outcome{{Code: stock.OK, Vote: new(stock.Vote)}}, len(t.Voters)))
 }
 
 func (tr trace) resolve(d *stock.Decision, sku string) {
 	tr.t.Helper()
-	tr.send(ledger.NewResolve(d, tr.partOf(d.To, sku)), stock.OK)
+	tr.send(ledger.NewDelivery(d, tr.partOf(d.To, sku)), stock.OK)
 }
 
 func (tr trace) partOf(parts []stock.Part, sku string) stock.Part {
@@ -75,10 +82,11 @@ func (tr trace) partOf(parts []stock.Part, sku string) stock.Part {
 // agree collects all votes and commits. It delivers nothing.
 func (tr trace) agree(t *stock.Transaction) stock.Outcome {
 	tr.t.Helper()
+	var votes []stock.Outcome
 	for _, voter := range t.Voters {
-		tr.vote(t, voter.SKU, stock.OK)
+		votes = append(votes, tr.vote(t, voter.SKU, stock.OK))
 	}
-	return tr.send(ledger.NewDecide(t, true), stock.OK)
+	return tr.send(ledger.NewDecide(t, votes), stock.OK)
 }
 
 func (tr trace) agreeChange(o *stock.Order, lines string) stock.Outcome {
@@ -110,7 +118,7 @@ var modelTraces = map[string]struct {
 		_, t := tr.openChange(o, "a=2 b=2")
 		tr.vote(t, "b", stock.OK)
 		extended := tr.extend(o)
-		tr.send(ledger.NewDecide(t, true), stock.Outdated)
+		tr.send(commitOf(t), stock.Outdated)
 		tr.resolve(extended.Decision, "b")
 	}, [4]int64{2, 1}},
 	"R32 a lost Begin is followed by no Prepare": {func(tr trace) {
@@ -125,7 +133,7 @@ var modelTraces = map[string]struct {
 	"R32 an old Decide does not commit a change": {func(tr trace) {
 		first := tr.open("a=2 b")
 		tr.openChange(tr.agree(first).Order, "a=2 b=2")
-		tr.send(ledger.NewDecide(first, true), stock.Outdated)
+		tr.send(commitOf(first), stock.Outdated)
 	}, [4]int64{2, 1}},
 	"R32 an abandoned transaction is aborted": {func(tr trace) { tr.open("a b c") }, [4]int64{}},
 	"R33 a Begin releases nothing": {func(tr trace) {
@@ -138,7 +146,7 @@ var modelTraces = map[string]struct {
 		<-time.After(time.Duration(stock.DefaultSettings().RetentionMS) * time.Millisecond)
 		tr.evictRecords("b")
 		tr.want(tr.place("other", "b c"), "ok b=1 c=1")
-		if out := tr.deliver(ledger.NewResolve(raised.Decision, tr.partOf(raised.Decision.To, "b"))); out.Code != stock.OrderNotFound {
+		if out := tr.deliver(ledger.NewDelivery(raised.Decision, tr.partOf(raised.Decision.To, "b"))); out.Code != stock.OrderNotFound {
 			tr.t.Errorf("got %s, want an acknowledgement without a record", out.Code)
 		}
 	}, [4]int64{0, 1, 1}},
@@ -152,7 +160,7 @@ var modelTraces = map[string]struct {
 	"R34 an abort without an entry node is delivered": {func(tr trace) { tr.vote(tr.open("a b c"), "b", stock.OK) }, [4]int64{}},
 	"R34 a vote after the abort is released": {func(tr trace) {
 		t := tr.open("a b c")
-		tr.send(ledger.NewDecide(t, false), stock.Aborted)
+		tr.send(ledger.NewDecide(t, nil), stock.Aborted)
 		tr.vote(t, "b", stock.OK)
 	}, [4]int64{}},
 	"R34 a removed line is released": {func(tr trace) {
@@ -171,7 +179,7 @@ var modelTraces = map[string]struct {
 	"R35 prepared units delay another cart": {func(tr trace) {
 		t := tr.open("a c d")
 		tr.vote(t, "c", stock.OK)
-		time.AfterFunc(100*time.Millisecond, func() { tr.ledgers.deliver(tr.admit(ledger.NewDecide(t, false)).Decision, make(chan struct{})) })
+		time.AfterFunc(100*time.Millisecond, func() { tr.ledgers.deliver(tr.admit(ledger.NewDecide(t, nil)).Decision, make(chan struct{})) })
 		tr.want(tr.place("other", "b c d"), "ok b=1 c=1 d=1")
 	}, [4]int64{0, 1, 1, 1}},
 	"R35 a duplicate is not refused by its own order": {func(tr trace) {
@@ -186,7 +194,7 @@ var modelTraces = map[string]struct {
 	"R36 an old change does not replace a newer one": {func(tr trace) {
 		o := tr.agree(tr.open("a=2 b")).Order
 		begin, t := tr.openChange(o, "a=2 b=2")
-		tr.send(ledger.NewDecide(t, false), stock.Aborted)
+		tr.send(ledger.NewDecide(t, nil), stock.Aborted)
 		tr.agreeChange(o, "a b=2")
 		tr.send(begin, stock.RevisionMismatch)
 	}, [4]int64{1, 2}},
@@ -203,7 +211,7 @@ var modelTraces = map[string]struct {
 // prepareAfterAbort lets an abort overtake a Prepare by the given time.
 func (tr trace) prepareAfterAbort(delay time.Duration) {
 	t := tr.open("a b c")
-	d := tr.send(ledger.NewDecide(t, false), stock.Aborted).Decision
+	d := tr.send(ledger.NewDecide(t, nil), stock.Aborted).Decision
 	tr.resolve(d, "b")
 	if delay > 0 {
 		<-time.After(delay)

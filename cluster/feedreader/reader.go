@@ -45,7 +45,7 @@ type ExpiredError struct {
 // Error implements error.
 func (*ExpiredError) Error() string { return "feed: the events after the cursor have been deleted" }
 
-// MaxLimit is the highest Query.Limit. It keeps a peer's response below the frame limit.
+// MaxLimit is the highest Query.Limit.
 const MaxLimit = 5000
 
 // Peers do not announce new events, so Wait polls them. It also polls while it watches only local
@@ -107,10 +107,16 @@ func New(cfg Config) *Reader { return &Reader{cfg} }
 type Query struct {
 	Cursor string // or Start, Now, Stored
 	Limit  int    // events, 1 to MaxLimit
-	// Optional filters. With SKU, the other shards are passed without reading them.
+	// Optional filters. SKU also selects the orders with a line of it, which any shard can have.
 	SKU   string
 	Types stock.EventTypes
 }
+
+// withLines are the types whose events can concern another SKU than their own.
+var withLines = stock.EventTypesOf("order.") | stock.EventTypesOf("payment.")
+
+// ofOneShard reports whether only the shard of q.SKU can have selected events.
+func (q *Query) ofOneShard() bool { return q.SKU != "" && q.Types != 0 && q.Types&withLines == 0 }
 
 // Page describes the events that Read visited.
 type Page struct {
@@ -145,7 +151,7 @@ func (r *Reader) Read(ctx context.Context, q Query, visit Visitor) (Page, error)
 	for step := 0; step < len(c.positions) && !page.More; step++ {
 		i := (c.turn + step) % len(c.positions)
 		shard := uint32(i + 1)
-		if q.SKU != "" && shard != r.cfg.ShardOf(q.SKU) {
+		if q.ofOneShard() && shard != r.cfg.ShardOf(q.SKU) {
 			c.positions[i] = passShard(nodes, shard, c.positions[i])
 			continue
 		}
@@ -181,8 +187,8 @@ func (r *Reader) Read(ctx context.Context, q Query, visit Visitor) (Page, error)
 	return page, nil
 }
 
-// passShard returns the position after the entries that a shard is known to have applied. A filter
-// for a SKU of another shard selects none of them. If the position stayed, the cursor would return
+// passShard returns the position after the entries that a shard is known to have applied. A query
+// of another shard selects none of them. If the position stayed, the cursor would return
 // old events, or would have expired, as soon as the consumer changed its filter.
 func passShard(nodes []Node, shard uint32, p feed.Position) feed.Position {
 	for _, node := range nodes {

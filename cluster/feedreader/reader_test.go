@@ -213,7 +213,7 @@ func TestBusyShardStarvesNoOther(t *testing.T) {
 			t.Fatalf("%s, want %s; %+v", got, want, page)
 		}
 	}
-	if got, _ := describePage(t, r, Query{Cursor: Start, Limit: 2, SKU: "s"}); got != "[3:1]" {
+	if got, _ := describePage(t, r, Query{Cursor: Start, Limit: 2, SKU: "s", Types: stock.EventTypesOf("stock")}); got != "[3:1]" {
 		t.Errorf("one SKU: %s", got)
 	}
 }
@@ -222,13 +222,23 @@ func TestFilterForOneSKUAdvancesAllShards(t *testing.T) {
 	store := &replica{first: 5, last: 6}
 	r := cluster(3, store, &replica{first: 5, last: 5})[0]
 	// Shard 1 has deleted the position, and no node has reported the position in shard 2 yet.
-	got, page := describePage(t, r, Query{Cursor: cursorAt(ClusterTag{}, 1, 8, 6), Limit: 100, SKU: "s"})
+	got, page := describePage(t, r, Query{Cursor: cursorAt(ClusterTag{}, 1, 8, 6), Limit: 100, SKU: "s", Types: stock.EventTypesOf("stock")})
 	if got != "[3:6]" {
 		t.Errorf("with the filter: %s", got)
 	}
 	store.last = 8
 	if got, _ := describePage(t, r, Query{Cursor: page.Next, Limit: 100}); got != "[1:7 1:8 2:8 3:7 3:8]" {
 		t.Errorf("without the filter: %s", got)
+	}
+}
+
+// Any shard can coordinate an order with a line of the SKU.
+func TestFilterForOneSKUReadsTheOrdersOfAllShards(t *testing.T) {
+	r := cluster(3, &replica{first: 1, last: 1})[0]
+	for _, types := range []stock.EventTypes{0, stock.EventTypesOf("order.held"), stock.EventTypesOf("payment")} {
+		if got, _ := describePage(t, r, Query{Cursor: Start, Limit: 9, SKU: "s", Types: types}); got != "[1:1 2:1 3:1]" {
+			t.Errorf("types %b: %s", types, got)
+		}
 	}
 }
 
@@ -319,6 +329,7 @@ func TestReadResultSurvivesEncoding(t *testing.T) {
 		{Index: 1, SKU: "s", Stock: 5, Spec: &stock.Spec{SKU: "s", Stock: 5, Hot: true}, Changed: []string{"hot"}},
 		{Index: 2, Number: 2, SKU: "s", Order: stock.OrderID{SKU: 2, Counter: 1}, User: "\"ü", Qty: 1, Late: true},
 		{Index: 3, Spec: new(stocktest.EverySetting("s")), Seed: stock.Hash{0xff}, Delta: -1},
+		{Lines: []stock.EventLine{{Address: stock.Address{SKU: "s", Number: 2}, Ref: "r", Qty: 1}}, Variants: []stock.EventVariant{{Name: "42", Held: 1}}},
 	}
 	for name, want := range map[string]readResult{
 		"page":             {Page: feed.Page{Events: events, Next: feed.Position{Index: 3, Number: 2, Seq: 1}, More: true}},
@@ -339,7 +350,7 @@ func TestReadResultSurvivesEncoding(t *testing.T) {
 }
 
 func TestEventsKeepTheirFieldsBetweenNodes(t *testing.T) {
-	const want = 128
+	const want = 123
 	if b, err := readMethod.Encoding.Marshal(&stock.Event{}); err != nil || len(b) != want {
 		t.Errorf("an empty event has %d bytes, want %d (%v); see the comment on readMethod", len(b), want, err)
 	}
@@ -352,14 +363,23 @@ func TestPageOfTheLargestOrdersFitsAFrame(t *testing.T) {
 	id := stock.OrderID{Issuer: stock.MaxIssuer, SKU: math.MaxUint32, Counter: large}
 	event := stock.Event{
 		Index: large, Time: large, Stock: large, Available: large, Held: large, Sold: large,
-		Order: id, Link: stock.Link{Cart: id}, Qty: large, ExpiresAt: large, Amount: large,
+		Order: id, Revision: large, Qty: large, ExpiresAt: large, Amount: large,
 		SKU: text(stock.MaxNameBytes), Owner: text(stock.MaxNameBytes), Wave: text(stock.MaxWaveNameBytes),
 		User: text(stock.MaxUserBytes), ClientRef: text(stock.MaxClientRefBytes),
 		Key: text(stock.MaxKeyBytes), PaymentID: text(stock.MaxPaymentIDBytes),
 	}
-	page := feed.Page{Events: slices.Repeat([]stock.Event{event}, MaxLimit)}
-	b, err := readMethod.Encoding.Marshal(&readResult{Page: page})
-	if err != nil || len(b) > frameBytes {
-		t.Errorf("%d bytes: %v", len(b), err)
+	name := text(stock.MaxNameBytes)
+	line := stock.EventLine{
+		Address: stock.Address{SKU: name, Number: math.MaxUint32}, Variant: name, Ref: text(stock.MaxRefBytes),
+		Qty: large, Amount: large, RefundAmount: large,
+	}
+	variant := stock.EventVariant{Name: name, Group: name, Stock: large, Available: large, Held: large, Sold: large, Shortfall: large}
+	for lines, variants := range map[int]int{0: stock.MaxNewVariants, 1: 0, stock.MaxLines: 0} {
+		event.Lines = slices.Repeat([]stock.EventLine{line}, lines)
+		event.Variants = slices.Repeat([]stock.EventVariant{variant}, variants)
+		b, err := readMethod.Encoding.Marshal(&readResult{Page: feed.Page{Events: []stock.Event{event}}})
+		if err != nil || len(b) > feed.EventBytes(&event) || feed.MaxPageBytes+len(b) > frameBytes {
+			t.Errorf("%d bytes, estimated as %d: %v", len(b), feed.EventBytes(&event), err)
+		}
 	}
 }

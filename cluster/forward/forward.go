@@ -45,6 +45,7 @@ type Gateway interface {
 	Refuse(ctx context.Context, rs []ledger.Request) []stock.Outcome
 	List(ctx context.Context, shards []uint32, after string, limit int, filter stock.SKUFilter) ([]stock.SKU, error)
 	Availability(sku string) (stock.Availability, bool)
+	VariantAvailability(sku string, from, limit int) (stock.VariantAvailability, bool)
 	HasReplica(sku string) bool
 	ShardOf(p stock.Partition) uint32
 	Leads(p stock.Partition) bool
@@ -91,8 +92,8 @@ type Config struct {
 
 const (
 	// MaxRequestBytes is an upper bound for the size of one encoded request. The exceptions are a
-	// ledger.SyncQueue of up to 10 KiB, which uses the room of operatorRequests, and a cart's
-	// Begin.
+	// ledger.SyncQueue of up to 10 KiB, which uses the room of operatorRequests, and requests
+	// with a list of lines or variants, which have up to ledger.MaxCommandBytes.
 	MaxRequestBytes = 2048
 	// MinForwardedBytes lets one caller forward the largest batch of orders or Begin of a cart.
 	MinForwardedBytes = 16 << 20

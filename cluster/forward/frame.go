@@ -191,7 +191,7 @@ func rejected(err error) error { return fmt.Errorf("%w: %w", stock.ErrNotExecute
 func (f *Forwarder) Handlers() map[peer.Kind]peer.Handler {
 	return map[peer.Kind]peer.Handler{
 		peer.KindRequests: f.serveRequests, peer.KindRefusals: f.serveRefusals,
-		peer.KindListing: f.serveList, peer.KindAvailability: f.serveAvailability,
+		peer.KindListing: f.serveList, peer.KindAvailability: f.serveAvailability, peer.KindVariants: f.serveVariants,
 	}
 }
 

@@ -16,6 +16,9 @@ import (
 const (
 	// maxFrameBytes keeps a frame from occupying the connection that all shards share.
 	maxFrameBytes = 512 << 10
+	// maxBatchBytes ends an attempt, which is never split among frames. A batch of SKUs with their
+	// variants could otherwise exceed the peer port's frame limit.
+	maxBatchBytes = 4 << 20
 	// maxPageBytes keeps the response to a frame of listings below the peer port's frame limit.
 	maxPageBytes = 4 << 20
 	// operatorRequests is the extra room for changes of a SKU and for queue state, which must pass

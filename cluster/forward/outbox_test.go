@@ -60,7 +60,7 @@ func TestFramesBoundTheirPages(t *testing.T) {
 	defer w.close()
 	o := w.nodes["n1"].forward.outbox
 	l := &lane{laneKey: laneKey{node: "n2", shard: 1, listings: true}, senders: 1}
-	pageBytes, deadline := ledger.MaxPageBytes(&ledger.ListOrders{Limit: stock.MaxPageSize / 2}), time.Now().Add(time.Hour)
+	pageBytes, deadline := ledger.MaxPageBytes(&ledger.ListOrders{Limit: stock.MaxPageSize / 3}), time.Now().Add(time.Hour)
 	for range 5 {
 		l.batches = append(l.batches, &batch{count: 1, pageBytes: pageBytes, deadline: deadline})
 	}

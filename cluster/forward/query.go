@@ -161,29 +161,41 @@ func (f *Forwarder) HasReplica(sku string) bool { return f.cfg.Gateway.HasReplic
 type availabilityReply struct {
 	Known, Final, HasReplica bool
 	Availability             stock.Availability
+	// Variants replaces Availability and HasReplica for peer.KindVariants.
+	Variants stock.VariantAvailability
+}
+
+func (r *availabilityReply) decides() bool { return r.Known || r.Final }
+
+func (r *availabilityReply) code() stock.Code {
+	switch {
+	case r.Known:
+		return stock.OK
+	case r.Final:
+		return stock.SKUNotFound
+	}
+	return stock.NoLeader
+}
+
+func availabilityQuery(sku string) peer.Request {
+	return peer.Request{Kind: peer.KindAvailability, Body: []byte(sku)}
 }
 
 // RemoteAvailability finds a SKU that is not published locally. It queries the leader first and
 // then the other replicas. The code is OK, SKUNotFound or NoLeader.
 func (f *Forwarder) RemoteAvailability(ctx context.Context, sku string) (stock.Availability, stock.Code) {
 	reply := f.localAvailability(sku)
-	if !reply.Known && !reply.Final {
-		reply = f.queryReplicas(ctx, sku, maxLookups, func(r *availabilityReply) bool { return r.Known || r.Final })
+	if !reply.decides() {
+		reply = f.queryReplicas(ctx, sku, availabilityQuery(sku), maxLookups, (*availabilityReply).decides)
 	}
-	switch {
-	case reply.Known:
-		return reply.Availability, stock.OK
-	case reply.Final:
-		return stock.Availability{}, stock.SKUNotFound
-	}
-	return stock.Availability{}, stock.NoLeader
+	return reply.Availability, reply.code()
 }
 
 // PublicAvailability is RemoteAvailability for callers without an API key. The first replica that
 // responds decides, even if it is a follower that does not have the SKU. Otherwise, during an
 // election, NoLeader would distinguish unknown names from private SKUs.
 func (f *Forwarder) PublicAvailability(ctx context.Context, sku string) (stock.Availability, stock.Code) {
-	reply := f.queryReplicas(ctx, sku, maxPublicLookups, func(r *availabilityReply) bool { return r.HasReplica })
+	reply := f.queryReplicas(ctx, sku, availabilityQuery(sku), maxPublicLookups, func(r *availabilityReply) bool { return r.HasReplica })
 	switch {
 	case reply.Known:
 		return reply.Availability, stock.OK
@@ -202,7 +214,7 @@ func (f *Forwarder) localAvailability(sku string) (r availabilityReply) {
 
 // queryReplicas returns the first reply that decides. It skips a node that has limit queries in
 // flight.
-func (f *Forwarder) queryReplicas(ctx context.Context, sku string, limit int64, decides func(*availabilityReply) bool) availabilityReply {
+func (f *Forwarder) queryReplicas(ctx context.Context, sku string, req peer.Request, limit int64, decides func(*availabilityReply) bool) availabilityReply {
 	shard, leader := f.Locate(sku)
 	nodes := []string{leader}
 	for _, s := range membership.NearestFirst(f.cfg.Routes.Nodes(), f.cfg.NodeID) {
@@ -210,7 +222,6 @@ func (f *Forwarder) queryReplicas(ctx context.Context, sku string, limit int64, 
 			nodes = append(nodes, s.Node)
 		}
 	}
-	req := peer.Request{Kind: peer.KindAvailability, Body: []byte(sku)}
 	for _, node := range nodes {
 		if node == "" || node == f.cfg.NodeID {
 			continue

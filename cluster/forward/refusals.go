@@ -116,7 +116,7 @@ func (f *Forwarder) noteRefusals(requests []request) {
 	var previous crowd
 	for i := range requests {
 		r := &requests[i]
-		if !r.out.Code.RefusesEveryone() || !ledger.FollowerMayRefuse(r.req) || crowdOf(r.req) == previous {
+		if !r.out.RefusesEveryone() || !ledger.FollowerMayRefuse(r.req) || crowdOf(r.req) == previous {
 			continue
 		}
 		previous = crowdOf(r.req)

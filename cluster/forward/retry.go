@@ -158,28 +158,26 @@ func (c *shardCall) sendReady(to route) {
 		for n < min(len(ready), c.f.cfg.maxFrameRequests) && callerOf(ready[n].req) == by {
 			n++
 		}
-		c.send(to, ready[:n])
-		ready = ready[n:]
+		a := &attempt{requests: ready[:n], term: to.term}
+		c.send(to, a)
+		ready = ready[len(a.requests):]
 	}
 }
 
-func (c *shardCall) send(to route, part []*request) {
-	a := &attempt{requests: part, term: to.term}
+// send starts an attempt. It shortens a.requests if they are too large for one frame.
+func (c *shardCall) send(to route, a *attempt) {
 	c.inFlight = append(c.inFlight, a)
-	copies := make([]ledger.Request, len(part))
-	deadline := c.f.deadline(part[0].req.Target().Partition(), time.Until(c.until))
-	for i, r := range part {
-		copies[i] = c.nextCopy(r, deadline)
-		r.unresolved++
-		r.newest = a
-		r.minTerm = to.term + 1
-		r.busy = false
-	}
+	deadline := c.f.deadline(a.requests[0].req.Target().Partition(), time.Until(c.until))
 	if to.node != c.f.cfg.NodeID {
-		c.sendRemote(to, a, copies)
+		c.sendRemote(to, a, deadline)
 		return
 	}
-	c.f.metricsOf(copies[0]).local.Add(float64(len(part)))
+	copies := make([]ledger.Request, len(a.requests))
+	for i, r := range a.requests {
+		copies[i] = c.nextCopy(r, deadline)
+		r.markSent(a)
+	}
+	c.f.metricsOf(copies[0]).local.Add(float64(len(copies)))
 	ctx, cancel := context.WithCancel(c.ctx)
 	a.cancel = cancel
 	if !c.f.start(func() {
@@ -187,6 +185,13 @@ func (c *shardCall) send(to route, part []*request) {
 	}) {
 		c.report(a, delivery{status: notSent})
 	}
+}
+
+func (r *request) markSent(a *attempt) {
+	r.unresolved++
+	r.newest = a
+	r.minTerm = a.term + 1
+	r.busy = false
 }
 
 // nextCopy returns the request to send. Key and deadline do not change while another copy may be
@@ -212,16 +217,17 @@ func (c *shardCall) nextCopy(r *request, deadline stock.Time) ledger.Request {
 	return next
 }
 
-func (c *shardCall) sendRemote(to route, a *attempt, copies []ledger.Request) {
+func (c *shardCall) sendRemote(to route, a *attempt, deadline stock.Time) {
 	// typicalRequestBytes exceeds most encoded requests, so that a batch's buffer rarely grows.
 	const typicalRequestBytes = 192
-	c.f.metricsOf(copies[0]).remote.Add(float64(len(copies)))
 	b := &batch{
-		body: make([]byte, 0, len(copies)*typicalRequestBytes), count: len(copies), deadline: c.until,
+		body: make([]byte, 0, len(a.requests)*typicalRequestBytes), deadline: c.until,
 		onDone: func(d delivery) { c.report(a, d) },
 	}
 	a.batch = b
-	for i, req := range copies {
+	for _, r := range a.requests {
+		req := c.nextCopy(r, deadline)
+		r.markSent(a)
 		var err error
 		// A bug: the API validates input.
 		b.body, err = ledger.AppendRequest(b.body, req)
@@ -233,12 +239,19 @@ func (c *shardCall) sendRemote(to route, a *attempt, copies []ledger.Request) {
 			}
 			return
 		}
-		if a.requests[i].query {
+		if r.query {
 			b.pageBytes += ledger.MaxPageBytes(req)
 		}
-		b.attempt = max(b.attempt, uint16(min(a.requests[i].unresolved, math.MaxUint16)))
+		b.attempt = max(b.attempt, uint16(min(r.unresolved, math.MaxUint16)))
+		b.count++
+		if len(b.body) >= maxBatchBytes {
+			break
+		}
 	}
-	key := laneOf(copies[0], to, c.shard, peer.KindRequests)
+	a.requests = a.requests[:b.count]
+	first := a.requests[0].req
+	c.f.metricsOf(first).remote.Add(float64(b.count))
+	key := laneOf(first, to, c.shard, peer.KindRequests)
 	key.listings = b.pageBytes > 0
 	if bound := c.f.outbox.post(key, b); bound != "" {
 		c.remove(a)

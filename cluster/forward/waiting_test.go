@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -21,7 +22,7 @@ func (w *world) prepareLastShoe() *ledger.Resolve {
 		Seq:   2, Until: stock.TimeOf(time.Now()).Add(stock.TransactionMS),
 	}
 	shoe := stock.Address{SKU: "shoe", Number: 1}
-	w.must(&ledger.Prepare{To: shoe, Ask: ledger.Ask{Order: status.Order, User: "ann", Qty: 1}, Seq: 1, Until: status.Until})
+	w.must(&ledger.Prepare{To: shoe, Ask: ledger.Ask{Order: status.Order, User: "ann", Lines: []ledger.Line{{Qty: 1}}}, Seq: 1, Until: status.Until})
 	return &ledger.Resolve{Status: status, Part: stock.Part{Address: shoe}}
 }
 
@@ -144,13 +145,14 @@ func TestLargestBeginCanBeForwarded(t *testing.T) {
 	}
 	for i := range stock.MaxLines {
 		at := stock.Address{SKU: fmt.Sprintf("%0*d", stock.MaxNameBytes, i), Number: math.MaxUint32}
-		begin.Plan.Parts = append(begin.Plan.Parts, stock.Part{Address: at, Qty: stock.MaxStock})
+		line := ledger.Line{SKU: at.SKU, Ref: long[:stock.MaxRefBytes], AnyOf: slices.Repeat([]string{long}, stock.MaxAnyOf), Qty: stock.MaxStock}
+		begin.Plan.Parts = append(begin.Plan.Parts, stock.WantedPart{Address: at, Lines: []ledger.Line{line}})
 	}
 	for range stock.MaxLines {
-		begin.Plan.Dropped = append(begin.Plan.Dropped, stock.DroppedLine{SKU: long, Code: stock.SoldOut})
+		begin.Plan.Dropped = append(begin.Plan.Dropped, stock.DroppedLine{SKU: long, Variant: long, Ref: long[:stock.MaxRefBytes], Code: stock.SoldOut})
 	}
 	size := int64(len(must(t)(ledger.AppendRequest(nil, begin))))
-	if room := ledger.Party(long).Room(0, MinForwardedBytes); size > min(room, ledger.MaxProposalBytes) {
+	if room := ledger.Party(long).Room(0, MinForwardedBytes); size > min(room, ledger.MaxCommandBytes) {
 		t.Errorf("a Begin has %d bytes, and a caller has room for %d", size, room)
 	}
 }

@@ -35,6 +35,7 @@ const (
 	KindFeedBounds                   // the range of events that a node has
 	KindReadIndex                    // the position of a leader, for a follower that refuses orders
 	KindRefusals                     // orders that a follower may refuse, but never executes
+	KindVariants                     // the availability of a SKU's variants
 )
 
 // Request is a request from one node to another.

@@ -22,9 +22,9 @@ const (
 	// Invariant: maxAppendEntries*maxEntryBytes < peer.MaxRaftMessageBytes, so that a lagging
 	// follower can always catch up (R21).
 	maxAppendEntries = 64
-	// maxEntryBytes is half of the size that the Raft library suggests as a maximum. Larger entries
-	// delay heartbeats.
-	maxEntryBytes = 256 << 10
+	// maxEntryBytes is below the size that the Raft library suggests as a maximum, because larger
+	// entries delay heartbeats. It must admit ledger.MaxCommandBytes.
+	maxEntryBytes = 448 << 10
 
 	// stopGrace lets proposals in flight get a definite outcome when a replica stops.
 	stopGrace = 250 * time.Millisecond

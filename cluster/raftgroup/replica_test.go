@@ -22,6 +22,7 @@ import (
 	"holdfast/cluster/peer"
 	"holdfast/cluster/peer/peertest"
 	"holdfast/internal/testkit/waittest"
+	"holdfast/stock/ledger"
 )
 
 func TestRaftConfig(t *testing.T) {
@@ -43,6 +44,7 @@ func TestRaftConfig(t *testing.T) {
 		"CommitTimeout is 100 ms":              c.CommitTimeout == 100*time.Millisecond,
 		"raft takes no snapshots by itself":    c.SnapshotThreshold > 1<<60 && c.SnapshotInterval > 1000*time.Hour,
 		"the queue holds all that may wait":    maxAppendEntries <= c.MaxAppendEntries,
+		"the largest command fits an entry":    ledger.MaxCommandBytes <= maxEntryBytes,
 		"the largest append fits into a frame": peer.MaxRaftMessageBytes > int64(c.MaxAppendEntries*maxEntryBytes),
 		"also that of the meta group":          peer.MaxRaftMessageBytes > int64(metaAppend*metaBytes),
 		"the meta group's queue holds all":     metaOutstanding <= metaAppend,

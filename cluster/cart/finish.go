@@ -1,0 +1,61 @@
+// This file finishes the requests that begin at one SKU, and turn out to need others.
+
+package cart
+
+import (
+	"context"
+	"slices"
+
+	"holdfast/stock"
+	"holdfast/stock/ledger"
+)
+
+// payLate runs the transaction that a payment has opened or joined (R45). After an abort that
+// leaves the payment undecided, it reports the payment again.
+func (e *EntryNode) payLate(ctx context.Context, pay *ledger.Pay, begun stock.Outcome) stock.Outcome {
+	c := e.newCall(pay.Meta, nil, nil)
+	c.recovery = pay.Recovery
+	c.payment = pay
+	return c.repeat(ctx, func(ctx context.Context, repeated bool) stock.Outcome {
+		if repeated {
+			again := *pay
+			again.Meta = c.meta
+			begun = e.cfg.Forwarder.Do(ctx, &again)
+		}
+		if begun.Transaction == nil {
+			return begun
+		}
+		c.copyInFlight = c.copyInFlight || begun.Resent
+		return c.follow(ctx, begun)
+	})
+}
+
+// completePage reads the orders of which the page's SKU has only a reservation. The page fails if a
+// coordinator is unreachable, or a shop would conclude that the order was never placed.
+func (e *EntryNode) completePage(ctx context.Context, caller string, out stock.Outcome) stock.Outcome {
+	page := out.Page
+	var missing []*stock.Order
+	var reads []ledger.Request
+	for i := range page.Orders {
+		if o := &page.Orders[i]; o.State == 0 {
+			missing = append(missing, o)
+			reads = append(reads, &ledger.GetOrder{Order: o.ID, Caller: caller})
+		}
+	}
+	if len(reads) == 0 {
+		return out
+	}
+	ofPage := func(line stock.Line) bool { return line.SKU == page.SKU }
+	for i, read := range e.cfg.Forwarder.DoAll(ctx, reads) {
+		// A reservation can be behind its order, which may be evicted or may have removed the SKU.
+		switch {
+		case read.Code == stock.OrderNotFound:
+		case read.Code != stock.OK:
+			return failedQuery(read)
+		case slices.ContainsFunc(read.Order.Lines(), ofPage):
+			*missing[i] = *read.Order
+		}
+	}
+	page.Orders = slices.DeleteFunc(page.Orders, func(o stock.Order) bool { return o.State == 0 })
+	return out
+}
