@@ -15,22 +15,35 @@ import (
 // Audit reads a consistent snapshot of a sink, even while nodes write to it.
 type Audit struct{ db dialect }
 
-// OrderRow is a stored order, or one row of a cart.
+// OrderRow is a stored order.
 type OrderRow struct {
-	ID, SKU, User, State, Key string
-	Qty, ReturnedQty          int64
-	Version                   int64
-	Amount                    sql.NullInt64
-	// These are the fields of stock.Link.
-	CartID   string
-	CartRows int
-	Revision int64
+	ID, User, State, Key string
+	Revision, Version    int64
+	Lines                []LineRow
+	// These repeat the order's line. They are zero if it has several.
+	SKU              string
+	Qty, ReturnedQty int64
+	Amount           sql.NullInt64
 }
 
-// Total sums the orders of one SKU in one state.
+// LineRow is a line of a stored order.
+type LineRow struct {
+	SKU, Variant, Ref string
+	Qty, ReturnedQty  int64
+	Amount            sql.NullInt64
+}
+
+// Total sums the lines of one SKU, or of one variant, in the orders with one state.
 type Total struct {
-	SKU, State                   string
+	SKU, Variant, State          string
 	Orders, Units, ReturnedUnits int64
+}
+
+// VariantRow holds the stored counters of a variant.
+type VariantRow struct {
+	SKU, Variant, Group                     string
+	Stock, Available, Held, Sold, Shortfall int64
+	Version                                 int64
 }
 
 // SKURow holds the stored counters of a SKU.
@@ -94,25 +107,89 @@ func OpenAudit(ctx context.Context, sink string) (*Audit, error) {
 // Close releases the snapshot.
 func (a *Audit) Close() error { return a.db.Close() }
 
-// Orders yields all orders, sorted by id.
+// Orders yields all orders with their lines, sorted by id.
 func (a *Audit) Orders(ctx context.Context) iter.Seq2[OrderRow, error] {
-	return scanRows(ctx, a.db, func(r *OrderRow) []any {
+	type joined struct {
+		order OrderRow
+		line  LineRow
+	}
+	fields := func(r *joined) []any {
+		o := &r.order
+		l := &r.line
 		return []any{
-			&r.ID, &r.SKU, &r.User, &r.State, &r.Key, &r.Qty, &r.ReturnedQty, &r.Version, &r.Amount,
-			&r.CartID, &r.CartRows, &r.Revision,
+			&o.ID, &o.User, &o.State, &o.Key, &o.Revision, &o.Version,
+			&l.SKU, &l.Variant, &l.Ref, &l.Qty, &l.ReturnedQty, &l.Amount,
 		}
-	}, `select id, sku, user_id, state, idempotency_key, qty, returned_qty, version, amount,
-		coalesce(cart_id, ''), cart_rows, revision from {schema}.orders order by id`)
+	}
+	const query = `select o.id, o.user_id, o.state, o.idempotency_key, o.revision, o.version,
+			coalesce(l.sku, o.sku, ''), coalesce(l.variant, o.variant, ''), coalesce(l.ref, o.ref, ''),
+			coalesce(l.qty, o.qty, 0), coalesce(l.returned_qty, o.returned_qty, 0), coalesce(l.amount, o.amount)
+		from {schema}.orders o left join {schema}.stored_lines l on ` + isLineOfOrder + " order by o.id, l.line_number"
+	return func(yield func(OrderRow, error) bool) {
+		var o OrderRow
+		for r, err := range scanRows(ctx, a.db, fields, query) {
+			if err != nil {
+				yield(OrderRow{}, err)
+				return
+			}
+			if r.order.ID != o.ID {
+				if o.ID != "" && !yield(o.withOnlyLine(), nil) {
+					return
+				}
+				o = r.order
+			}
+			o.Lines = append(o.Lines, r.line)
+		}
+		if o.ID != "" {
+			yield(o.withOnlyLine(), nil)
+		}
+	}
+}
+
+func (o OrderRow) withOnlyLine() OrderRow {
+	if len(o.Lines) == 1 {
+		line := o.Lines[0]
+		o.SKU = line.SKU
+		o.Qty = line.Qty
+		o.ReturnedQty = line.ReturnedQty
+		o.Amount = line.Amount
+	}
+	return o
 }
 
 // Totals yields the sums by SKU and state. Like the SKU's row, they leave out deleted predecessors.
+//
+// An order's lines are flushed by its coordinator's shard, and counters by their SKU's shard. So
+// the two agree only after the decisions are delivered, and Indexes has reached that in all shards.
 func (a *Audit) Totals(ctx context.Context) iter.Seq2[Total, error] {
+	return a.totals(ctx, "''", "", "x.sku, x.state")
+}
+
+// VariantTotals is like Totals for each variant. It leaves out the lines without a variant.
+func (a *Audit) VariantTotals(ctx context.Context) iter.Seq2[Total, error] {
+	return a.totals(ctx, "x.variant", "and x.variant is not null", "x.sku, x.variant, x.state")
+}
+
+// totals recognizes a predecessor by its number, because the times of two shards are not
+// comparable, and a change can add a SKU that is newer than the order. Version 0 marks the orders
+// of an unrelated cluster, which had the same numbers.
+func (a *Audit) totals(ctx context.Context, variant, condition, groups string) iter.Seq2[Total, error] {
+	const format = `select x.sku, %s, x.state, count(distinct x.id), sum(x.qty), sum(x.returned_qty) from (%s) x
+		where not exists (select 1 from {schema}.skus s where s.sku = x.sku
+			and (s.sku_number <> x.sku_number or (x.version = 0 and s.version > 0))) %s
+		group by %s order by %[4]s`
+	lines := selectLines("o.id, o.state, o.version, {l}.sku, {l}.sku_number, {l}.variant, {l}.qty, {l}.returned_qty")
 	return scanRows(ctx, a.db, func(r *Total) []any {
-		return []any{&r.SKU, &r.State, &r.Orders, &r.Units, &r.ReturnedUnits}
-	}, `select sku, state, count(*), sum(qty), sum(returned_qty)
-		from {schema}.orders o
-		where not exists (select 1 from {schema}.skus s where s.sku = o.sku and s.created_at > o.created_at)
-		group by sku, state order by sku, state`)
+		return []any{&r.SKU, &r.Variant, &r.State, &r.Orders, &r.Units, &r.ReturnedUnits}
+	}, fmt.Sprintf(format, variant, lines, condition, groups))
+}
+
+// Variants yields all variants, sorted by SKU and name.
+func (a *Audit) Variants(ctx context.Context) iter.Seq2[VariantRow, error] {
+	return scanRows(ctx, a.db, func(r *VariantRow) []any {
+		return []any{&r.SKU, &r.Variant, &r.Group, &r.Stock, &r.Available, &r.Held, &r.Sold, &r.Shortfall, &r.Version}
+	}, `select sku, variant, coalesce(group_name, ''), stock, available, held, sold, shortfall, version
+		from {schema}.variants order by sku, variant`)
 }
 
 // SKUs yields all SKUs, sorted by name.
@@ -152,6 +229,16 @@ func ReadOrders(ctx context.Context, sink string) ([]OrderRow, error) {
 // ReadTotals collects Audit.Totals.
 func ReadTotals(ctx context.Context, sink string) ([]Total, error) {
 	return readAll(ctx, sink, (*Audit).Totals)
+}
+
+// ReadVariantTotals collects Audit.VariantTotals.
+func ReadVariantTotals(ctx context.Context, sink string) ([]Total, error) {
+	return readAll(ctx, sink, (*Audit).VariantTotals)
+}
+
+// ReadVariants collects Audit.Variants.
+func ReadVariants(ctx context.Context, sink string) ([]VariantRow, error) {
+	return readAll(ctx, sink, (*Audit).Variants)
 }
 
 // ReadSKUs collects Audit.SKUs.
@@ -306,6 +393,7 @@ func (r *SinkReport) probeTables(ctx context.Context, db *postgresConn, clusterI
 		for _, t := range serverTables {
 			onTable(t.name, "select", "insert", "update")
 		}
+		onTable(variantTable.name, "delete")
 	}
 	for _, g := range grants {
 		var granted bool

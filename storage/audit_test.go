@@ -3,10 +3,9 @@ package storage
 import (
 	"database/sql"
 	"errors"
-	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -56,7 +55,13 @@ func auditOnce(t *testing.T, a *Audit, last int) int {
 		if err != nil {
 			t.Fatal(err)
 		}
-		n, units = n+1, units-row.Qty
+		skus := make(map[string]bool)
+		for _, line := range row.Lines {
+			skus[line.SKU] = true
+			units -= line.Qty
+		}
+		orders -= len(skus) - 1 // An order counts once for each of its SKUs.
+		n++
 	}
 	if n != orders || units != 0 || n < last {
 		t.Fatalf("%d orders in the sums, %d rows, %d units apart, %d before", orders, n, units, last)
@@ -74,17 +79,18 @@ func requireAudit(t *testing.T, sink string, m *model) {
 	sums := make(map[Total]int64)
 	for _, o := range m.orders {
 		byID[o.ID.String()] = o
-		sums[Total{SKU: o.SKU, State: o.State.String()}] += o.Qty
+		for _, l := range o.Lines() {
+			sums[Total{SKU: l.SKU, State: o.State.String()}] += l.Qty
+		}
 	}
 	for _, r := range rows {
 		o := byID[r.ID]
-		link := o.Link()
-		want := OrderRow{
-			r.ID, o.SKU, o.User, o.State.String(), o.Key, o.Qty, o.ReturnedQty, int64(o.Version),
-			sql.NullInt64{Int64: o.Amount.Value(), Valid: o.Amount.Present()},
-			link.CartID(), link.Rows, link.Revision,
+		want := OrderRow{ID: r.ID, User: o.User, State: o.State.String(), Key: o.Key, Revision: o.Revision(), Version: int64(o.Version)}
+		for _, l := range o.Lines() {
+			amount := sql.NullInt64{Int64: l.Amount.Value(), Valid: l.Amount.Present()}
+			want.Lines = append(want.Lines, LineRow{l.SKU, l.Variant, l.Ref, l.Qty, l.Returned, amount})
 		}
-		if r != want {
+		if !reflect.DeepEqual(r, want.withOnlyLine()) {
 			t.Fatalf("read %+v, want %+v", r, want)
 		}
 	}
@@ -125,54 +131,17 @@ func TestAuditNeedsTheFile(t *testing.T) {
 	}
 }
 
-// Shards flush independently, so the guide's query must wait for the last row of a cart.
-func TestDocumentedQueryShipsOnlyWholeCarts(t *testing.T) {
-	t.Parallel()
-	guide, err := os.ReadFile("../docs/guides/storage.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	query := string(regexp.MustCompile(`select [^;]* as units from orders[^;]*`).Find(guide))
-	overSinks(t, func(t *testing.T, sink string) {
-		m := newModel(21, 1)
-		m.index++
-		for range 3 {
-			m.place(m.skus[0])
-		}
-		id := m.orders[0].ID
-		for i, o := range m.orders { // a coordinator without units, and two lines
-			o.State, o.Qty = stock.StateHeld, int64(min(i, 1))
-			o.Cart = &stock.Cart{Link: stock.Link{Cart: id, Rows: 3, Revision: 2}}
-		}
-		for _, step := range []struct {
-			confirmed []*stock.Order
-			want      []string
-		}{
-			{m.orders[:2], nil},
-			{m.orders[2:], slices.Repeat([]string{fmt.Sprint([]any{id, m.skus[0].SKU, 1})}, 2)},
-		} {
-			m.index++
-			for _, o := range step.confirmed {
-				o.State, o.Version = stock.StateConfirmed, m.index
-			}
-			mustClose(t, mustOpen(t, config(sink, m)))
-			if got := dump(t, sink, "", query); !slices.Equal(got, step.want) {
-				t.Errorf("got %q, want %q", got, step.want)
-			}
-		}
-	})
-}
-
 // The schema is a public interface.
 func TestSchema(t *testing.T) {
 	path, m := dbPath(t), newModel(21, 1)
 	mustClose(t, mustOpen(t, config(path, m)))
 	for table, want := range map[string]string{
-		"orders": "id sku user_id qty returned_qty state mode idempotency_key client_ref payment_id created_at confirmed_at cancelled_at expired_at " +
-			"returned_at expires_at owner cart_id cart_rows revision score wave incentive won_at lost_at amount version",
-		"skus":   "sku stock available held sold sold_total returned_total shortfall mode hold_ttl_ms limit_per_user max_qty opens_at closes_at hot allocation draw_at frozen created_at deleted_at version",
-		"cursor": "shard log_index term cluster_id",
-		"seed":   "shard missing_from missing_to next_page erased_to",
+		"orders": "id user_id line_count sku sku_number variant ref qty returned_qty amount state mode idempotency_key client_ref payment_id " +
+			"created_at confirmed_at cancelled_at expired_at returned_at expires_at owner revision score wave incentive won_at lost_at version",
+		"skus":     "sku stock available held sold sold_total returned_total shortfall mode hold_ttl_ms limit_per_user max_qty opens_at closes_at hot allocation draw_at frozen sku_number created_at deleted_at version",
+		"variants": "sku variant group_name stock available held sold sold_total returned_total shortfall sku_number version",
+		"cursor":   "shard log_index term cluster_id",
+		"seed":     "shard missing_from missing_to next_page erased_to",
 	} {
 		var names []string
 		for _, row := range dump(t, path, "", "select name from pragma_table_info('"+table+"') order by cid") {
@@ -186,7 +155,7 @@ func TestSchema(t *testing.T) {
 			t.Errorf("%s has primary key %v, want %s", table, key, names[0])
 		}
 	}
-	for pragma, want := range map[string]string{"journal_mode": "[wal]", "user_version": "[7]"} {
+	for pragma, want := range map[string]string{"journal_mode": "[wal]", "user_version": "[8]"} {
 		if have := dump(t, path, "", "pragma "+pragma); !slices.Equal(have, []string{want}) {
 			t.Errorf("%s is %v, want %s", pragma, have, want)
 		}
@@ -292,7 +261,7 @@ func TestProbeNamesMissingGrants(t *testing.T) {
 		granted = append(granted, r.Missing...)
 		run(t, admin, r.Missing...)
 	}
-	if len(granted) != 13 || !slices.Contains(granted, `grant update on "`+name+`".cursor to "probed"`) {
+	if len(granted) != 20 || !slices.Contains(granted, `grant update on "`+name+`".cursor to "probed"`) {
 		t.Errorf("%q", granted)
 	}
 	m := newModel(6, 1)

@@ -15,8 +15,8 @@ import (
 // batch at once would delay orders by several milliseconds.
 const chunkRows = 256
 
-// read collects one batch, which is valid until the next call. An order or refund that changes
-// between two chunks appears twice.
+// read collects one batch, which is valid until the next call. An order, refund or variant that
+// changes between two chunks appears twice.
 func (f *shardFlusher) read(ctx context.Context) (stock.Changes, error) {
 	all := &f.collector
 	all.reset(f.index)
@@ -35,7 +35,7 @@ func (f *shardFlusher) read(ctx context.Context) (stock.Changes, error) {
 		smallRest := !chunk.More && 2*chunk.Rows() < chunkRows
 		last := chunk.UpTo == all.UpTo || smallRest
 		all.add(&chunk)
-		if last || all.Rows() >= f.cfg.batchRows {
+		if last || all.Rows()+all.lines >= f.cfg.batchRows {
 			return all.Changes, nil
 		}
 	}
@@ -46,6 +46,7 @@ func (f *shardFlusher) read(ctx context.Context) (stock.Changes, error) {
 type collector struct {
 	stock.Changes
 	skuAt map[string]int // SKUs[skuAt[name]].SKU == name
+	lines int            // the rows of stored_lines
 }
 
 // reset starts a batch after the index. It frees the arrays if the previous batch was empty.
@@ -55,6 +56,7 @@ func (c *collector) reset(index uint64) {
 	}
 	clear(c.Orders) // releases their texts
 	clear(c.skuAt)
+	c.lines = 0
 	c.Changes = stock.Changes{UpTo: index, Orders: c.Orders[:0], SKUs: c.SKUs[:0]}
 }
 
@@ -64,6 +66,11 @@ func (c *collector) add(chunk *stock.Changes) {
 	c.UpTo = chunk.UpTo
 	c.Orders = append(c.Orders, chunk.Orders...)
 	c.Refunds = append(c.Refunds, chunk.Refunds...)
+	for i := range chunk.Orders {
+		c.lines += storedLines(&chunk.Orders[i])
+	}
+	c.Variants = append(c.Variants, chunk.Variants...)
+	c.DeletedVariants = append(c.DeletedVariants, chunk.DeletedVariants...)
 	c.Erasures = append(c.Erasures, chunk.Erasures...)
 	for i := range chunk.SKUs {
 		sku := &chunk.SKUs[i]

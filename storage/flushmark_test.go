@@ -129,7 +129,7 @@ func fillAndWipe(t *testing.T, sink string, m *model) {
 	mustClose(t, mustOpen(t, config(sink, m)))
 	requireSame(t, sink, m)
 	if SharedSink(sink) {
-		run(t, sink, "drop table orders, skus, refunds, cursor, holdfast_schema")
+		run(t, sink, "drop view order_lines", "drop table orders, stored_lines, variants, skus, refunds, cursor, holdfast_schema")
 		return
 	}
 	for _, suffix := range []string{"", "-wal", "-shm"} {

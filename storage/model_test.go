@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -237,10 +238,10 @@ func (m *model) place(s *stock.SKU) {
 	}
 	o.Amount = []stock.Amount{stock.NoAmount, stock.AmountOf(0), stock.AmountOf(stock.MaxAmount)}[number%3]
 	switch number % 10 {
-	case 5: // a coordinator whose line was removed
-		o.Qty, o.Cart = 0, &stock.Cart{Link: stock.Link{Cart: o.ID, Rows: 3, Revision: 2}}
-	case 6, 7: // participants, which have no key
-		o.Key, o.Cart = "", &stock.Cart{Link: stock.Link{Cart: stock.OrderID{Counter: 1 + number/10}, Rows: 3, Revision: 2}}
+	case 4:
+		o.Variant = "42"
+	case 5, 6, 7:
+		m.setLines(o, int(number%10-4))
 	}
 	switch s.Mode {
 	case stock.ModeHold:
@@ -264,8 +265,23 @@ func (m *model) place(s *stock.SKU) {
 	m.orders = append(m.orders, o)
 }
 
+// setLines gives an order its next revision, with n lines of various SKUs.
+func (m *model) setLines(o *stock.Order, n int) {
+	o.Cart = &stock.Cart{Revision: o.Revision() + 1}
+	for i := range n {
+		s := m.skus[i%2]
+		o.Cart.Lines = append(o.Cart.Lines, stock.Line{
+			Address: stock.Address{SKU: s.SKU, Number: s.Number}, Variant: []string{"", "42"}[i%2], Ref: fmt.Sprint("ref-", i),
+			Qty: o.Cart.Revision, Returned: int64(i % 2), Amount: o.Amount,
+		})
+	}
+}
+
 func (m *model) advance(o *stock.Order) {
 	o.Version, o.UpdatedAt = m.index, m.clock
+	if o.Cart != nil {
+		m.setLines(o, 1+int(m.index%4))
+	}
 	switch pick := m.rng.IntN(3); {
 	case o.State == stock.StateConfirmed:
 		o.State = stock.StateReturned
@@ -311,22 +327,31 @@ func rows(models ...*model) []string {
 	for _, m := range models {
 		m.mu.Lock()
 		for _, o := range slices.Concat(m.orders, m.gone) {
-			link, entry := o.Link(), cmp.Or(o.Entry, &stock.Entry{})
-			var score, incentive, amount any
-			if o.Amount.Present() {
-				amount = o.Amount.Value()
+			entry := cmp.Or(o.Entry, &stock.Entry{})
+			var score, incentive any
+			var lines []string
+			only := make([]any, 6)
+			for _, l := range o.Lines() {
+				line := []any{l.SKU, str(l.Variant), str(l.Ref), l.Qty, l.Returned, nil}
+				if l.Amount.Present() {
+					line[5] = l.Amount.Value()
+				}
+				if len(o.Lines()) == 1 {
+					only = line
+				}
+				lines = append(lines, strings.Trim(fmt.Sprint(line), "[]"))
 			}
+			slices.Sort(lines)
 			if entry.Scored {
 				score = entry.Score
 			}
 			if entry.Wave != "" {
 				incentive = entry.Incentive
 			}
-			all = append(all, fmt.Sprint("order ", []any{o.ID.String(), o.SKU, o.User, o.Qty, o.ReturnedQty, o.State.String(), o.Mode.String(),
+			all = append(all, fmt.Sprint("order ", []any{o.ID.String(), o.User, strings.Trim(fmt.Sprint(only), "[]"), o.State.String(), o.Mode.String(),
 				o.Key, str(o.ClientRef), str(o.PaymentID), null(o.CreatedAt), null(o.ConfirmedAt), null(o.CancelledAt), null(o.ExpiredAt),
-				null(o.ReturnedAt), null(o.ExpiresAt), str(o.Caller),
-				str(link.CartID()), link.Rows, link.Revision,
-				score, str(entry.Wave), incentive, null(entry.WonAt), null(entry.LostAt), amount, int64(m.epoch)<<48 + int64(o.Version)}))
+				null(o.ReturnedAt), null(o.ExpiresAt), str(o.Caller), o.Revision(),
+				score, str(entry.Wave), incentive, null(entry.WonAt), null(entry.LostAt), int64(m.epoch)<<48 + int64(o.Version)}, lines))
 		}
 		for _, s := range m.skus {
 			all = append(all, fmt.Sprint("sku ", []any{s.SKU, s.Stock, s.Available, s.Held, s.Sold, s.SoldTotal, s.ReturnedTotal, s.Shortfall,
@@ -340,9 +365,9 @@ func rows(models ...*model) []string {
 }
 
 const (
-	selectOrders = `select id, sku, user_id, qty, returned_qty, state, mode, idempotency_key, client_ref, payment_id,
+	selectOrders = `select id, user_id, sku, variant, ref, qty, returned_qty, amount, state, mode, idempotency_key, client_ref, payment_id,
 		created_at, confirmed_at, cancelled_at, expired_at, returned_at, expires_at, owner,
-		cart_id, cart_rows, revision, score, wave, incentive, won_at, lost_at, amount, version from orders`
+		revision, score, wave, incentive, won_at, lost_at, version from orders`
 	selectSKUs = `select sku, stock, available, held, sold, sold_total, returned_total, shortfall, mode, hold_ttl_ms, limit_per_user, max_qty,
 		opens_at, closes_at, frozen, hot, allocation, draw_at, version from skus`
 )
@@ -350,7 +375,16 @@ const (
 // stored reads the sink's rows in the format of rows.
 func stored(t testing.TB, sink string) []string {
 	t.Helper()
-	all := slices.Concat(dump(t, sink, "order ", selectOrders), dump(t, sink, "sku ", selectSKUs))
+	lines := make(map[string][]string)
+	for _, row := range dump(t, sink, "", "select * from order_lines") {
+		id, line, _ := strings.Cut(strings.Trim(row, "[]"), " ")
+		lines[id] = append(lines[id], line)
+	}
+	all := dump(t, sink, "sku ", selectSKUs)
+	for _, row := range dump(t, sink, "", selectOrders) {
+		id, _, _ := strings.Cut(row[1:], " ")
+		all = append(all, fmt.Sprint("order ", row, " ", slices.Sorted(slices.Values(lines[id]))))
+	}
 	slices.Sort(all)
 	return all
 }

@@ -101,7 +101,7 @@ func (c *mysqlConn) schemaVersion(ctx context.Context) (schema int, err error) {
 	if err := checkSchema(schema); err != nil {
 		return 0, err
 	}
-	err = c.exec(ctx, "select 1 from {schema}.orders, {schema}.skus, {schema}.refunds, {schema}.cursor limit 0")
+	err = c.exec(ctx, "select 1 from "+serverNames("{schema}.%s")+" limit 0")
 	if hasErrorNumber(err, noSuchTable) {
 		return 0, fmt.Errorf("%w: %w", ErrForeignFile, err)
 	}
@@ -113,8 +113,8 @@ func (c *mysqlConn) schemaVersion(ctx context.Context) (schema int, err error) {
 
 // tableComments returns the comment of each table that has one of Holdfast's names.
 func (c *mysqlConn) tableComments(ctx context.Context) (map[string]string, error) {
-	const query = `select table_name, coalesce(table_comment, '') from information_schema.tables
-		where table_schema = database() and table_name in ('holdfast_schema', 'orders', 'skus', 'refunds', 'cursor')`
+	query := `select table_name, coalesce(table_comment, '') from information_schema.tables
+		where table_schema = database() and table_name in ('holdfast_schema', ` + serverNames("'%s'") + ")"
 	fields := func(t *[2]string) []any { return []any{&t[0], &t[1]} }
 	tables, err := collect(scanRows(ctx, c, fields, query))
 	comments := make(map[string]string)
@@ -132,15 +132,18 @@ func (c *mysqlConn) checkNamesAreFree(ctx context.Context) error {
 	}
 	for _, t := range serverTables {
 		if _, taken := existing[t.name]; taken {
-			return c.foreignTable(t)
+			return c.foreignTable(t.name)
 		}
+	}
+	if _, taken := existing[lineView]; taken {
+		return c.foreignTable(lineView)
 	}
 	return nil
 }
 
-func (c *mysqlConn) foreignTable(t *table) error {
+func (c *mysqlConn) foreignTable(name string) error {
 	return fmt.Errorf("%w: the database %s already has a table %s; create a separate database for Holdfast, "+
-		"which can be on the same server", ErrForeignFile, c.schema, t.name)
+		"which can be on the same server", ErrForeignFile, c.schema, name)
 }
 
 // setUp excludes other sessions with a named lock, because DDL commits the open transaction. After
@@ -209,7 +212,7 @@ func (c *mysqlConn) createTables(ctx context.Context) error {
 	for _, t := range slices.Concat([]*table{versionTable}, serverTables) {
 		comment, exists := existing[t.name]
 		if exists && comment != ours {
-			return c.foreignTable(t)
+			return c.foreignTable(t.name)
 		}
 		if !exists {
 			// The key of refunds has up to 3,060 bytes. Only the dynamic row format permits that.
@@ -217,15 +220,24 @@ func (c *mysqlConn) createTables(ctx context.Context) error {
 			script = append(script, t.createSQL("bigint", "varchar(255)")+fmt.Sprintf(options, c.collation(), ours))
 		}
 	}
+	switch comment, exists := existing[lineView]; {
+	case !exists:
+		script = append(script, mysqlViewSQL())
+	case comment != "VIEW": // the comment of every view
+		return c.foreignTable(lineView)
+	}
 	script = append(script, fmt.Sprintf("insert into {schema}.holdfast_schema (version) values (%d)", currentSchema))
 	return c.exec(ctx, strings.Join(script, "; "))
 }
+
+// mysqlViewSQL uses the privileges of the reader, so the view outlives the user who created it.
+func mysqlViewSQL() string { return "create sql security invoker " + lineViewSQL() }
 
 // checkCollation detects that a migration has converted the tables. With the usual collations, the
 // SKUs a and A would overwrite each other's row.
 func (c *mysqlConn) checkCollation(ctx context.Context) error {
 	const query = `select table_name, collation_name from information_schema.columns
-		where table_schema = database() and table_name in ('orders', 'skus', 'refunds')
+		where table_schema = database() and table_name in ('orders', 'stored_lines', 'skus', 'variants', 'refunds')
 			and column_key = 'PRI' and collation_name <> $1`
 	var name, collation string
 	err := c.queryRow(ctx, query, c.collation()).Scan(&name, &collation)
@@ -335,13 +347,16 @@ func hasErrorNumber(err error, numbers ...uint16) bool {
 	return ok && slices.Contains(numbers, e.Number)
 }
 
+// mysqlPrivileges lists what the flusher needs on its database.
+const mysqlPrivileges = "create, create view, select, insert, update, delete"
+
 // mysqlRemedies are the next steps for errors of the server, by error number.
 var mysqlRemedies = []struct {
 	numbers []uint16
 	remedy  string
 }{
 	{[]uint16{1045, 1698}, "check the user, and the password in password_file, MYSQL_PWD or the URL"},
-	{[]uint16{1044, tableDenied}, "check that the database exists, and grant create, select, insert and update on it"},
+	{[]uint16{1044, tableDenied}, "check that the database exists, and grant " + mysqlPrivileges + " on it"},
 	{[]uint16{1049}, "create the database; Holdfast creates only the tables"},
 	{[]uint16{1040, 1203, 1226}, "raise the connection limit; each shard needs one connection"},
 	{[]uint16{1021, 1114}, "free disk space on the database server"},

@@ -118,7 +118,7 @@ func (c *mysqlConn) probe(ctx context.Context, r *SinkReport, clusterID string) 
 	if hasErrorNumber(err, tableDenied) {
 		at := strings.LastIndexByte(r.Role, '@')
 		account := backquote(r.Role[:at]) + "@" + backquote(r.Role[at+1:])
-		r.Missing = []string{"grant create, select, insert, update on " + c.schema + ".* to " + account}
+		r.Missing = []string{"grant " + mysqlPrivileges + " on " + c.schema + ".* to " + account}
 		return nil
 	}
 	return err
@@ -150,9 +150,9 @@ func (c *mysqlConn) probeTables(ctx context.Context, r *SinkReport, clusterID st
 	if err != nil || r.ReadOnly {
 		return err
 	}
-	statements := []string{versionTable.createSQL("bigint", "")}
+	statements := []string{versionTable.createSQL("bigint", ""), "create view {schema}." + lineView + " as select 1"}
 	if r.SchemaVersion > 0 {
-		statements = nil
+		statements = []string{"delete from {schema}.variants where sku = ?"}
 		for _, t := range serverTables {
 			const write = "insert into {schema}.%s (%[2]s) values (?) on duplicate key update %[2]s = ?"
 			statements = append(statements, fmt.Sprintf(write, t.name, t.columns[0].name))

@@ -13,7 +13,7 @@ const (
 	// MaxPageRows keeps a page's transaction short, because flushing continues beside it.
 	MaxPageRows = 1024
 	// maxPageBytes fits MaxPageRows of the longest rows, and is below the peer port's frame limit.
-	maxPageBytes = 3 << 20
+	maxPageBytes = 4 << 20
 	maxRowText   = max(stock.MaxKeyBytes, stock.MaxUserBytes, stock.MaxClientRefBytes, stock.MaxPaymentIDBytes)
 	// maxNextBytes fits the longest primary key, which has the three columns of a refund.
 	maxNextBytes = 3 * maxRowText
@@ -27,15 +27,15 @@ type Page struct {
 	Missing Span   // the sender's own gap
 	Next    string // key of the next page, or "" after the last page
 
-	orders, skus, refunds []row
+	orders, lines, skus, refunds []row
 }
 
 // Rows returns the number of rows.
-func (p *Page) Rows() int { return len(p.orders) + len(p.skus) + len(p.refunds) }
+func (p *Page) Rows() int { return len(p.orders) + len(p.lines) + len(p.skus) + len(p.refunds) }
 
 // tables iterates over the page's rows by table.
 func (p *Page) tables(yield func(*table, []row) bool) {
-	if yield(orderTable, p.orders) && yield(skuTable, p.skus) {
+	if yield(orderTable, p.orders) && yield(lineTable, p.lines) && yield(skuTable, p.skus) {
 		yield(refundTable, p.refunds)
 	}
 }
@@ -77,11 +77,11 @@ func (t *table) partition(r row) (stock.Partition, bool) {
 
 // A page is encoded as a MessagePack array. Each row is an array of its table's columns.
 //
-//	[version, shard, epoch, index, missing from, missing to, next, [order, ...], [SKU, ...],
-//	 [refund, ...]]
+//	[version, shard, epoch, index, missing from, missing to, next, [order, ...], [line, ...],
+//	 [SKU, ...], [refund, ...]]
 const (
-	pageVersion = 3
-	pageFields  = 10
+	pageVersion = 4
+	pageFields  = 11
 )
 
 // EncodePage returns the canonical encoding of a page.
@@ -116,6 +116,7 @@ func (p *Page) fields(c *stock.Codec) {
 	stock.Uint(c, &p.Missing.To, maxIndex)
 	c.Text(&p.Next, maxNextBytes)
 	orderTable.codeRows(c, &p.orders)
+	lineTable.codeRows(c, &p.lines)
 	skuTable.codeRows(c, &p.skus)
 	refundTable.codeRows(c, &p.refunds)
 }

@@ -22,9 +22,9 @@ func samplePage() Page {
 		ID: stock.OrderID{Issuer: 1, Partition: 1023, SKU: 7, Counter: 300}, SKU: "tea", User: strings.Repeat("u", stock.MaxUserBytes),
 		Key: strings.Repeat("k", stock.MaxKeyBytes), ClientRef: "ref", Caller: "shop", PaymentID: "pay", Qty: stock.MaxStock, ReturnedQty: 200, State: stock.StateReturned,
 		Mode: stock.ModeHold, CreatedAt: 1_700_000_000_000, ConfirmedAt: 70_000, CancelledAt: 5, ExpiredAt: 1 << 31, ReturnedAt: 129, ExpiresAt: 127, Version: 1 << 40,
-		Cart:   &stock.Cart{Link: stock.Link{Cart: stock.OrderID{SKU: 8, Counter: 2}, Rows: stock.MaxLines + 1, Revision: 3}},
-		Entry:  &stock.Entry{Score: -1 << 31, Scored: true, Wave: "far", Incentive: stock.MaxIncentive, WonAt: 6, LostAt: 7},
-		Amount: stock.AmountOf(stock.MaxAmount),
+		Variant: "green",
+		Entry:   &stock.Entry{Score: -1 << 31, Scored: true, Wave: "far", Incentive: stock.MaxIncentive, WonAt: 6, LostAt: 7},
+		Amount:  stock.AmountOf(stock.MaxAmount),
 	}
 	bare := stock.Order{ID: stock.OrderID{Counter: 1}, SKU: "tea", User: "ada", Key: "k", Qty: 1, State: stock.StateConfirmed, Mode: stock.ModeOnOrder, Version: 3}
 	sku := stock.SKU{Spec: stock.Spec{SKU: "tea", Stock: 9, Mode: stock.ModeOnOrder}, Available: 8, Sold: 1, Frozen: true, Version: 3}
@@ -32,6 +32,8 @@ func samplePage() Page {
 	for _, o := range []*stock.Order{&full, &bare} {
 		p.orders = append(p.orders, orderRow(nil, 1, o))
 	}
+	bare.Cart = &stock.Cart{Contents: stock.Contents{Lines: []stock.Line{{Address: stock.Address{SKU: "tea"}, Ref: "gift", Qty: 1}}}}
+	p.lines = []row{lineRow(nil, 1, &bare, 0)}
 	p.skus = []row{skuRow(nil, 1, &sku)}
 	return p
 }
@@ -43,7 +45,7 @@ func TestPageEncodingMatchesGolden(t *testing.T) {
 	if err != nil || !reflect.DeepEqual(got, p) {
 		t.Fatalf("%v\nsent     %+v\nreceived %+v", err, p, got)
 	}
-	path := filepath.Join("testdata", "page-v3.hex")
+	path := filepath.Join("testdata", "page-v4.hex")
 	have := hex.EncodeToString(sent) + "\n"
 	if *refreshGolden {
 		if err := os.WriteFile(path, []byte(have), 0o644); err != nil {
@@ -64,7 +66,7 @@ func TestTheLargestPageFits(t *testing.T) {
 			longest[i+1] = strings.Repeat("x", maxRowText)
 		}
 	}
-	p.orders = nil
+	p.orders, p.lines = nil, nil
 	for range MaxPageRows - len(p.skus) {
 		p.orders = append(p.orders, longest)
 	}
@@ -92,14 +94,14 @@ func TestInvalidPagesAreRejected(t *testing.T) {
 		"cut short":            good[:len(good)-1],
 		"something follows":    append(bytes.Clone(good), 0),
 		"another form":         append([]byte{good[0], 1}, good[2:]...),
-		"another length":       append([]byte{0x9b}, good[1:]...),
+		"another length":       append([]byte{0x9c}, good[1:]...),
 		"not the shortest":     append([]byte{good[0], pageVersion, 0xcc, 4}, good[3:]...),
 		"a column too few":     changed(func(p *Page) { p.orders[0] = p.orders[0][1:] }),
 		"no id":                changed(func(p *Page) { p.orders[0][0] = "?" }),
 		"NULL where none is":   changed(func(p *Page) { p.orders[0][1] = nil }),
 		"a number for a text":  changed(func(p *Page) { p.orders[0][1] = int64(1) }),
-		"a text for a number":  changed(func(p *Page) { p.orders[0][3] = "1" }),
-		"a text too long":      changed(func(p *Page) { p.orders[0][2] = strings.Repeat("x", maxRowText+1) }),
+		"a text for a number":  changed(func(p *Page) { p.orders[0][2] = "1" }),
+		"a text too long":      changed(func(p *Page) { p.orders[0][1] = strings.Repeat("x", maxRowText+1) }),
 		"a negative version":   changed(func(p *Page) { p.orders[0][last] = int64(-1) }),
 		"a later epoch's row":  changed(func(p *Page) { p.orders[0][last] = int64(versionOf(2, 1)) }),
 		"an epoch too high":    changed(func(p *Page) { p.Epoch = maxEpoch + 1 }),

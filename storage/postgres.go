@@ -109,9 +109,9 @@ func literal(s string) string {
 
 // schemaVersion also selects the schema: the first existing schema of the search path.
 func (c *postgresConn) schemaVersion(ctx context.Context) (int, error) {
-	const query = `select coalesce(current_schema(), ''), current_setting('search_path'),
+	query := `select coalesce(current_schema(), ''), current_setting('search_path'),
 			count(*) filter (where relname = 'holdfast_schema') > 0,
-			count(*) filter (where relname in ('orders', 'skus', 'refunds', 'cursor'))
+			count(*) filter (where relname in (` + serverNames("'%s'") + `))
 		from pg_class where relnamespace = (select oid from pg_namespace where nspname = current_schema())`
 	var name, searchPath string
 	var versioned bool
@@ -127,8 +127,8 @@ func (c *postgresConn) schemaVersion(ctx context.Context) (int, error) {
 	case !versioned && tables == 0:
 		return 0, nil
 	case !versioned:
-		return 0, fmt.Errorf("%w: schema %q already uses %d of the names orders, skus, refunds and cursor; "+
-			"select another schema with ?search_path=", ErrForeignFile, name, tables)
+		return 0, fmt.Errorf("%w: schema %q already uses %d of the names %s; "+
+			"select another schema with ?search_path=", ErrForeignFile, name, tables, serverNames("%s"))
 	}
 	err := c.queryRow(ctx, "select coalesce(max(version), 0)::bigint from {schema}.holdfast_schema").Scan(&schema)
 	switch {
@@ -142,9 +142,8 @@ func (c *postgresConn) schemaVersion(ctx context.Context) (int, error) {
 	if err := checkSchema(schema); err != nil {
 		return 0, err
 	}
-	if tables != len(serverTables) {
-		return 0, fmt.Errorf("%w: schema %q has only %d of the tables orders, skus, refunds and cursor",
-			ErrForeignFile, name, tables)
+	if tables != len(serverTables)+1 {
+		return 0, fmt.Errorf("%w: schema %q has only %d of the tables %s", ErrForeignFile, name, tables, serverNames("%s"))
 	}
 	return schema, nil
 }
@@ -221,6 +220,7 @@ func (c *postgresConn) createTables(ctx context.Context) error {
 	for _, t := range serverTables {
 		script = append(script, t.createSQL("bigint", "text"))
 	}
+	script = append(script, "create "+lineViewSQL())
 	return c.exec(ctx, strings.Join(script, "; "))
 }
 

@@ -26,12 +26,13 @@ func TestPostgresSchema(t *testing.T) {
 	m := newModel(21, 1)
 	mustClose(t, mustOpen(t, config(sink, m)))
 	for table, want := range map[string]string{
-		"orders": "id:text! sku:text! user_id:text! qty:bigint! returned_qty:bigint! state:text! mode:text! idempotency_key:text! client_ref:text " +
+		"orders": "id:text! user_id:text! line_count:bigint! sku:text sku_number:bigint variant:text ref:text qty:bigint returned_qty:bigint " +
+			"amount:bigint state:text! mode:text! idempotency_key:text! client_ref:text " +
 			"payment_id:text created_at:bigint confirmed_at:bigint cancelled_at:bigint expired_at:bigint returned_at:bigint expires_at:bigint owner:text " +
-			"cart_id:text cart_rows:bigint! pool:bigint! revision:bigint! score:bigint wave:text incentive:bigint won_at:bigint lost_at:bigint amount:bigint version:bigint!",
+			"revision:bigint! score:bigint wave:text incentive:bigint won_at:bigint lost_at:bigint version:bigint!",
 		"skus": "sku:text! stock:bigint! available:bigint! held:bigint! sold:bigint! sold_total:bigint! returned_total:bigint! shortfall:bigint! " +
 			"mode:text! hold_ttl_ms:bigint! limit_per_user:bigint! " +
-			"max_qty:bigint! opens_at:bigint closes_at:bigint hot:bigint! allocation:text! draw_at:bigint frozen:bigint! created_at:bigint deleted_at:bigint version:bigint!",
+			"max_qty:bigint! opens_at:bigint closes_at:bigint hot:bigint! allocation:text! draw_at:bigint frozen:bigint! sku_number:bigint! created_at:bigint deleted_at:bigint version:bigint!",
 		"cursor":          "shard:bigint! log_index:bigint! term:bigint! cluster_id:text!",
 		"holdfast_schema": "version:bigint!",
 	} {
@@ -46,7 +47,7 @@ func TestPostgresSchema(t *testing.T) {
 			t.Errorf("%s has primary key %v, want %s", table, key, first)
 		}
 	}
-	if have := dump(t, sink, "", "select version from holdfast_schema"); !slices.Equal(have, []string{"[7]"}) {
+	if have := dump(t, sink, "", "select version from holdfast_schema"); !slices.Equal(have, []string{"[8]"}) {
 		t.Errorf("schema version is %v", have)
 	}
 	if have := dump(t, sink, "", "select shard, log_index, cluster_id from cursor"); !slices.Equal(have, []string{"[1 3 cluster-a]"}) {
@@ -64,9 +65,9 @@ func TestForeignSchemasAreLeftAlone(t *testing.T) {
 		{"another program's view", []string{"create view skus as select 1 as sku"}, ErrForeignFile},
 		{"another mark", []string{"create table holdfast_schema (motto text)"}, ErrForeignFile},
 		{"our mark without a version", []string{"create table holdfast_schema (version bigint)"}, ErrForeignFile},
-		{"our mark without tables", []string{"create table holdfast_schema (version bigint)", "insert into holdfast_schema values (7)"}, ErrForeignFile},
+		{"our mark without tables", []string{"create table holdfast_schema (version bigint)", "insert into holdfast_schema values (8)"}, ErrForeignFile},
 		{"a development build", []string{"create table holdfast_schema (version bigint)", "insert into holdfast_schema values (1)", "create table orders (id text)"}, ErrOldSchema},
-		{"newer schema", []string{"create table holdfast_schema (version bigint)", "insert into holdfast_schema values (7), (8)"}, ErrNewerSchema},
+		{"newer schema", []string{"create table holdfast_schema (version bigint)", "insert into holdfast_schema values (8), (9)"}, ErrNewerSchema},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			name, sink := pgtest.Shared(t).Schema(t)
@@ -126,6 +127,8 @@ func leastPrivileges(schema, role string) []string {
 	return []string{
 		"grant usage on schema " + schema + " to " + role,
 		"grant select, insert, update on " + schema + ".orders, " + schema + ".skus, " + schema + ".refunds, " + schema + ".cursor to " + role,
+		"grant select, insert, update on " + schema + ".stored_lines to " + role,
+		"grant select, insert, update, delete on " + schema + ".variants to " + role,
 		"grant select on " + schema + ".holdfast_schema to " + role,
 	}
 }

@@ -29,13 +29,15 @@ func (col *column) required() bool { return col.kind == text || col.kind == inte
 
 var (
 	orderTable = &table{"orders", []column{ // in the order of orderRow
-		{"id", text}, {"sku", text}, {"user_id", text}, {"qty", integer}, {"returned_qty", integer},
+		{"id", text}, {"user_id", text}, {"line_count", integer},
+		{"sku", nullText}, {"sku_number", nullInteger}, {"variant", nullText}, {"ref", nullText},
+		{"qty", nullInteger}, {"returned_qty", nullInteger}, {"amount", nullInteger},
 		{"state", text}, {"mode", text}, {"idempotency_key", text}, {"client_ref", nullText}, {"payment_id", nullText},
 		{"created_at", nullInteger}, {"confirmed_at", nullInteger}, {"cancelled_at", nullInteger},
 		{"expired_at", nullInteger}, {"returned_at", nullInteger}, {"expires_at", nullInteger},
-		{"owner", nullText}, {"cart_id", nullText}, {"cart_rows", integer}, {"revision", integer},
+		{"owner", nullText}, {"revision", integer},
 		{"score", nullInteger}, {"wave", nullText}, {"incentive", nullInteger}, {"won_at", nullInteger},
-		{"lost_at", nullInteger}, {"amount", nullInteger}, {"version", integer},
+		{"lost_at", nullInteger}, {"version", integer},
 	}}
 	refundTable = &table{"refunds", []column{ // in the order of refundRow
 		{"order_id", text}, {"payment_id", text}, {"owner", text},
@@ -51,11 +53,20 @@ var (
 )
 
 // serverTables are the tables of a shared sink, besides holdfast_schema.
-var serverTables = []*table{orderTable, skuTable, refundTable, cursorTable}
+var serverTables = []*table{orderTable, lineTable, skuTable, variantTable, refundTable, cursorTable}
+
+// serverNames returns the names of serverTables and of the view, each in a format such as "'%s'".
+func serverNames(format string) string {
+	var names []string
+	for _, t := range serverTables {
+		names = append(names, fmt.Sprintf(format, t.name))
+	}
+	return strings.Join(append(names, fmt.Sprintf(format, lineView)), ", ")
+}
 
 // currentSchema is the version of the tables, in all dialects. Development builds wrote lower
 // versions.
-const currentSchema = 7
+const currentSchema = 8
 
 // checkSchema returns an error unless this build can use tables of the given version.
 func checkSchema(version int) error {
@@ -75,14 +86,11 @@ type row []any
 // The version uses the cluster's epoch even for an older order, because a restored cluster reuses
 // log indexes.
 func orderRow(r row, epoch uint16, o *stock.Order) row {
-	link := o.Link()
-	return r[:0].text(o.ID.String()).text(o.SKU).text(o.User).integer(o.Qty).integer(o.ReturnedQty).
+	return r[:0].text(o.ID.String()).text(o.User).onlyLine(o).
 		text(o.State.String()).text(o.Mode.String()).text(o.Key).nullText(o.ClientRef).nullText(o.PaymentID).
 		time(o.CreatedAt).time(o.ConfirmedAt).time(o.CancelledAt).
 		time(o.ExpiredAt).time(o.ReturnedAt).time(o.ExpiresAt).
-		nullText(o.Caller).nullText(link.CartID()).integer(int64(link.Rows)).
-		integer(link.Revision).entry(o.Entry).integerIf(o.Amount.Present(), o.Amount.Value()).
-		integer(int64(versionOf(epoch, o.Version)))
+		nullText(o.Caller).integer(o.Revision()).entry(o.Entry).integer(int64(versionOf(epoch, o.Version)))
 }
 
 // entry appends the columns from score to lost_at. Each is NULL where the API omits the member.
@@ -94,19 +102,27 @@ func (r row) entry(e *stock.Entry) row {
 		time(e.WonAt).time(e.LostAt)
 }
 
+// next returns the value that follows the row in its array, or nil.
+func (r row) next() any {
+	if len(r) == cap(r) {
+		return nil
+	}
+	return r[:len(r)+1][len(r)]
+}
+
 // text appends a value. If the row's array already has that value there, it stays, because
 // converting a string or a large number to an interface allocates.
 func (r row) text(v string) row {
-	if n := len(r); n < cap(r) && r[:n+1][n] == v {
-		return r[:n+1]
+	if old, ok := r.next().(string); ok && old == v {
+		return r[:len(r)+1]
 	}
 	return append(r, v)
 }
 
 // integer is like text.
 func (r row) integer(v int64) row {
-	if n := len(r); n < cap(r) && r[:n+1][n] == v {
-		return r[:n+1]
+	if old, ok := r.next().(int64); ok && old == v {
+		return r[:len(r)+1]
 	}
 	return append(r, v)
 }
@@ -158,8 +174,13 @@ func (t *table) columnList() string { return strings.Join(t.names(), ", ") }
 
 // key returns the columns of the primary key.
 func (t *table) key() string {
-	if t == refundTable {
+	switch t {
+	case refundTable:
 		return "order_id, payment_id, owner"
+	case lineTable:
+		return "order_id, line_number"
+	case variantTable:
+		return "sku, variant"
 	}
 	return t.columns[0].name
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	"holdfast/stock"
@@ -182,6 +183,9 @@ func (s *sqlSession) writePage(ctx context.Context, p *Page, seed seedState) err
 			return err
 		}
 		if p.Next == "" {
+			if err := s.deleteStaleVariants(ctx); err != nil {
+				return err
+			}
 			return s.db.exec(ctx, "delete from seed where shard = $1", s.shard)
 		}
 		return s.db.exec(ctx, "update seed set next_page = $1 where shard = $2", p.Next, s.shard)
@@ -190,8 +194,9 @@ func (s *sqlSession) writePage(ctx context.Context, p *Page, seed seedState) err
 }
 
 // Page.Next is one of these prefixes, followed by the primary key of the last row read. The
-// tables are read in this order.
+// tables are read in this order, so that no order arrives before its lines.
 const (
+	lineKey   = "l"
 	orderKey  = "o"
 	refundKey = "r"
 	skuKey    = "s"
@@ -211,10 +216,36 @@ func (s *sqlSession) readPage(ctx context.Context, partitions []stock.Partition,
 		err = s.readSKUs(ctx, &p, partitions, key, limit)
 	} else if key, ok := strings.CutPrefix(after, refundKey); ok {
 		err = s.readRefunds(ctx, &p, partitions, key, limit)
+	} else if key, ok := strings.CutPrefix(after, orderKey); ok {
+		err = s.readOrders(ctx, &p, partitions, key, limit)
 	} else {
-		err = s.readOrders(ctx, &p, partitions, strings.TrimPrefix(after, orderKey), limit)
+		err = s.readLines(ctx, &p, partitions, strings.TrimPrefix(after, lineKey), limit)
 	}
 	return p, cmp.Or(err, p.check(partitions))
+}
+
+// readLines fills the rest of its last page with orders. The number in its key has three digits, so
+// that the keys sort as text.
+func (s *sqlSession) readLines(ctx context.Context, p *Page, partitions []stock.Partition, after string, limit int) error {
+	order, digits, _ := strings.Cut(after, " ")
+	number, _ := strconv.Atoi(digits) // 0 for the first page
+	for _, r := range idRanges(partitions) {
+		if r.to <= order {
+			continue
+		}
+		const where = "(order_id, line_number) > ($1, $2) and order_id < $3 order by order_id, line_number limit $4"
+		rows, err := s.selectRows(ctx, lineTable, where, max(order, r.from), number, r.to, limit-len(p.lines))
+		if err != nil {
+			return err
+		}
+		p.lines = append(p.lines, rows...)
+		if len(p.lines) == limit {
+			last := p.lines[limit-1]
+			p.Next = fmt.Sprintf("%s%s %03d", lineKey, last[0], last[1])
+			return nil
+		}
+	}
+	return s.readOrders(ctx, p, partitions, "", limit-len(p.lines))
 }
 
 func (s *sqlSession) readOrders(ctx context.Context, p *Page, partitions []stock.Partition, after string, limit int) error {

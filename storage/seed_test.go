@@ -221,7 +221,7 @@ func TestSeedRejectsUnsuitablePages(t *testing.T) {
 	f := mustOpen(t, config(dbPath(t), m))
 	defer mustClose(t, f)
 	flushedAll(t, f, m)
-	good, err := peer.Rows(t.Context(), 1, "", 50)
+	good, err := peer.Rows(t.Context(), 1, orderKey, 50)
 	if err != nil {
 		t.Fatal(err)
 	}

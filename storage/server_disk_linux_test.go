@@ -45,7 +45,7 @@ func TestMySQLDiskFull(t *testing.T) {
 	server.Start(t)
 	requireNoGap(t, sink, m)
 	catchUp(t, sink, f, m)
-	run(t, sink, "drop table orders, skus, refunds, cursor, holdfast_schema")
+	run(t, sink, "drop view order_lines", "drop table orders, stored_lines, variants, skus, refunds, cursor, holdfast_schema")
 }
 
 // fillDisk flushes orders until the flusher fails for lack of space.

@@ -170,7 +170,7 @@ func (s *sqlSession) clusterToAdopt(ctx context.Context) (string, error) {
 	permitted := id == s.cfg.AdoptSink && !s.sink.owned.Load()
 	if id != "" && !permitted {
 		err = fmt.Errorf("%w: it was written by %s, this is %s: use another database; or, if that cluster "+
-			"has stopped for good, start with --adopt-sink %[2]s", ErrOtherCluster, id, s.cfg.ClusterID)
+			"has stopped permanently, start with --adopt-sink %[2]s", ErrOtherCluster, id, s.cfg.ClusterID)
 	}
 	return id, err
 }
@@ -232,6 +232,8 @@ func (s *sqlSession) supersedeRestore(ctx context.Context) error {
 	}
 	const script = `update {schema}.orders set version = %[1]d where version > 0 and not %[3]s;
 		update {schema}.orders set version = version & %[1]d where version >= %[2]d;
+		update {schema}.stored_lines set version = version & %[1]d where version >= %[2]d;
+		update {schema}.variants set version = 0;
 		update {schema}.refunds set version = %[1]d where version >= %[2]d or version > 0 and not %[4]s;
 		update {schema}.skus set version = %[1]d where version > 0 and deleted_at is null;
 		update {schema}.skus set version = version & %[1]d where version >= %[2]d`
@@ -247,7 +249,8 @@ func (s *sqlSession) resetVersions(ctx context.Context) error {
 		return err
 	}
 	script := "update {schema}.orders set version = 0; update {schema}.skus set version = 0; " +
-		"update {schema}.refunds set version = 0"
+		"update {schema}.refunds set version = 0; update {schema}.stored_lines set version = 0; " +
+		"delete from {schema}.variants"
 	if s.file != nil {
 		script += "; delete from seed"
 	}
@@ -329,6 +332,9 @@ func (s *sqlSession) writeRows(ctx context.Context, b *Batch) error {
 	if err := s.db.upsert(ctx, orderTable, len(b.Orders), order); err != nil {
 		return fmt.Errorf("orders: %w", err)
 	}
+	if err := s.writeLines(ctx, b.Orders, positions); err != nil {
+		return fmt.Errorf("stored_lines: %w", err)
+	}
 	if err := errors.Join(s.sink.hook(stepOrders, s), b.checkLeader()); err != nil {
 		return err
 	}
@@ -336,6 +342,9 @@ func (s *sqlSession) writeRows(ctx context.Context, b *Batch) error {
 	sku := func(i int) ([]any, error) { return skuRow(buf, s.cfg.Epoch, skus[i]), nil }
 	if err := s.db.upsert(ctx, skuTable, len(skus), sku); err != nil {
 		return fmt.Errorf("skus: %w", err)
+	}
+	if err := s.writeVariants(ctx, &b.Changes); err != nil {
+		return fmt.Errorf("variants: %w", err)
 	}
 	refund := func(i int) ([]any, error) { return refundRow(buf, s.cfg.Epoch, &b.Refunds[i]), nil }
 	if err := s.db.upsert(ctx, refundTable, len(b.Refunds), refund); err != nil {
@@ -383,15 +392,11 @@ func (s *sqlSession) markLost(ctx context.Context, after uint64, partitions []st
 			return err
 		}
 	}
-	// A SKU's partition is a hash of its name, which SQL cannot compute.
-	name := func(sku *string) []any { return []any{sku} }
-	skus, err := collect(scanRows(ctx, s.db, name, "select sku from {schema}.skus where "+lost))
-	for _, sku := range skus {
-		if err == nil && slices.Contains(partitions, stock.PartitionOf(sku)) {
-			err = s.db.exec(ctx, "update {schema}.skus set mode = $1 where sku = $2", lostInRestore, sku)
-		}
+	if err := s.deleteLostVariants(ctx, partitions); err != nil {
+		return err
 	}
-	return err
+	return s.forEachSKU(ctx, partitions, "select sku from {schema}.skus where "+lost,
+		"update {schema}.skus set mode = '"+lostInRestore+"' where sku = $1")
 }
 
 func (s *sqlSession) Check(ctx context.Context) error {

@@ -123,7 +123,7 @@ func (f *shardFlusher) flush(ctx context.Context, term uint64) (progress, error)
 	}
 	f.backlog.add(&changes, f.cfg.Now(), true)
 	f.publish(func(*Status) {}) // the lag must be visible if the write hangs
-	rows := changes.Rows()
+	rows := changes.Rows() + f.collector.lines
 	if rows == 0 && changes.UpTo == f.index {
 		f.backlog.flushed(f.index)
 		return caughtUp, f.disconnectOn(f.session.Check(ctx))
@@ -140,7 +140,7 @@ func (f *shardFlusher) flush(ctx context.Context, term uint64) (progress, error)
 	}
 	// The small batches of a quiet node take longer per row than a backlog would.
 	if p == fullBatch || f.dueTo.Load() != everything {
-		measured = max(len(changes.Orders)+len(changes.Refunds), len(changes.SKUs))
+		measured = max(len(changes.Orders)+len(changes.Refunds)+len(changes.Variants), len(changes.SKUs))
 	}
 	f.flushed(changes.UpTo)
 	return p, nil

@@ -20,7 +20,7 @@ func skuColumns() []column {
 			columns = append(columns, column{s.Name, kind})
 		}
 	}
-	return append(columns, column{"frozen", integer},
+	return append(columns, column{"frozen", integer}, column{"sku_number", integer},
 		column{"created_at", nullInteger}, column{"deleted_at", nullInteger}, column{"version", integer})
 }
 
@@ -38,7 +38,7 @@ func skuRow(r row, epoch uint16, sku *stock.SKU) row {
 			r = append(r, value)
 		}
 	}
-	return r.integer(boolToInt(sku.Frozen || sku.Broken)).time(sku.CreatedAt).time(sku.DeletedAt).
+	return r.integer(boolToInt(sku.Frozen || sku.Broken)).integer(int64(sku.Number)).time(sku.CreatedAt).time(sku.DeletedAt).
 		integer(int64(versionOf(epoch, sku.Version)))
 }
 

@@ -165,9 +165,11 @@ func (c *sqliteConn) createTables(ctx context.Context) error {
 		return err
 	}
 	script := []string{createOrdersSQL()}
-	for _, t := range []*table{skuTable, refundTable, cursorTable, seedTable} {
+	for _, t := range []*table{lineTable, skuTable, variantTable, refundTable, cursorTable, seedTable} {
 		script = append(script, t.createSQL("integer", "text")+" strict, without rowid")
 	}
+	// If the view named the schema main, the file could not be attached under another name.
+	script = append(script, "create "+strings.ReplaceAll(lineViewSQL(), "{schema}.", ""))
 	return c.exec(ctx, fmt.Sprintf("%s; pragma application_id = %d; pragma user_version = %d",
 		strings.Join(script, "; "), applicationID, currentSchema))
 }

@@ -145,9 +145,11 @@ func (s *upsertStatement) bindRow(i int, r row) error {
 func (p *parameter) holds(value any) bool {
 	switch v := value.(type) {
 	case int64:
-		return p.value == v
+		old, ok := p.value.(int64)
+		return ok && old == v
 	case string:
-		return p.value == v
+		old, ok := p.value.(string)
+		return ok && old == v
 	}
 	return value == nil && p.value == nil
 }

@@ -81,7 +81,7 @@ type Query struct {
 	From  Position
 	// Limit is the maximum number of events; 0 means 1,000.
 	Limit int
-	// SKU and Types are optional filters.
+	// SKU and Types are optional filters. SKU also selects the orders with a line of it.
 	SKU   string
 	Types stock.EventTypes
 }
@@ -100,24 +100,46 @@ const (
 	// maxReadBytes is a soft limit on the frames that one Read examines. Without it, a filter that
 	// matches nothing would scan the whole feed in one call.
 	maxReadBytes = 4 << 20
+	// MaxPageBytes is a soft limit on the sum of EventBytes in a page, so that it fits into a frame
+	// of the peer port. A limit on events is not enough, because one can have 1,000 variants.
+	MaxPageBytes = 6 << 20
 )
+
+// EventBytes returns an upper bound of an event's size in a response to a peer, without its Spec.
+func EventBytes(e *stock.Event) int {
+	const (
+		eventBytes = 384 // without the texts
+		itemBytes  = 64  // of a line or a variant, also without the texts
+	)
+	n := eventBytes + len(e.SKU) + len(e.User) + len(e.ClientRef) + len(e.Key) + len(e.PaymentID) + len(e.Owner) +
+		len(e.Reason) + len(e.Wave) + len(e.PublicValue) + len(e.Variant)
+	for _, line := range e.Lines {
+		n += itemBytes + len(line.SKU) + len(line.Variant) + len(line.Ref)
+	}
+	for _, v := range e.Variants {
+		n += itemBytes + len(v.Name) + len(v.Group)
+	}
+	return n
+}
 
 // Read returns the next events without waiting for new ones. A page ends before a gap, and a read
 // that starts in a gap returns a GapError.
 func (s *Store) Read(ctx context.Context, q Query) (Page, error) {
 	var page Page
 	limit := cmp.Or(q.Limit, defaultLimit)
+	size := 0
 	r := reader{store: s, shard: q.Shard, next: q.From, text: []byte(q.SKU), budget: maxReadBytes}
 	r.visit = func(e *stock.Event) bool {
 		if !q.Types.Has(e.Type) {
 			return true
 		}
-		if q.SKU != "" && e.SKU != q.SKU {
+		if q.SKU != "" && !e.Concerns(q.SKU) {
 			return true
 		}
-		if len(page.Events) >= limit {
+		if len(page.Events) >= limit || size >= MaxPageBytes {
 			return false
 		}
+		size += EventBytes(e)
 		page.Events = append(page.Events, *e)
 		return true
 	}

@@ -1,0 +1,89 @@
+// This file stores the lines of orders. An order with one line has it in its row of orders, so it
+// costs one insert. The lines of other orders are numbered rows of stored_lines, and the view
+// order_lines has both kinds.
+//
+// A change that removes lines deletes nothing: the view ends at the order's line_count. So the
+// versions alone keep a repeated batch or a peer's page from bringing a removed line back (R26).
+
+package storage
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"holdfast/stock"
+)
+
+const lineView = "order_lines"
+
+var lineTable = &table{"stored_lines", []column{ // in the order of lineRow
+	{"order_id", text}, {"line_number", integer},
+	{"sku", text}, {"sku_number", integer}, {"variant", nullText}, {"ref", nullText},
+	{"qty", integer}, {"returned_qty", integer}, {"amount", nullInteger}, {"version", integer},
+}}
+
+// isLineOfOrder is the SQL condition that a row l of stored_lines is a current line of the order o.
+const isLineOfOrder = "l.order_id = o.id and o.line_count > 1 and l.line_number <= o.line_count"
+
+// selectLines returns a query over all lines. Its columns use o for the order and {l} for the line.
+func selectLines(columns string) string {
+	const format = "select %s from {schema}.orders o where o.line_count = 1 " +
+		"union all select %s from {schema}.orders o join {schema}.stored_lines l on " + isLineOfOrder
+	return fmt.Sprintf(format, strings.ReplaceAll(columns, "{l}", "o"), strings.ReplaceAll(columns, "{l}", "l"))
+}
+
+// lineViewSQL returns the definition of order_lines, without the keywords before "view".
+func lineViewSQL() string {
+	return "view {schema}." + lineView + " (order_id, sku, variant, ref, qty, returned_qty, amount) as " +
+		selectLines("o.id, {l}.sku, {l}.variant, {l}.ref, {l}.qty, {l}.returned_qty, {l}.amount")
+}
+
+// onlyLine appends line_count, and the columns of the line unless the order has several.
+func (r row) onlyLine(o *stock.Order) row {
+	switch {
+	case o.Cart == nil: // Order.Lines would allocate.
+		own := stock.Address{SKU: o.SKU, Number: o.ID.SKU}
+		return r.integer(1).line(&stock.Line{Address: own, Variant: o.Variant, Qty: o.Qty, Returned: o.ReturnedQty, Amount: o.Amount})
+	case len(o.Cart.Lines) == 1:
+		return r.integer(1).line(&o.Cart.Lines[0])
+	}
+	return append(r.integer(int64(len(o.Cart.Lines))), nil, nil, nil, nil, nil, nil, nil)
+}
+
+// line appends the columns from sku to amount.
+func (r row) line(l *stock.Line) row {
+	return r.text(l.SKU).integer(int64(l.Number)).nullText(l.Variant).nullText(l.Ref).
+		integer(l.Qty).integer(l.Returned).integerIf(l.Amount.Present(), l.Amount.Value())
+}
+
+// lineRow returns the values of an order's line i. It overwrites r, like orderRow.
+func lineRow(r row, epoch uint16, o *stock.Order, i int) row {
+	return r[:0].text(o.ID.String()).integer(int64(i + 1)).line(&o.Cart.Lines[i]).integer(int64(versionOf(epoch, o.Version)))
+}
+
+// writeLines stores the lines of the orders that have several. positions is the result of keyOrder.
+func (s *sqlSession) writeLines(ctx context.Context, orders []stock.Order, positions []uint64) error {
+	type place struct {
+		order *stock.Order
+		line  int
+	}
+	var places []place
+	for _, at := range positions {
+		for i := range storedLines(&orders[at]) {
+			places = append(places, place{&orders[at], i})
+		}
+	}
+	buf := make(row, 0, len(lineTable.columns))
+	return s.db.upsert(ctx, lineTable, len(places), func(i int) ([]any, error) {
+		return lineRow(buf, s.cfg.Epoch, places[i].order, places[i].line), nil
+	})
+}
+
+// storedLines returns the number of an order's rows in stored_lines.
+func storedLines(o *stock.Order) int {
+	if o.Cart == nil || len(o.Cart.Lines) == 1 {
+		return 0
+	}
+	return len(o.Cart.Lines)
+}
