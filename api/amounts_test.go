@@ -33,8 +33,8 @@ func TestAmountsOfACart(t *testing.T) {
 	s.sku("cap", `{"stock":9,"max_qty":9}`)
 	s.sku("hat", `{"stock":9,"max_qty":9}`)
 	s.want(s.postCart("k", `[{"sku":"cap","amount":0},{"sku":"cap"}]`), 400, "invalid_value")
-	s.want(s.postCart("k", `[{"sku":"cap","amount":1000000000000000},{"sku":"cap","amount":1}]`), 400, "invalid_value")
-	o := s.want(s.postCart("k", `[{"sku":"cap","amount":5},{"sku":"hat"},{"sku":"cap","amount":2}]`), 201, "")
+	s.want(s.postCart("k", `[{"sku":"cap","amount":5},{"sku":"cap","amount":2}]`), 400, "invalid_value")
+	o := s.want(s.postCart("k", `[{"sku":"hat"},{"sku":"cap","qty":2,"amount":7}]`), 201, "")
 	s.wantMembers(o, `{"amount":null,"lines":[{"sku":"cap","qty":2,"amount":7},{"sku":"hat","qty":1}]}`)
 
 	patch := "PATCH /v1/orders/" + o["id"].(string)

@@ -170,6 +170,10 @@ func isLoopback(addr net.Addr) bool {
 	return ok && tcp.IP.IsLoopback()
 }
 
+// maxAuditedBytes is the size above which the audit log gets a summary of a body. Otherwise a few
+// large bodies would rotate other records out of it.
+const maxAuditedBytes = DefaultMaxBodyBytes
+
 // auditsCommands is false for shadow keys, so that a rehearsal cannot displace the history.
 func (req *request) auditsCommands() bool { return req.server.cfg.Audit != nil && !req.scope.shadow }
 

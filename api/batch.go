@@ -54,7 +54,7 @@ func (req *request) placeBatch() *problem {
 		return req.outOfMemory()
 	}
 	req.items = len(items)
-	outcomes := req.doAll(items, req.admitItems(items, retry, recovery))
+	outcomes := req.doAll(req.admitItems(items, retry, recovery))
 	req.hintRoute(items[0].SKU, anyCannotSell(outcomes))
 	return req.writeBatch(items, outcomes)
 }
@@ -73,6 +73,9 @@ func (req *request) admitItems(items []orderBody, retry, recovery bool) []ledger
 		if recovery {
 			o.Ticket = stock.RecoveryTicket()
 		}
+		if o.rejection == nil && o.Options != nil {
+			o.rejection = req.reservePicks(o.Options.Lines)
+		}
 		if o.rejection == nil && l.restrictsOrders() {
 			o.rejection = req.limitOrder(l, o)
 		}
@@ -83,7 +86,23 @@ func (req *request) admitItems(items []orderBody, retry, recovery bool) []ledger
 	return orders
 }
 
-func (req *request) doAll(items []orderBody, orders []ledger.Request) (outcomes []stock.Outcome) {
+// reservePicks reserves the response memory for the further lines that any_of can give an item.
+// Without it, each small item could add 100 lines to the response, even as a replay.
+func (req *request) reservePicks(lines []ledger.Line) *problem {
+	// lineBytes excludes the SKU and the ref, which escapes can double.
+	const lineBytes = 96 + stock.MaxNameBytes
+	if len(lines) == 0 || !lines[0].Picks() || lines[0].Qty <= 1 {
+		return nil
+	}
+	line := &lines[0]
+	further := min(line.Qty, stock.MaxLines) - 1
+	if !req.reserve(further * int64(lineBytes+len(line.SKU)+2*len(line.Ref))) {
+		return req.outOfMemory()
+	}
+	return nil
+}
+
+func (req *request) doAll(orders []ledger.Request) (outcomes []stock.Outcome) {
 	s := req.server
 	ctx, cancel := req.context()
 	defer cancel()
@@ -104,7 +123,7 @@ func (req *request) doAll(items []orderBody, orders []ledger.Request) (outcomes 
 
 func anyCannotSell(outcomes []stock.Outcome) bool {
 	for i := range outcomes {
-		if outcomes[i].Code.RefusesEveryone() {
+		if outcomes[i].RefusesEveryone() {
 			return true
 		}
 	}

@@ -92,6 +92,19 @@ func TestLargestBatch(t *testing.T) {
 	}
 }
 
+func TestBatchReservesMemoryForPicks(t *testing.T) {
+	s := newFixture(t, func(c *Config) { c.MaxBodyMemoryBytes = 256 << 10 })
+	s.sku("gig", `{"max_qty":100,"variants":[{"variant":"a","stock":101}]}`)
+	large := strings.Repeat(`{"key":"k","sku":"gig","any_of":["a"],"qty":100,"user":"u"},`, 20)
+	a := s.public(postBatch, `{"orders":[`+large+`{"key":"small","sku":"gig","any_of":["a"],"user":"last"}]}`)
+	s.want(a, 200, "")
+	for _, want := range []string{`"qty":100`, `"bound":"max-body-memory"`, `"user":"last"`} {
+		if !strings.Contains(a.body, want) {
+			t.Errorf("the results lack %s: %s", want, a.body)
+		}
+	}
+}
+
 // Large responses share their buffers.
 func TestLargeBatchesGetOnlyTheirResults(t *testing.T) {
 	s := newFixture(t)

@@ -1,12 +1,11 @@
-// This file decodes the lines of carts, counts them for the limits, and passes them to package
-// cart, which adds them up and runs the two-phase commit.
+// This file passes orders with lines, and changes, to package cart, which adds the lines up and
+// runs the two-phase commit. It also counts them for the limits.
 
 package api
 
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"math"
 	"net/http"
 	"slices"
@@ -16,8 +15,6 @@ import (
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 )
-
-var lineFields = []string{"sku", "qty", "amount", "ticket", "optional"}
 
 // scanLines reads the lines of a placement, and sets SKU to their coordinator.
 func (o *orderBody) scanLines(s *scanner) (p *problem) {
@@ -41,51 +38,6 @@ func (o *orderBody) chooseCoordinator(sku string) *problem {
 	return nil
 }
 
-func scanLines(s *scanner) (lines []cart.Line, p *problem) {
-	p = s.array("lines", func() *problem {
-		if len(lines) == stock.MaxLines {
-			return invalid("lines", fmt.Sprintf("must have at most %d lines", stock.MaxLines))
-		}
-		line, p := scanLine(s)
-		if p != nil {
-			return p.within(fmt.Sprintf("lines[%d]", len(lines)))
-		}
-		lines = append(lines, line)
-		return nil
-	})
-	if p == nil && len(lines) == 0 {
-		p = invalid("lines", "must not be empty; to give up all units of an order, cancel it")
-	}
-	return lines, p
-}
-
-func scanLine(s *scanner) (line cart.Line, p *problem) {
-	line.Qty = 1
-	seen, p := s.object(lineFields, func(i int) (p *problem) {
-		switch name := lineFields[i]; name {
-		case "sku":
-			line.SKU, p = s.text(name)
-		case "qty":
-			qty := field{name: name, min: 1, max: math.MaxInt64}
-			line.Qty, p = qty.scanInt(s)
-		case "amount":
-			line.Amount, p = scanLineAmount(s)
-		case "ticket":
-			line.Ticket, p = s.text(name)
-		case "optional":
-			line.Optional, p = s.boolean(name)
-		}
-		return p
-	})
-	switch {
-	case p != nil:
-		return line, p
-	case !seen.has(slices.Index(lineFields, "sku")):
-		return line, fieldProblem(missingField, "sku", "")
-	}
-	return line, invalidIf("sku", stock.CheckSKU(line.SKU))
-}
-
 func hasTicket(lines []cart.Line) bool {
 	return slices.ContainsFunc(lines, func(line cart.Line) bool { return line.Ticket != "" })
 }
@@ -99,6 +51,11 @@ func (req *request) place(ctx context.Context, o *orderBody) stock.Outcome {
 		Meta: o.Meta, User: o.User, ClientRef: o.ClientRef, HoldTTLMS: o.HoldTTLMS, Lines: o.lines, Verify: req.server.verify,
 		ChosenCoordinator: o.SKU, Recovery: o.Ticket.IsRecovery(),
 	}
+	if o.Options != nil {
+		p.Score = o.Options.Score
+		p.Wave = o.Options.Wave
+		p.Waitlist = o.Options.Waitlist
+	}
 	return req.scope.core.Place(ctx, p)
 }
 
@@ -106,11 +63,13 @@ func (req *request) place(ctx context.Context, o *orderBody) stock.Outcome {
 func (req *request) updateOrder() *problem {
 	extend := &ledger.Amend{Meta: req.commandMeta()}
 	var lines []cart.Line
+	var variant *string
 	var qty, amount, revision *int64
 	if p := req.decode(requiredBody,
 		field{name: "expires_at", dst: &extend.ExpiresAt},
 		revisionField(&revision),
 		field{name: "lines", dst: &lines},
+		field{name: "variant", dst: &variant},
 		field{name: "qty", dst: &qty, min: 1, max: math.MaxInt64},
 		field{name: "amount", dst: &amount, max: stock.MaxAmount},
 	); p != nil {
@@ -124,12 +83,16 @@ func (req *request) updateOrder() *problem {
 	switch {
 	case p != nil:
 		return p
-	case lines == nil && qty == nil && amount == nil:
+	case lines == nil && variant == nil && qty == nil && amount == nil:
 		return req.changeOrder(extend, &extend.Meta, &extend.Order)
+	case lines != nil && variant != nil:
+		return besideLines("variant")
 	case lines != nil && qty != nil:
-		return invalid("lines", "cannot be combined with qty; move it into a line")
+		return besideLines("qty")
 	case lines != nil && amount != nil:
-		return invalid("lines", "cannot be combined with amount; move it into a line")
+		return besideLines("amount")
+	case variant != nil && stock.CheckSKU(*variant) != "":
+		return invalid("variant", stock.CheckSKU(*variant))
 	case hasTicket(lines) && req.server.signer.Load() == nil:
 		return &problem{code: stock.NoLeader}
 	}
@@ -139,6 +102,7 @@ func (req *request) updateOrder() *problem {
 	c := &cart.Change{
 		Meta: extend.Meta, Order: extend.Order, ExpiresAt: extend.ExpiresAt, Lines: lines, Verify: req.server.verify,
 		Revision: *cmp.Or(revision, new(int64(1))), Qty: *cmp.Or(qty, new(int64)), Recovery: recovery,
+		Variant: *cmp.Or(variant, new(string)),
 	}
 	c.Retry = retry
 	if amount != nil {
@@ -150,27 +114,14 @@ func (req *request) updateOrder() *problem {
 		}
 	}
 	out := req.call(func(ctx context.Context) stock.Outcome { return req.scope.core.Change(ctx, c) })
-	p = req.writeOrder(http.StatusOK, &out)
-	if out.Code == stock.InvalidValue && p.code == missingField {
-		return withinLine(p, lines, out.Detail.SKU)
-	}
-	// The ledger refuses to change an unpaid order only if it has no user.
-	if out.Code == stock.InvalidState && (out.Detail.State == stock.StateHeld || out.Detail.State == stock.StateOpen) {
-		p.explanation = "The order's user was erased, so its lines cannot change. It can still be paid or cancelled."
-	}
-	return p
+	return explainChange(withinLine(req.writeOrder(http.StatusOK, &out), lines))
 }
 
-// withinLine puts the path of the SKU's first line before the field of p, if there is such a line.
-func withinLine(p *problem, lines []cart.Line, sku string) *problem {
-	i := slices.IndexFunc(lines, func(line cart.Line) bool { return line.SKU == sku })
-	if i < 0 {
-		return p
-	}
-	return p.within(fmt.Sprintf("lines[%d]", i))
+func besideLines(name string) *problem {
+	return invalid("lines", "cannot be combined with "+name+"; move it into a line")
 }
 
-// limitChange counts each rising line as an order. A change that only gives units back, or that
+// limitChange counts each rising SKU as an order. A change that only gives units back, or that
 // repeats an accepted change, passes at every rate and degradation level.
 func (req *request) limitChange(l *limiter, c *cart.Change) *problem {
 	found := req.do(&ledger.GetOrder{Order: c.Order, Caller: c.Caller})
@@ -182,15 +133,15 @@ func (req *request) limitChange(l *limiter, c *cart.Change) *problem {
 	switch {
 	case !c.Admin && order.Caller != c.Caller:
 		return &problem{code: stock.OrderNotFound}
-	case order.State.Settled() || order.Link().Revision > c.Revision: // It can take no units.
+	case order.State.Settled() || order.Revision() > c.Revision: // It can take no units.
 		return nil
 	}
-	held := order.Parts()
+	held := order.Lines()
 	wanted := c.Lines
-	if c.Qty > 0 && len(held) > 0 {
-		wanted = []cart.Line{{SKU: held[0].SKU, Qty: c.Qty}}
+	if (c.Qty > 0 || c.Variant != "") && len(held) > 0 {
+		wanted = []cart.Line{{SKU: held[0].SKU, Variant: cmp.Or(c.Variant, held[0].Variant), Qty: cmp.Or(c.Qty, held[0].Qty)}}
 	}
-	if order.Link().Revision < c.Revision { // Another change may still lower any line.
+	if order.Revision() < c.Revision { // Another change may still lower any line.
 		held = nil
 	}
 	rising := risingLines(wanted, held)
@@ -200,19 +151,24 @@ func (req *request) limitChange(l *limiter, c *cart.Change) *problem {
 	return req.limitOrder(l, &orderBody{Place: ledger.Place{Meta: c.Meta, SKU: rising[0].SKU, User: order.User}, lines: rising})
 }
 
-// risingLines returns one line for each SKU whose wanted lines add up to more than it holds.
-func risingLines(wanted []cart.Line, held []stock.Part) (rising []cart.Line) {
-	left := make(map[string]int64, len(wanted))
-	for _, part := range held {
-		left[part.SKU] = part.Qty
+// risingLines returns one line for each SKU of which the order wants more of a variant than it
+// holds. A line with any_of always rises. A line with a ticket is preferred, for the priority.
+func risingLines(wanted []cart.Line, held []stock.Line) (rising []cart.Line) {
+	type item struct{ sku, variant string }
+	left := make(map[item]int64, len(wanted))
+	for _, line := range held {
+		left[item{line.SKU, line.Variant}] += line.Qty
 	}
 	for _, line := range wanted {
-		if left[line.SKU] < 0 {
+		if key := (item{line.SKU, line.Variant}); left[key] >= line.Qty {
+			left[key] -= line.Qty
 			continue
 		}
-		left[line.SKU] -= line.Qty
-		if left[line.SKU] < 0 {
+		i := slices.IndexFunc(rising, func(other cart.Line) bool { return other.SKU == line.SKU })
+		if i < 0 {
 			rising = append(rising, line)
+		} else if line.Ticket != "" {
+			rising[i] = line
 		}
 	}
 	return rising

@@ -85,7 +85,7 @@ func TestCartIsPlacedAndReplayed(t *testing.T) {
 	s := newShop(t, func(c *Config) { c.PublicAddr = func(string) string { return "n1:1" } })
 	first := s.postCart("k", `[{"sku":"shoe"},{"sku":"cap"},{"sku":"socks","optional":true},{"sku":"cap","optional":true}]`)
 	order := s.want(first, 201, "")
-	s.wantMembers(order, `{"sku":null,"qty":null,"revision":1,"cart_id":"`+order["id"].(string)+`",
+	s.wantMembers(order, `{"sku":null,"qty":null,"revision":1,
 		"lines":[{"sku":"cap","qty":2},{"sku":"shoe","qty":1}],"dropped":[{"sku":"socks","code":"sold_out"}]}`)
 	if first.header.Get("Holdfast-Leader") != "n1:1" || first.header.Get("Location") != "/v1/orders/"+order["id"].(string) {
 		t.Errorf("headers %v", first.header)
@@ -154,7 +154,7 @@ func TestPatchChangesByRevision(t *testing.T) {
 	s := newShop(t)
 	patch := "PATCH /v1/orders/" + s.place("k", `{"sku":"cap","user":"ann","qty":3}`)
 	for range 2 {
-		s.wantMembers(s.want(s.public(patch, `{"qty":7}`), 200, ""), `{"sku":"cap","qty":7,"revision":2,"cart_id":null}`)
+		s.wantMembers(s.want(s.public(patch, `{"qty":7}`), 200, ""), `{"sku":"cap","qty":7,"revision":2}`)
 	}
 	s.wantMembers(s.want(s.public(patch, `{"qty":1}`), 409, "revision_mismatch"), `{"revision":2,"retryable":false}`)
 	s.want(s.public(patch, `{"revision":2,"qty":11}`), 409, "insufficient_stock")
@@ -186,23 +186,25 @@ func TestCartIsPaidByRevisionAndReturnedByLine(t *testing.T) {
 	s.wantMembers(s.want(s.public(post+"/return", `{}`, "Idempotency-Key: all"), 200, ""), `{"state":"returned"}`)
 }
 
-func TestRowOfACartIsOnlyShown(t *testing.T) {
+func TestReservationCannotBeAddressed(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
-	id := s.want(s.postCart("k", `[{"sku":"shoe"},{"sku":"cap"}]`), 201, "")["id"].(string)
-	row := s.want(s.public("GET /v1/orders?sku=shoe&user=ann", ""), 200, "")["orders"].([]any)[0].(map[string]any)
-	path := " /v1/orders/" + row["id"].(string)
-	s.wantMembers(s.want(s.public("GET"+path, ""), 200, ""), `{"cart_id":"`+id+`","sku":"shoe","lines":[{"sku":"shoe","qty":1}]}`)
+	placed := s.postCart("k", `[{"sku":"shoe"},{"sku":"cap"}]`)
+	if listed := s.public("GET /v1/orders?sku=shoe&user=ann", "").body; listed != `{"orders":[`+placed.body+`]}` {
+		t.Errorf("the list is %s, want %s", listed, placed.body)
+	}
+	// In another shop, the first order of the shoe gets the ID that the reservation would have.
+	path := " /v1/orders/" + newShop(t).place("k", `{"sku":"shoe","user":"ann"}`)
 	const payment = `{"payment_id":"p"}`
 	for _, c := range [][2]string{
-		{"PATCH" + path, `{"qty":2}`}, {"PATCH" + path, `{}`}, {"POST" + path + "/cancel", `{}`}, {"POST" + path + "/return", `{}`},
+		{"GET" + path, ""}, {"PATCH" + path, `{"qty":2}`}, {"PATCH" + path, `{}`}, {"POST" + path + "/cancel", `{}`}, {"POST" + path + "/return", `{}`},
 		{"POST" + path + "/confirm", payment}, {"POST" + path + "/payments", payment}, {"POST" + path + "/refunds", payment},
 	} {
-		s.wantMembers(s.want(s.public(c[0], c[1], "Idempotency-Key: r"), 409, "invalid_state"), `{"state":"cart_line"}`)
+		s.want(s.public(c[0], c[1], "Idempotency-Key: r"), 404, "order_not_found")
 	}
 }
 
-// The ticket of a line reaches its SKU on every route, and the ticket of another SKU or user does not.
+// The ticket of a line reaches its SKU on every route, and that of another SKU or user does not.
 func TestTicketsOfLines(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
@@ -356,10 +358,8 @@ func (a *attempt) provoke(t *testing.T, code stock.Code) {
 		a.inject(code)
 	case id == "returnOrder" && code == missingField:
 		a.path = strings.Replace(a.op.path, "{id}", a.placeCart(), 1)
-	case (id == "reportPayment" || id == "markRefunded") && code == stock.InvalidState:
-		a.placeCart()
-		rows := a.s.public("GET /v1/orders?sku=shoe&user=eve", "").json(t)["orders"].([]any)
-		a.path = strings.Replace(a.op.path, "{id}", rows[0].(map[string]any)["id"].(string), 1)
+	case id == "getShortfall" && code == missingField:
+		a.useSizes()
 	default:
 		provokers[code](t, a)
 	}

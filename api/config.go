@@ -52,6 +52,9 @@ type Core interface {
 	HasReplica(sku string) bool
 	// PublicAvailability is like RemoteAvailability, but a follower may decide SKUNotFound.
 	PublicAvailability(ctx context.Context, sku string) (stock.Availability, stock.Code)
+	// VariantAvailability reads the local replica, or else another node. The code is as for
+	// RemoteAvailability.
+	VariantAvailability(ctx context.Context, sku string) (stock.VariantAvailability, stock.Code)
 	// SKUs returns up to limit SKUs that match the filter, after the given name, in byte order.
 	SKUs(ctx context.Context, after string, limit int, filter stock.SKUFilter) (skus []stock.SKU, more bool, err error)
 	// Shards returns one partition of each shard, for requests that address a whole shard.
@@ -140,7 +143,8 @@ type Config struct {
 
 // Defaults for Config.
 const (
-	// DefaultMaxBodyBytes fits a cart whose 100 lines all have the longest name and ticket.
+	// DefaultMaxBodyBytes fits a cart whose 100 lines all have the longest SKU, and either the
+	// longest ticket or the longest variant and ref.
 	DefaultMaxBodyBytes = 64 << 10
 	// DefaultMaxBatchBytes allows 1.5 KiB for each order of the largest batch. That fits an order
 	// with the longest texts and a ticket.
@@ -202,6 +206,8 @@ const (
 	boundAdminReads = "admin-reads"
 	boundSKUBatches = "sku-batches"
 	boundQuotes     = "quotes"
+
+	boundVariantViews = "variant-availability"
 
 	boundShadowRate    = "shadow_rate"
 	boundShadowPending = ledger.BoundShadowPending

@@ -35,6 +35,23 @@ func (req *request) decode(rule bodyRule, fields ...field) *problem {
 	return decodeFields(req.in, fields...)
 }
 
+// decodeLarge is like decode, for a required body that has the limit of a batch.
+func (req *request) decodeLarge(fields ...field) *problem {
+	if p := req.readBody(req.server.cfg.MaxBatchBytes, requiredBody); p != nil {
+		return p
+	}
+	return decodeFields(req.in, fields...)
+}
+
+// scanFields is like decodeFields, for an object inside a body.
+func scanFields(s *scanner, fields []field) *problem {
+	seen, p := s.object(fieldNames(fields), func(i int) *problem { return fields[i].scan(s) })
+	if p != nil {
+		return p
+	}
+	return checkFields(fields, seen)
+}
+
 func decodeFields(body []byte, fields ...field) *problem {
 	s, p := newScanner(body)
 	if p != nil {

@@ -242,6 +242,7 @@ func FuzzOrderBody(f *testing.F) {
 	for _, options := range []string{
 		`"score":-2147483648,"wave":"a-1_","waitlist":true`, `"score":0,"waitlist":false`, `"score":2147483648`,
 		`"wave":""`, `"wave":"A","qty":0`, `"waitlist":1`,
+		`"variant":"v"`, `"variant":""`, `"any_of":["a","b"],"ref":"r","wave":"w"`, `"any_of":[]`, `"any_of":["."]`, `"ref":""`, `"any_of":["a"],"variant":"v"`,
 		`"amount":0`, `"amount":-0`, `"amount":-1`, `"amount":1000000000000000`, `"amount":1000000000000001`,
 	} {
 		f.Add([]byte(`{"sku":"s","user":"u",` + options + `}`))
@@ -296,6 +297,7 @@ var otherCalls = []struct{ name, body string }{
 	{"patch", `{"queue":false,"think_ms":3600000,"max_unpaid":null}`},
 	{"patch", `{"hold_ttl_ms":null,"opens_at":null,"closes_at":"2026-01-01T00:00:00Z","hot":null,"max_qty":2,"max_hold_ms":5,"late_payment_ms":0,"reason":"r"}`},
 	{"adjust", `{"delta":-9007199254740991,"reason":""}`}, {"freeze", `{}`},
+	{"create", sizes}, {"return", `{"variant":"v","ref":""}`}, {"adjust", `{"variant":"v","delta":1,"reason":""}`},
 }
 
 // decodeOther returns the decoded body in the form of refOther.
@@ -311,13 +313,13 @@ func decodeOther(s *fixture, call string, b []byte) (any, *problem) {
 	case *ledger.Cancel:
 		return c.Reason, p
 	case *ledger.Return:
-		return returnBody{c.SKU, c.Qty, c.Restock}, p
+		return returnBody{c.SKU, c.Variant, c.Ref, c.Qty, c.Restock}, p
 	case *ledger.Create:
 		return c.Spec, p
 	case *ledger.Update:
 		return c.Patch, p
 	case *ledger.Adjust:
-		return adjustment{c.Delta, c.Reason}, p
+		return adjustment{c.Delta, c.Reason, c.Variant}, p
 	}
 	return nil, p
 }
@@ -406,7 +408,7 @@ func FuzzIdempotencyKey(f *testing.F) {
 
 // The decoder and the reference agree on every truncation and single-byte edit of a batch.
 func TestDecoderMatchesReferenceAfterEdits(t *testing.T) {
-	const valid = `{"orders":[{"key":"k","sku":"\ud83d\ude00\"","user":"\u00e9\/","qty":10}, {"sku":"s","user":"u","key":"l"}]}`
+	const valid = `{"orders":[{"key":"k","sku":"\ud83d\ude00\"","user":"\u00e9\/","qty":10,"any_of":["a"]}, {"sku":"s","user":"u","key":"l","any_of":["a"]}]}`
 	for i := range len(valid) {
 		checkBatch(t, []byte(valid[:i]))
 		for _, edit := range append(strings.Split("{}[],:\"\\ -+0_.edun\x00", ""), "", "null") {

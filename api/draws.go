@@ -128,6 +128,7 @@ func appendDrawEntries(b []byte, d *stock.Draw) []byte {
 		b = intField(b, "qty", e.Qty)
 		b = intField(b, "score", int64(e.Score))
 		b = stringField(b, "wave", e.Wave)
+		b = stringField(b, "variant", e.Variant)
 		return append(constField(b, "result", e.Result.String()), '}')
 	})
 }

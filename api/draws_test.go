@@ -117,7 +117,7 @@ func TestDrawPagesAddUpToTheDigest(t *testing.T) {
 	for page := draw; ; {
 		for _, item := range page["entries"].([]any) {
 			e := item.(jsonObject)
-			digest = sha256.Sum256(fmt.Appendf(digest[:], "%v,%v,%v,%v", e["id"], e["qty"], e["score"], e["wave"]))
+			digest = sha256.Sum256(fmt.Appendf(digest[:], "%v,%v,%v,%v,%v", e["id"], e["qty"], e["score"], e["wave"], e["variant"]))
 			results = append(results, e["result"].(string))
 		}
 		if page["next_cursor"] == nil {

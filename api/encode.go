@@ -10,7 +10,10 @@ import (
 	"holdfast/stock"
 )
 
-func (req *request) appendSKU(b []byte, k *stock.SKU) []byte {
+func (req *request) appendSKU(b []byte, k *stock.SKU) []byte { return append(req.beginSKU(b, k), '}') }
+
+// beginSKU leaves the object open for a variant.
+func (req *request) beginSKU(b []byte, k *stock.SKU) []byte {
 	shard, leader := req.scope.core.Locate(k.SKU)
 	b = appendString(append(b, `{"sku":`...), k.SKU)
 	b = constField(b, "id", k.ID().String())
@@ -22,6 +25,9 @@ func (req *request) appendSKU(b []byte, k *stock.SKU) []byte {
 	b = intField(b, "returned_total", k.ReturnedTotal)
 	b = intField(b, "shortfall", k.Shortfall)
 	b = timeField(b, "counted_at", k.CountedAt)
+	if k.Variants > 0 {
+		b = intField(b, "variant_count", int64(k.Variants))
+	}
 	effective := k.Effective()
 	b = appendSettings(b, &effective)
 	b = intField(b, "entries", k.Entries)
@@ -34,8 +40,7 @@ func (req *request) appendSKU(b []byte, k *stock.SKU) []byte {
 	}
 	b = intField(b, "shard", int64(shard))
 	b = stringField(b, "leader", leader)
-	b = strconv.AppendUint(fieldName(b, "as_of_index"), k.Version, 10)
-	return append(b, '}')
+	return strconv.AppendUint(fieldName(b, "as_of_index"), k.Version, 10)
 }
 
 // beginAvailability leaves the object open for server_time.
@@ -46,6 +51,9 @@ func beginAvailability(b []byte, a *stock.Availability, now stock.Time) []byte {
 	b = intField(b, "held", a.Held)
 	b = intField(b, "sold", a.Sold)
 	b = intField(b, "entries", a.Entries)
+	if a.Variants > 0 {
+		b = intField(b, "variant_count", int64(a.Variants))
+	}
 	b = timeField(b, "opens_at", a.OpensAt)
 	b = timeField(b, "closes_at", a.ClosesAt)
 	return strconv.AppendUint(fieldName(b, "as_of_index"), a.Index, 10)

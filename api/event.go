@@ -9,15 +9,27 @@ import (
 
 // eventBuffer collects the events of one page of the change feed as JSON.
 type eventBuffer struct {
+	query  *feedQuery
 	json   []byte // each event is followed by a comma
 	ends   []int  // of each event in json, including the comma
-	skus   []eventSKU
 	oldest stock.Time
+	// latest has the position of the last event with the counters of each SKU and variant. It is
+	// nil unless the query has latest.
+	latest map[counterOwner]int
 }
 
-type eventSKU struct {
+// counterOwner is a SKU, or one of its variants.
+type counterOwner struct {
 	shard, number uint32
-	deleted       bool // before the event
+	variant       string
+}
+
+func newEventBuffer(q *feedQuery) *eventBuffer {
+	buf := &eventBuffer{query: q}
+	if q.latest {
+		buf.latest = make(map[counterOwner]int)
+	}
+	return buf
 }
 
 // add is a feedreader.Visitor. It rejects an event that does not fit into the page.
@@ -29,25 +41,37 @@ func (buf *eventBuffer) add(shard uint32, e *stock.Event) bool {
 	if len(buf.ends) == 0 || e.Time < buf.oldest {
 		buf.oldest = e.Time
 	}
+	if buf.latest != nil {
+		buf.noteLatest(shard, e)
+	}
 	buf.json = b
 	buf.ends = append(buf.ends, len(b))
-	buf.skus = append(buf.skus, eventSKU{shard, e.Number, e.SKUDeleted})
 	return true
 }
 
-// appendTo appends the array of all events, or of the latest event of each SKU. The latest event
-// of a deleted SKU is its deletion, because later balances would overwrite those of its successor.
-func (buf *eventBuffer) appendTo(b []byte, latest bool) []byte {
-	last := make(map[eventSKU]int)
-	if latest {
-		for i, sku := range buf.skus {
-			last[sku] = i
-		}
+// noteLatest skips the counters that a display must not show: those of a deleted SKU, which would
+// overwrite those of its successor, and those of another SKU than the filter's.
+func (buf *eventBuffer) noteLatest(shard uint32, e *stock.Event) {
+	other := buf.query.SKU != "" && e.SKU != buf.query.SKU
+	if e.SKUDeleted || other {
+		return
+	}
+	buf.latest[counterOwner{shard, e.Number, ""}] = len(buf.ends)
+	for _, v := range e.Variants {
+		buf.latest[counterOwner{shard, e.Number, v.Name}] = len(buf.ends)
+	}
+}
+
+// appendTo appends the array of all events, or of the latest ones.
+func (buf *eventBuffer) appendTo(b []byte) []byte {
+	isLatest := make(map[int]bool, len(buf.latest))
+	for _, i := range buf.latest {
+		isLatest[i] = true
 	}
 	b = append(b, '[')
 	start := 0
 	for i, end := range buf.ends {
-		if !latest || (last[buf.skus[i]] == i && !buf.skus[i].deleted) {
+		if buf.latest == nil || isLatest[i] {
 			b = append(b, buf.json[start:end]...)
 		}
 		start = end
@@ -117,12 +141,14 @@ func appendEventField(b []byte, f stock.EventField, e *stock.Event) []byte {
 		return intField(b, name, e.Shortfall)
 	case stock.FieldChanged:
 		return appendValue(fieldName(b, name), append([]string{}, e.Changed...))
-	case stock.FieldCartID:
-		return optionalStringField(b, name, e.Link.CartID())
-	case stock.FieldCartRows:
-		return intField(b, name, int64(e.Link.Rows))
 	case stock.FieldRevision:
-		return intField(b, name, e.Link.Revision)
+		return intField(b, name, e.Revision)
+	case stock.FieldLines:
+		return eventLinesField(b, name, e.Lines)
+	case stock.FieldVariant:
+		return optionalStringField(b, name, e.Variant)
+	case stock.FieldVariants:
+		return eventVariantsField(b, name, e.Variants)
 	case stock.FieldScore:
 		return intField(b, name, int64(e.Score))
 	case stock.FieldWave:
@@ -142,6 +168,34 @@ func appendEventField(b []byte, f stock.EventField, e *stock.Event) []byte {
 		return appendSettings(b, e.Spec)
 	}
 	panic("api: unsupported event field " + name)
+}
+
+func eventLinesField(b []byte, name string, lines []stock.EventLine) []byte {
+	b = append(fieldName(b, name), '[')
+	for _, line := range lines {
+		b = appendString(append(b, `{"sku":`...), line.SKU)
+		b = optionalStringField(optionalStringField(b, "variant", line.Variant), "ref", line.Ref)
+		b = amountField(intField(b, "qty", line.Qty), "amount", line.Amount)
+		b = append(amountField(b, "refund_amount", line.RefundAmount), "},"...)
+	}
+	return append(bytes.TrimSuffix(b, []byte(",")), ']')
+}
+
+func eventVariantsField(b []byte, name string, variants []stock.EventVariant) []byte {
+	if len(variants) == 0 {
+		return b
+	}
+	b = append(fieldName(b, name), '[')
+	for _, v := range variants {
+		b = optionalStringField(appendString(append(b, `{"variant":`...), v.Name), "group", v.Group)
+		b = intField(intField(b, "stock", v.Stock), "available", v.Available)
+		b = intField(intField(b, "held", v.Held), "sold", v.Sold)
+		if v.Shortfall != 0 {
+			b = intField(b, "shortfall", v.Shortfall)
+		}
+		b = append(b, "},"...)
+	}
+	return append(bytes.TrimSuffix(b, []byte(",")), ']')
 }
 
 func optionalStringField(b []byte, name, value string) []byte {

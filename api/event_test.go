@@ -79,7 +79,7 @@ func checkEventData(t *testing.T, of stock.EventType, data []byte, schema *opena
 	if got := slices.Sorted(maps.Keys(members)); !slices.Equal(got, want) {
 		t.Errorf("the data has %v, want %v", got, want)
 	}
-	if of.Has(stock.FieldOrder) && (members["user"] == nil || members["client_ref"] == nil) {
+	if of.Has(stock.FieldOrder) && of != stock.EventStockChanged && (members["user"] == nil || members["client_ref"] == nil) {
 		t.Errorf("an event about an order needs user and client_ref: %s", data)
 	}
 	var typed any = new(client.OrderEventData)
@@ -103,7 +103,7 @@ var recordedEvents = sync.OnceValue(func() map[stock.EventType][]string {
 	}
 	for _, random := range []func(uint64, int) []stocktest.Step{
 		stocktest.RandomCounts, stocktest.RandomDeletions, stocktest.RandomCarts, stocktest.RandomErasures,
-		stocktest.RandomAllocations,
+		stocktest.RandomAllocations, stocktest.RandomVariants,
 	} {
 		for seed := range uint64(25) {
 			book := ledger.NewBook()
@@ -133,5 +133,36 @@ func TestRecordedEventsMatchTheContract(t *testing.T) {
 				break
 			}
 		}
+	}
+}
+
+// An event that fits into no page would stop every reader of the feed.
+func TestLargestEventFitsAPage(t *testing.T) {
+	const large = stock.MaxStock
+	name := strings.Repeat(`"`, stock.MaxNameBytes)
+	for _, e := range apitest.EveryEventType(noon) {
+		e.Variants = slices.Repeat([]stock.EventVariant{
+			{Name: name, Group: name, Stock: large, Available: large, Held: large, Sold: large, Shortfall: large},
+		}, stock.MaxNewVariants)
+		e.Lines = slices.Repeat([]stock.EventLine{
+			{Address: stock.Address{SKU: name}, Variant: name, Ref: name, Qty: large, Amount: large, RefundAmount: large},
+		}, stock.MaxLines)
+		if !newEventBuffer(&feedQuery{}).add(1, &e) {
+			t.Errorf("%v does not fit", e.Type)
+		}
+	}
+}
+
+func TestLatestKeepsTheCountersOfEachVariant(t *testing.T) {
+	q := &feedQuery{latest: true}
+	q.SKU = "shoe"
+	buf := newEventBuffer(q)
+	for i, size := range []string{"41", "42", "42", "43"} {
+		buf.add(1, &stock.Event{Type: stock.EventStockChanged, Index: uint64(i), SKU: "shoe", Variants: []stock.EventVariant{{Name: size}}})
+	}
+	buf.add(2, &stock.Event{Type: stock.EventHeld, Index: 9, SKU: "cap"}) // has a line of shoe
+	var got []struct{ Version int }
+	if err := json.Unmarshal(buf.appendTo(nil), &got); err != nil || !slices.Equal(got, []struct{ Version int }{{0}, {2}, {3}}) {
+		t.Errorf("%v, %v", got, err)
 	}
 }

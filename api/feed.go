@@ -60,10 +60,10 @@ func (req *request) getFeed() *problem {
 	if p != nil {
 		return p
 	}
-	var events eventBuffer
-	page, p := req.readFeed(q.Query, &events)
+	events := newEventBuffer(&q)
+	page, p := req.readFeed(q.Query, events)
 	if p == nil && len(events.ends) == 0 && q.wait > 0 {
-		p = req.awaitEvents(q, &page, &events)
+		p = req.awaitEvents(q, &page, events)
 	}
 	if p != nil {
 		return p
@@ -71,7 +71,7 @@ func (req *request) getFeed() *problem {
 	b := appendString(append(req.out, `{"cursor":`...), page.Cursor)
 	b = stringField(b, "next_cursor", page.Next)
 	b = boolField(b, "more", page.More)
-	b = events.appendTo(fieldName(b, "events"), q.latest)
+	b = events.appendTo(fieldName(b, "events"))
 	return req.writePage(append(b, '}'))
 }
 

@@ -14,8 +14,8 @@ import (
 	"holdfast/stock"
 )
 
-// oneRow is the link of an order with one SKU.
-var oneRow = stock.Link{Rows: 1, Revision: 1}
+// oneLine has the lines of an order with one unit.
+var oneLine = []stock.EventLine{{Address: stock.Address{SKU: "s"}, Qty: 1}}
 
 func (s *fixture) feedPage(query string) (page client.FeedPage) {
 	s.t.Helper()
@@ -29,7 +29,7 @@ func (s *fixture) feedPage(query string) (page client.FeedPage) {
 func TestFeedFilters(t *testing.T) {
 	s := newFixture(t)
 	for i, sku := range []uint32{1, 2, 1, 2, 1} {
-		e := stock.Event{Type: stock.EventHeld, Epoch: 1, Index: uint64(i), Number: sku, SKU: fmt.Sprint("s", sku), User: "u", Qty: 1, ExpiresAt: 1, Link: oneRow}
+		e := stock.Event{Type: stock.EventHeld, Epoch: 1, Index: uint64(i), Number: sku, SKU: fmt.Sprint("s", sku), User: "u", Qty: 1, ExpiresAt: 1, Revision: 1, Lines: oneLine}
 		if i == 4 {
 			e.Type = stock.EventDepleted
 		}
@@ -61,7 +61,7 @@ func TestLatestSkipsEventsAfterADeletion(t *testing.T) {
 	s.feed.Append(
 		stock.Event{Type: stock.EventDeleted, Number: 1, SKU: "shoe"},
 		stock.Event{Type: stock.EventFrozen, Number: 2, SKU: "shoe"},
-		stock.Event{Type: stock.EventReturned, Number: 1, SKU: "shoe", SKUDeleted: true, Link: oneRow})
+		stock.Event{Type: stock.EventReturned, Number: 1, SKU: "shoe", SKUDeleted: true, Revision: 1, Lines: oneLine})
 	for query, want := range map[string]string{
 		"cursor=0":             "[sku.deleted false sku.frozen false order.returned true]",
 		"cursor=0&latest=true": "[sku.deleted false sku.frozen false]",
@@ -106,7 +106,7 @@ func TestFullFeedPageEndsBeforeAnEvent(t *testing.T) {
 	const total = 1000
 	for i := range total {
 		escaped := strings.Repeat(`"`, stock.MaxUserBytes)
-		s.feed.Append(stock.Event{Type: stock.EventHeld, Index: uint64(i), SKU: "s", User: escaped, ClientRef: escaped, Qty: 1, ExpiresAt: 1, Link: oneRow})
+		s.feed.Append(stock.Event{Type: stock.EventHeld, Index: uint64(i), SKU: "s", User: escaped, ClientRef: escaped, Qty: 1, ExpiresAt: 1, Revision: 1, Lines: oneLine})
 	}
 	first := s.feedPage("cursor=start")
 	second := s.feedPage("cursor=" + first.NextCursor)

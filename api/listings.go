@@ -36,15 +36,16 @@ func listingRoutes() []*route {
 // listCursor is where a page starts. It grants nothing, because each page checks the owner of each
 // record. So a forged cursor can only skip records.
 type listCursor struct {
-	// Shard is a position in Core.Shards. It is ordersCursor or drawCursor in those lists.
+	// Shard is a position in Core.Shards. In other lists it is one of the constants below.
 	Shard uint16
-	// Number is the number of a SKU. From is an order's counter, or a refund's position.
+	// Number is the number of a SKU. From is an order's counter, or the position of a record.
 	Number, From uint32
 }
 
 const (
-	ordersCursor = math.MaxUint16
-	drawCursor   = math.MaxUint16 - 1
+	ordersCursor   = math.MaxUint16
+	drawCursor     = math.MaxUint16 - 1
+	variantsCursor = math.MaxUint16 - 2
 )
 
 func (c listCursor) String() string {

@@ -57,7 +57,7 @@ var overloadBounds = []string{
 	ledger.BoundDeletedPerName,
 	boundMemory, boundBatchWait, boundAudit, boundBackup, boundExplain, boundLimited, boundReject, boundPayments,
 	boundWaitingRoom, boundQueuePolls, boundFeedWaits, boundAdminReads, boundSKUBatches, boundQuotes,
-	waitingroom.BoundQueues, "other",
+	boundVariantViews, waitingroom.BoundQueues, "other",
 }
 
 // metricFactory creates and registers metrics.

@@ -80,6 +80,9 @@ func wrongRole(have, need access.Role) *problem {
 	return explained(forbidden, text)
 }
 
+// variantSynonyms are the fields that callers send instead of variant.
+var variantSynonyms = []string{"size", "seat", "color", "colour", "warehouse", "option", "name", "variant_id", "variants"}
+
 // unknownName lists the fields that the object may have.
 func unknownName(name string, known []string) *problem {
 	text := "This call takes no fields."
@@ -88,6 +91,18 @@ func unknownName(name string, known []string) *problem {
 	}
 	if name == "pools" {
 		text = stock.NoPools
+	}
+	if slices.Contains(variantSynonyms, name) && slices.Contains(known, "variant") {
+		text = "A size, a seat or the like is a variant of the SKU. Send its name as variant. " + text
+	}
+	if (name == "lines" || name == "coordinator") && slices.Equal(known, batchItemFields) {
+		text = "Lines " + stock.FeatureLines.Conflict(stock.FeatureBatch).Reason + "."
+	}
+	if name == "lines" && slices.Contains(known, "restock") {
+		text = "Send one return for each line, with its sku, variant and ref. " + text
+	}
+	if name == "group" && slices.Contains(known, "any_of") {
+		text = "To order from a group, list it in any_of. " + text
 	}
 	p := fieldProblem(unknownField, name, "")
 	p.explanation = text
@@ -132,6 +147,21 @@ func explainReturn(p *problem) *problem {
 	return p
 }
 
+// explainChange gives the reason why an order's state forbids a change of its lines. p may be nil.
+func explainChange(p *problem) *problem {
+	if p == nil || p.code != stock.InvalidState {
+		return p
+	}
+	switch d := p.details(); {
+	case d.State.Pending(): // The ledger refuses to change such an order only if it has no user.
+		p.explanation = "The order's user was erased, so its lines cannot change. It can still be paid or cancelled."
+	case d.State == stock.StateConfirmed:
+		p.explanation = "Lines " + stock.FeatureOnOrder.Conflict(stock.FeatureRise).Reason +
+			". To take units back, use POST /v1/orders/{id}/return."
+	}
+	return p
+}
+
 // differsInFixedSetting reports whether no PATCH can make a SKU equal to the request.
 func differsInFixedSetting(d *stock.Detail) bool {
 	return slices.ContainsFunc(stock.SKUSettings(), func(s *stock.SKUSetting) bool {
@@ -144,8 +174,6 @@ func stateAdvice(d *stock.Detail) string {
 	switch {
 	case d.Returnable > 0:
 		return "The order has fewer units left than this return names; see returnable."
-	case d.State == stock.StateCartLine:
-		return "This id names one row of an order with several SKUs. Use the order's id, which GET shows as cart_id."
 	case d.State == stock.StateConfirmed:
 		return "The order is paid. To take units back, use POST /v1/orders/{id}/return."
 	case d.State == stock.StateEntered:

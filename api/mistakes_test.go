@@ -74,6 +74,7 @@ func TestUsualMistakesWithCarts(t *testing.T) {
 	wantAdvice(t, s.admin("PUT /v1/skus/coupon", `{"stock":1}`), "sku_exists", "cannot be changed")
 
 	order := "/v1/orders/" + s.place("k", `{"user":"ann","lines":[{"sku":"cap"},{"sku":"shoe"}]}`)
+	wantAdvice(t, s.public("POST "+order+"/return", `{"lines":[]}`, "Idempotency-Key: lines"), "unknown_field", "for each line")
 	s.want(s.admin("PATCH /v1/skus/shoe", `{"max_hold_ms":3600000}`), 200, "")
 	wantAdvice(t, s.public("PATCH "+order, `{"expires_at":"2026-11-11T12:30:00Z"}`), "hold_above_max", "A cart keeps")
 

@@ -104,7 +104,7 @@ paths:
         [sku_not_found, idempotency_key_reused, fenced, frozen, not_started, ended, qty_above_max,
          hold_above_max, limit_exceeded, sold_out, sold_out_pending, insufficient_stock, degraded,
          diverted, ticket_required, ticket_not_active, ticket_used, too_many_unpaid, rate_limited,
-         entries_waiting, wave_sold_out]
+         entries_waiting, wave_sold_out, variant_not_found]
     get:
       operationId: listOrders
       summary: List a user's orders of a SKU
@@ -246,7 +246,7 @@ paths:
         [order_not_found, invalid_state, revision_mismatch, missing_field, sku_not_found, frozen,
          not_started, ended, qty_above_max, hold_above_max, limit_exceeded, sold_out,
          sold_out_pending, insufficient_stock, degraded, ticket_required, ticket_not_active,
-         ticket_used, too_many_unpaid, rate_limited, entries_waiting]
+         ticket_used, too_many_unpaid, rate_limited, entries_waiting, variant_not_found]
 
   /v1/orders/{id}/confirm:
     servers: *public
@@ -320,7 +320,7 @@ paths:
                          revision: 1, lines: [{sku: sneaker, qty: 1}]}}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
-      x-problem-codes: [order_not_found, frozen, too_many_refunds, invalid_state]
+      x-problem-codes: [order_not_found, frozen, too_many_refunds]
 
   /v1/orders/{id}/refunds:
     servers: *public
@@ -351,7 +351,7 @@ paths:
                 {payment_id: pay-2, reason: cancelled, refunded_at: '2026-11-11T12:00:00.000Z'}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
-      x-problem-codes: [order_not_found, payment_bought_order, too_many_refunds, frozen, invalid_state]
+      x-problem-codes: [order_not_found, payment_bought_order, too_many_refunds, frozen]
 
   /v1/orders/{id}/cancel:
     servers: *public
@@ -511,6 +511,34 @@ paths:
         '304': {$ref: '#/components/responses/NotModified'}
         default: {$ref: '#/components/responses/Problem'}
       x-problem-codes: [sku_not_found, no_leader]
+
+  /v1/skus/{sku}/availability/variants:
+    servers: *public
+    parameters: *common
+    get:
+      operationId: getVariantAvailability
+      summary: Get the available stock of all variants of a SKU
+      description: |
+        For a size picker or a seat map. A node builds the response at most every 250 ms. The
+        waiting-room listener serves it for SKUs with the setting `public`, as for getAvailability.
+      tags: [orders]
+      parameters:
+        - $ref: '#/components/parameters/sku'
+        - $ref: '#/components/parameters/If-None-Match'
+      responses:
+        '200':
+          description: The available units. They may be slightly stale.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Holdfast-Shadow: {$ref: '#/components/headers/Holdfast-Shadow'}
+            ETag: {$ref: '#/components/headers/ETag'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/VariantAvailability'}
+              example: {variants: {'41': 3, '42': 0}}
+        '304': {$ref: '#/components/responses/NotModified'}
+        default: {$ref: '#/components/responses/Problem'}
+      x-problem-codes: [sku_not_found, no_leader, overloaded]
 
   /v1/availability:batch:
     servers: *public
@@ -771,7 +799,7 @@ paths:
                  shard: 1, leader: n1, as_of_index: 2}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
-      x-problem-codes: [sku_exists]
+      x-problem-codes: [sku_exists, missing_field]
     patch:
       operationId: updateSku
       summary: Change the settings for future orders
@@ -830,6 +858,48 @@ paths:
       x-needs-leader: true
       x-problem-codes: [sku_not_found]
 
+  /v1/skus/{sku}/variants:
+    parameters: *common
+    post:
+      operationId: addVariants
+      summary: Add variants to a SKU that was created with variants
+      description: An existing variant keeps its stock, so the call is safe to repeat.
+      tags: [skus]
+      parameters:
+        - $ref: '#/components/parameters/sku'
+        - $ref: '#/components/parameters/if_id'
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/AddVariants'}
+            example: {variants: [{variant: '43', stock: 20, group: large}]}
+      responses:
+        '200': {$ref: '#/components/responses/Sku'}
+        default: {$ref: '#/components/responses/Problem'}
+      x-needs-leader: true
+      x-problem-codes: [sku_not_found, sku_replaced, frozen]
+    get:
+      operationId: listVariants
+      summary: List the variants of a SKU with their counters
+      tags: [skus]
+      parameters:
+        - $ref: '#/components/parameters/sku'
+        - $ref: '#/components/parameters/limit'
+        - $ref: '#/components/parameters/cursor'
+      responses:
+        '200':
+          description: One page, in the order of creation.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Holdfast-Shadow: {$ref: '#/components/headers/Holdfast-Shadow'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/VariantPage'}
+        default: {$ref: '#/components/responses/Problem'}
+      x-needs-leader: true
+      x-problem-codes: [sku_not_found]
+
   /v1/skus/{sku}/adjustments:
     parameters: *common
     post:
@@ -869,7 +939,7 @@ paths:
                  shard: 1, leader: n1, as_of_index: 13}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
-      x-problem-codes: [sku_not_found, sku_replaced, idempotency_key_reused, insufficient_stock, frozen]
+      x-problem-codes: [sku_not_found, sku_replaced, idempotency_key_reused, insufficient_stock, frozen, variant_not_found]
 
   /v1/skus/{sku}/counts:
     parameters: *common
@@ -893,7 +963,7 @@ paths:
         '200': {$ref: '#/components/responses/Sku'}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
-      x-problem-codes: [sku_not_found, stale_count, frozen]
+      x-problem-codes: [sku_not_found, stale_count, frozen, variant_not_found]
 
   /v1/skus/{sku}/shortfall:
     parameters: *common
@@ -903,6 +973,10 @@ paths:
       tags: [skus]
       parameters:
         - $ref: '#/components/parameters/sku'
+        - name: variant
+          in: query
+          description: Required if the SKU has variants.
+          schema: {$ref: '#/components/schemas/VariantName'}
       responses:
         '200':
           description: The shortfall.
@@ -915,7 +989,7 @@ paths:
               example: {shortfall: 0, orders: []}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
-      x-problem-codes: [sku_not_found]
+      x-problem-codes: [sku_not_found, variant_not_found, missing_field]
 
   /v1/skus/{sku}/freeze:
     parameters: *common
@@ -1500,7 +1574,7 @@ paths:
           schema: {type: integer, minimum: 0, maximum: 60000, default: 0}
         - name: sku
           in: query
-          description: Only the events of this SKU.
+          description: Only the events of this SKU, and of the orders with a line of it.
           schema: {$ref: '#/components/schemas/SkuName'}
         - name: types
           in: query
@@ -1508,7 +1582,7 @@ paths:
           schema: {type: string, pattern: '^[a-z._]+(,[a-z._]+)*$'}
         - name: latest
           in: query
-          description: Only the last event of each SKU in the page.
+          description: Only the last event of each SKU and of each variant in the page.
           schema: {type: boolean, default: false}
       responses:
         '200':
@@ -1544,7 +1618,7 @@ paths:
             application/json:
               schema: {$ref: '#/components/schemas/Explanation'}
         default: {$ref: '#/components/responses/Problem'}
-      x-problem-codes: [overloaded]
+      x-problem-codes: [overloaded, no_leader]
 
   /livez:
     parameters: *common
@@ -2055,6 +2129,36 @@ components:
       pattern: &noControlCharacters '^[^\x00-\x1f\x7f-\x9f]*$'
       not: {enum: ['.', '..']}
     SkuPrefix: {type: string, maxLength: 128, x-max-bytes: 128}
+    VariantName:
+      description: A variant or a group of a SKU. Both share one name space.
+      type: string
+      minLength: 1
+      maxLength: 128
+      x-max-bytes: 128
+      pattern: *noControlCharacters
+      not: {enum: ['.', '..']}
+    NullableVariantName:
+      type: [string, 'null']
+      minLength: 1
+      maxLength: 128
+      x-max-bytes: 128
+      pattern: *noControlCharacters
+      not: {enum: ['.', '..']}
+    AnyOf:
+      description: >-
+        Variants or groups from which the quantity is filled in turn, a group in the order of
+        creation. The order gets one line per variant. Not with variant, in mode on_payment, or for
+        an order that could become an entry. An order has at most one such line per SKU.
+      type: array
+      items: {$ref: '#/components/schemas/VariantName'}
+      minItems: 1
+      maxItems: 16
+    LineRef:
+      description: The shop's label of a line. sku, variant and ref together identify the line.
+      type: string
+      maxLength: 64
+      x-max-bytes: 64
+      pattern: *noControlCharacters
     Name:
       type: string
       minLength: 1
@@ -2189,8 +2293,12 @@ components:
       type: object
       additionalProperties: false
       required: [sku, user]
+      not: {required: [variant, any_of]}
       properties:
         sku: {$ref: '#/components/schemas/SkuName'}
+        variant: {$ref: '#/components/schemas/VariantName', description: A SKU with variants needs this or any_of.}
+        any_of: {$ref: '#/components/schemas/AnyOf'}
+        ref: {$ref: '#/components/schemas/LineRef'}
         user: {$ref: '#/components/schemas/Name', description: The buyer.}
         qty: {$ref: '#/components/schemas/PositiveCount', description: The default is 1.}
         amount: {$ref: '#/components/schemas/Amount', description: What the buyer pays for all units.}
@@ -2206,15 +2314,15 @@ components:
             compare this field. The default is false.
     PlaceCart:
       description: >-
-        An order with lines, which is held whole or not at all. No line can be a SKU with ranks or
-        waves.
+        An order with lines, which is held whole or not at all. score, wave and waitlist need lines
+        of one SKU, and are as in PlaceSingleOrder.
       type: object
       additionalProperties: false
       required: [lines, user]
       properties:
         lines:
           description: >-
-            Lines of the same SKU are added up, and either all or none of them have an amount. At
+            Lines with the same sku, variant and ref are added up, and must then have no amount. At
             least one line must not be optional.
           type: array
           items: {$ref: '#/components/schemas/NewLine'}
@@ -2229,12 +2337,19 @@ components:
         user: {$ref: '#/components/schemas/Name', description: The buyer.}
         client_ref: {$ref: '#/components/schemas/ClientRef'}
         hold_ttl_ms: {$ref: '#/components/schemas/HoldTtl'}
+        score: {$ref: '#/components/schemas/Score'}
+        wave: {$ref: '#/components/schemas/WaveName'}
+        waitlist: {type: boolean}
     NewLine:
       type: object
       additionalProperties: false
       required: [sku]
+      not: {required: [variant, any_of]}
       properties:
         sku: {$ref: '#/components/schemas/SkuName'}
+        variant: {$ref: '#/components/schemas/VariantName', description: A SKU with variants needs this or any_of.}
+        any_of: {$ref: '#/components/schemas/AnyOf'}
+        ref: {$ref: '#/components/schemas/LineRef'}
         qty: {$ref: '#/components/schemas/PositiveCount', description: The default is 1.}
         amount: {$ref: '#/components/schemas/Amount', description: What the buyer pays for all units.}
         ticket: {$ref: '#/components/schemas/Ticket'}
@@ -2246,9 +2361,13 @@ components:
       type: object
       additionalProperties: false
       required: [key, sku, user]
+      not: {required: [variant, any_of]}
       properties:
         key: {$ref: '#/components/schemas/IdempotencyKey'}
         sku: {$ref: '#/components/schemas/SkuName'}
+        variant: {$ref: '#/components/schemas/VariantName', description: A SKU with variants needs this or any_of.}
+        any_of: {$ref: '#/components/schemas/AnyOf'}
+        ref: {$ref: '#/components/schemas/LineRef'}
         user: {$ref: '#/components/schemas/Name', description: The buyer.}
         qty: {$ref: '#/components/schemas/PositiveCount', description: The default is 1.}
         amount: {$ref: '#/components/schemas/Amount', description: What the buyer pays for all units.}
@@ -2310,28 +2429,30 @@ components:
           pattern: *noControlCharacters
           description: Case and surrounding spaces are ignored.
     UpdateOrder:
-      description: lines cannot be combined with qty or amount. null leaves a field unchanged.
+      description: lines cannot be combined with variant, qty or amount. null leaves a field unchanged.
       type: object
       additionalProperties: false
       not:
         required: [lines]
         properties: {lines: {type: array}}
-        not: {properties: {qty: {type: 'null'}, amount: {type: 'null'}}}
+        not: {properties: {variant: {type: 'null'}, qty: {type: 'null'}, amount: {type: 'null'}}}
       properties:
         expires_at: {$ref: '#/components/schemas/TimeInput', description: The later deadline wins.}
         revision:
-          description: The revision that lines, qty or amount replaces. The default is 1.
+          description: The revision that the change replaces. The default is 1.
           type: [integer, 'null']
           format: int64
           minimum: 1
         lines:
           description: >-
             The complete new lines. A line that has an amount needs a new one if its quantity
-            changes. An optional line that cannot rise keeps its quantity and its amount.
+            changes. An optional line that cannot rise keeps its quantity and its amount. Name the
+            variants that the order keeps, and use any_of only for new units.
           type: [array, 'null']
           items: {$ref: '#/components/schemas/NewLine'}
           minItems: 1
           maxItems: 100
+        variant: {$ref: '#/components/schemas/NullableVariantName', description: The new variant of an order with one line.}
         qty:
           description: The new quantity of an order with one line.
           type: [integer, 'null']
@@ -2366,23 +2487,32 @@ components:
       properties:
         reason: {$ref: '#/components/schemas/Reason'}
     ReturnOrder:
+      description: >-
+        sku, variant and ref select one line; omit those that are not needed. Without all three, the
+        whole order is returned.
       type: object
       additionalProperties: false
       properties:
-        sku: {$ref: '#/components/schemas/SkuName', description: A line. Defaults to all lines.}
+        sku: {$ref: '#/components/schemas/SkuName'}
+        variant: {$ref: '#/components/schemas/VariantName'}
+        ref: {$ref: '#/components/schemas/LineRef', description: An empty text selects the line without a label.}
         qty:
           type: integer
           format: int64
           minimum: 1
-          description: Defaults to all remaining units. With several lines, it needs sku.
+          description: Defaults to all remaining units. With several lines, select one.
         restock: {type: boolean, description: Put the units on sale again. The default is true.}
     CreateSku:
-      description: Orders are accepted while opens_at <= time < closes_at.
+      description: Has either stock or variants. Orders are accepted while opens_at <= time < closes_at.
       type: object
       additionalProperties: false
-      required: [stock]
+      not: # A oneOf would repeat all settings.
+        allOf:
+          - not: {required: [stock], not: {required: [variants]}}
+          - not: {required: [variants], not: {required: [stock]}}
       properties:
         stock: {type: integer, format: int64, minimum: 0, maximum: 9007199254740991}
+        variants: {$ref: '#/components/schemas/NewVariants'}
         mode: {$ref: '#/components/schemas/Mode', description: The default is hold.}
         hold_ttl_ms:
           type: integer
@@ -2481,6 +2611,26 @@ components:
           description: >-
             Only with a shadow key. Deletes the SKU and all its orders this long after its creation.
             The default is 3600000.
+    NewVariants:
+      description: Each name occurs once. A SKU has at most 100,000 variants.
+      type: array
+      items: {$ref: '#/components/schemas/NewVariant'}
+      minItems: 1
+      maxItems: 1000
+    NewVariant:
+      type: object
+      additionalProperties: false
+      required: [variant, stock]
+      properties:
+        variant: {$ref: '#/components/schemas/VariantName'}
+        group: {$ref: '#/components/schemas/VariantName', description: A name for any_of. It never changes.}
+        stock: {type: integer, format: int64, minimum: 0, maximum: 9007199254740991}
+    AddVariants:
+      type: object
+      additionalProperties: false
+      required: [variants]
+      properties:
+        variants: {$ref: '#/components/schemas/NewVariants'}
     AutoFreeze:
       description: Limits beyond which the SKU freezes itself. An empty object has no limits.
       type: object
@@ -2604,6 +2754,9 @@ components:
           format: date-time
           pattern: *timeWithZone
           description: When the sender counted. At most 60 s in the future.
+        variant:
+          $ref: '#/components/schemas/VariantName'
+          description: countSku requires it if the SKU has variants. Not allowed in upsertSkus.
     UpsertSkus:
       type: object
       additionalProperties: false
@@ -2626,10 +2779,16 @@ components:
           format: int64
           minimum: 0
           maximum: 9007199254740991
-          description: Required for a new SKU, and ignored for an existing SKU.
+          description: Required for a new SKU without variants, and ignored for an existing SKU.
         count:
           $ref: '#/components/schemas/CountSku'
           description: Applied to an existing SKU. A new SKU only stores it as its last count.
+        variants:
+          description: Replaces stock and count. Variants that are not listed stay as they are.
+          type: array
+          items: {$ref: '#/components/schemas/UpsertVariant'}
+          minItems: 1
+          maxItems: 1000
         mode: {$ref: '#/components/schemas/Mode', description: Must match an existing SKU.}
         allocation: {$ref: '#/components/schemas/Allocation', description: Must match an existing SKU.}
         draw_at: {$ref: '#/components/schemas/TimeInput', description: Must match an existing SKU.}
@@ -2673,6 +2832,22 @@ components:
           minimum: 1000
           maximum: 86400000
           description: Only with a shadow key. It must match that of an existing SKU.
+    UpsertVariant:
+      type: object
+      additionalProperties: false
+      required: [variant]
+      properties:
+        variant: {$ref: '#/components/schemas/VariantName'}
+        group: {$ref: '#/components/schemas/VariantName', description: Must match an existing variant.}
+        stock:
+          type: integer
+          format: int64
+          minimum: 0
+          maximum: 9007199254740991
+          description: Required for a new variant, and ignored for an existing variant.
+        count:
+          $ref: '#/components/schemas/CountSku'
+          description: Applied to an existing variant. A new variant only stores it as its last count.
     SkuId:
       description: Distinguishes a SKU from earlier and later SKUs with its name. It never changes.
       type: string
@@ -2697,6 +2872,7 @@ components:
           not: {enum: [0]}
           description: Units to add. A negative value removes available units.
         reason: {$ref: '#/components/schemas/Reason'}
+        variant: {$ref: '#/components/schemas/VariantName', description: Required if the SKU has variants.}
     WithReason:
       description: The reason is recorded in the audit log.
       type: object
@@ -2844,17 +3020,19 @@ components:
       properties:
         result: {type: string, enum: [erased, no_match], description: no_match means that no SKU had the name.}
         skus: {type: integer, format: int64, description: The SKUs that had the name.}
-        orders: {type: integer, format: int64, description: The user's orders. A cart counts once for each of its SKUs.}
+        orders: {type: integer, format: int64, description: The user's orders.}
         cancelled_entries: {type: integer, format: int64, description: The orders that were entries and can no longer win.}
         unpaid_orders: {type: integer, format: int64, description: The orders that stay open or held and can still be paid.}
     EmptyObject: {type: object, properties: {}}
     Order:
       type: object
-      description: Has sku, qty, amount and returned_qty only if it has exactly one line.
+      description: Has sku, variant, ref, qty, amount and returned_qty only if it has exactly one line.
       required: [id, user, state, mode, created_at, updated_at, as_of_index, revision, lines]
       properties:
         id: {$ref: '#/components/schemas/OrderId'}
         sku: {$ref: '#/components/schemas/SkuName'}
+        variant: {$ref: '#/components/schemas/VariantName'}
+        ref: {$ref: '#/components/schemas/LineRef'}
         user: {type: string, description: Empty if the user was erased.}
         qty: {$ref: '#/components/schemas/Count'}
         amount: {$ref: '#/components/schemas/Amount'}
@@ -2871,7 +3049,7 @@ components:
         as_of_index: {$ref: '#/components/schemas/LogIndex'}
         revision: {$ref: '#/components/schemas/Revision'}
         lines:
-          description: Sorted by SKU.
+          description: Sorted by sku, variant and ref.
           type: array
           items: {$ref: '#/components/schemas/Line'}
           minItems: 1
@@ -2882,11 +3060,6 @@ components:
           items: {$ref: '#/components/schemas/DroppedLine'}
           minItems: 1
           maxItems: 100
-        cart_id:
-          $ref: '#/components/schemas/OrderId'
-          description: |
-            The order's id, if it has ever had several SKUs. If it differs from id, this is only the
-            row of one SKU, and all calls except getOrder need cart_id.
         score: {$ref: '#/components/schemas/Score', description: Only with the allocation score.}
         wave: {$ref: '#/components/schemas/WaveName'}
         incentive: {$ref: '#/components/schemas/Incentive', description: Present with wave.}
@@ -2902,6 +3075,8 @@ components:
       required: [sku, qty]
       properties:
         sku: {$ref: '#/components/schemas/SkuName'}
+        variant: {$ref: '#/components/schemas/VariantName'}
+        ref: {$ref: '#/components/schemas/LineRef'}
         qty: {$ref: '#/components/schemas/Count'}
         amount: {$ref: '#/components/schemas/Amount', description: 'For all units, even after a return.'}
         returned_qty: {$ref: '#/components/schemas/PositiveCount'}
@@ -2910,6 +3085,8 @@ components:
       required: [sku, code]
       properties:
         sku: {$ref: '#/components/schemas/SkuName'}
+        variant: {$ref: '#/components/schemas/VariantName'}
+        ref: {$ref: '#/components/schemas/LineRef'}
         code: {$ref: '#/components/schemas/ProblemCode', description: Why the line was refused.}
     Payment:
       oneOf:
@@ -2996,7 +3173,7 @@ components:
         cap: {$ref: '#/components/schemas/Count'}
         incentive: {$ref: '#/components/schemas/Incentive'}
     Sku:
-      description: stock = available + held + sold.
+      description: stock = available + held + sold. The counters of a SKU with variants are their sums.
       allOf:
         - $ref: '#/components/schemas/SkuSettings'
         - type: object
@@ -3021,6 +3198,10 @@ components:
               $ref: '#/components/schemas/Count'
               description: Units that the last count did not cover.
             counted_at: {$ref: '#/components/schemas/Time', description: A new count must be later.}
+            variant_count: {$ref: '#/components/schemas/PositiveCount', description: Absent without variants.}
+            variant:
+              $ref: '#/components/schemas/Variant'
+              description: Only from an adjustment, a count or an addition of exactly one variant.
             entries: {$ref: '#/components/schemas/Count', description: Orders in the state entered.}
             commitment:
               $ref: '#/components/schemas/Hash'
@@ -3031,6 +3212,38 @@ components:
             leader: {type: string, description: Node ID. Empty if there is no leader.}
             as_of_index: {$ref: '#/components/schemas/LogIndex'}
             shadow_ttl_ms: {$ref: '#/components/schemas/Count', description: Only a shadow SKU has it.}
+    Variant:
+      description: Sku describes the counters.
+      type: object
+      required:
+        [variant, stock, available, held, sold, sold_total, returned_total, shortfall, counted_at,
+         as_of_index]
+      properties:
+        variant: {$ref: '#/components/schemas/VariantName'}
+        group: {$ref: '#/components/schemas/VariantName'}
+        stock: {$ref: '#/components/schemas/Count'}
+        available: {$ref: '#/components/schemas/Count'}
+        held: {$ref: '#/components/schemas/Count'}
+        sold: {$ref: '#/components/schemas/Count'}
+        sold_total: {$ref: '#/components/schemas/Count'}
+        returned_total: {$ref: '#/components/schemas/Count'}
+        shortfall: {$ref: '#/components/schemas/Count'}
+        counted_at: {$ref: '#/components/schemas/Time'}
+        as_of_index: {$ref: '#/components/schemas/LogIndex'}
+    VariantPage:
+      type: object
+      required: [variants]
+      properties:
+        variants: {type: array, maxItems: 1000, items: {$ref: '#/components/schemas/Variant'}}
+        next_cursor: {type: string, description: Absent on the last page.}
+    VariantAvailability:
+      type: object
+      required: [variants]
+      properties:
+        variants:
+          description: The available units by variant. Empty for a SKU without variants.
+          type: object
+          additionalProperties: {$ref: '#/components/schemas/Count'}
     Reopened:
       type: object
       required: [reopened, left_frozen, broken]
@@ -3086,12 +3299,13 @@ components:
       enum: [entering, sealed, drawn, called_off]
     DrawEntry:
       type: object
-      required: [id, qty, score, wave, result]
+      required: [id, qty, score, wave, variant, result]
       properties:
         id: {$ref: '#/components/schemas/OrderId'}
         qty: {$ref: '#/components/schemas/PositiveCount', description: The quantity as placed.}
         score: {$ref: '#/components/schemas/Score', description: 0 without a score.}
         wave: {type: string, description: Empty without a wave.}
+        variant: {type: string, description: Empty without variants.}
         result: {$ref: '#/components/schemas/EntryResult'}
     EntryResult:
       description: An entry stays won, whatever happens to its hold.
@@ -3113,6 +3327,7 @@ components:
         held: {$ref: '#/components/schemas/Count'}
         sold: {$ref: '#/components/schemas/Count'}
         entries: {$ref: '#/components/schemas/Count', description: Orders in the state entered.}
+        variant_count: {$ref: '#/components/schemas/PositiveCount', description: Absent without variants.}
         opens_at: {$ref: '#/components/schemas/Time'}
         closes_at: {$ref: '#/components/schemas/Time'}
         server_time: {$ref: '#/components/schemas/Time'}
@@ -3275,7 +3490,8 @@ components:
          identity_invalid, challenge_required, ticket_required, ticket_not_active,
          ticket_used, too_many_unpaid, rate_limited,
          payment_refused, payment_bought_order, too_many_refunds, diverted, degraded,
-         entries_waiting, wave_sold_out, draw_expired, precondition_failed, sku_replaced, sku_id_required]
+         entries_waiting, wave_sold_out, draw_expired, precondition_failed, sku_replaced, sku_id_required,
+         variant_not_found]
     ProblemStatus:
       type: integer
       enum: [307, 400, 401, 403, 404, 405, 408, 409, 410, 412, 413, 415, 422, 423, 429, 500, 503, 504]
@@ -3283,7 +3499,7 @@ components:
       description: The state of the order, the cluster or the feed that forbids a call.
       type: string
       enum:
-        [open, held, confirmed, cancelled, expired, returned, entered, lost, cart_line,
+        [open, held, confirmed, cancelled, expired, returned, entered, lost,
          not_created, already_created, other_cluster, node_exists, node_removed, node_leaving,
          duplicate_address, too_many_nodes, last_voter, quorum_loss, node_unreachable,
          shard_unreachable, change_in_progress, change_ended, stale_plan, level_too_low, not_voter,
@@ -3374,9 +3590,13 @@ components:
         checks_omitted: {$ref: '#/components/schemas/Count', description: Only from getReady.}
         sku:
           $ref: '#/components/schemas/SkuName'
-          description: The first entry of refused that is not retryable, or else the first entry.
+          description: >-
+            The SKU of the line at fault. Of several, it is the first entry of refused that is not
+            retryable, or else the first entry.
+        variant: {$ref: '#/components/schemas/VariantName', description: The variant at fault.}
+        ref: {$ref: '#/components/schemas/LineRef', description: The label of the line at fault.}
         refused:
-          description: Every required line that was found to fail, sorted by SKU.
+          description: One required line of each SKU that was found to fail, sorted by SKU.
           type: array
           items: {$ref: '#/components/schemas/RefusedLine'}
           minItems: 1
@@ -3386,6 +3606,8 @@ components:
       required: [sku, code]
       properties:
         sku: {$ref: '#/components/schemas/SkuName'}
+        variant: {$ref: '#/components/schemas/VariantName'}
+        ref: {$ref: '#/components/schemas/LineRef'}
         code: {$ref: '#/components/schemas/ProblemCode'}
         field: {type: string}
         reason: {type: string}
@@ -3650,6 +3872,7 @@ components:
         opens_at: {$ref: '#/components/schemas/NullableTime'}
         closes_at: {$ref: '#/components/schemas/NullableTime'}
         entries: {$ref: '#/components/schemas/Count', description: Orders in the state entered.}
+        variant_count: {$ref: '#/components/schemas/PositiveCount', description: Absent without variants.}
         draw: {$ref: '#/components/schemas/WatchDraw'}
         waves: {type: array, items: {$ref: '#/components/schemas/WatchWave'}}
         history:
@@ -3794,8 +4017,10 @@ components:
         won: {type: boolean, description: This order.held is the win of an entry.}
         wave: {type: string}
         incentive: {$ref: '#/components/schemas/Count'}
-        cart_id: {type: string, description: 'The ID of the order, if order is one of its rows.'}
-        cart_rows: {$ref: '#/components/schemas/Count'}
+        lines:
+          description: Absent if the event has one line of sku, without a variant or a ref.
+          type: array
+          items: {$ref: '#/components/schemas/Line'}
         revision: {$ref: '#/components/schemas/Count'}
         sku_deleted: {type: boolean, description: The order belongs to a SKU that has been deleted.}
     AuditPage:
@@ -3926,7 +4151,9 @@ components:
       properties:
         user: {$ref: '#/components/schemas/Name', description: The buyer.}
         lines:
-          description: Lines of the same SKU are added up, and need the same unit_price and shop.
+          description: >-
+            Lines with the same sku, variant, any_of and ref are added up, and need the same
+            unit_price. All lines of a SKU need the same shop.
           type: array
           items: {$ref: '#/components/schemas/QuoteRequestLine'}
           minItems: 1
@@ -3945,8 +4172,12 @@ components:
       type: object
       additionalProperties: false
       required: [sku, unit_price]
+      not: {required: [variant, any_of]}
       properties:
         sku: {$ref: '#/components/schemas/SkuName'}
+        variant: {$ref: '#/components/schemas/VariantName', description: A SKU with variants needs this or any_of.}
+        any_of: {$ref: '#/components/schemas/AnyOf'}
+        ref: {$ref: '#/components/schemas/LineRef'}
         qty: {type: integer, format: int64, minimum: 1, maximum: 9007199254740991, description: The default is 1.}
         unit_price: {$ref: '#/components/schemas/Amount'}
         shop: {$ref: '#/components/schemas/PromotionLabel'}
@@ -3987,6 +4218,9 @@ components:
       required: [sku, qty, amount, discounts]
       properties:
         sku: {$ref: '#/components/schemas/SkuName'}
+        variant: {$ref: '#/components/schemas/VariantName'}
+        any_of: {$ref: '#/components/schemas/AnyOf'}
+        ref: {$ref: '#/components/schemas/LineRef'}
         qty: {$ref: '#/components/schemas/PositiveCount'}
         amount: {$ref: '#/components/schemas/Amount', description: What the buyer pays for all units.}
         discounts:
@@ -3999,7 +4233,7 @@ components:
         promotion: {$ref: '#/components/schemas/PromotionId'}
         amount: {$ref: '#/components/schemas/Amount'}
     SkipReason:
-      description: unavailable means that the coupon or gift is unknown, not open or unreachable.
+      description: unavailable means that the coupon or gift is unknown, not open or unreachable, or has variants.
       type: string
       enum: [outranked, below_minimum, not_started, ended, not_in_rollout, excluded, unavailable]
     SkippedPromotion:
@@ -4020,6 +4254,9 @@ components:
       required: [sku, qty, amount]
       properties:
         sku: {$ref: '#/components/schemas/SkuName'}
+        variant: {$ref: '#/components/schemas/VariantName'}
+        any_of: {$ref: '#/components/schemas/AnyOf'}
+        ref: {$ref: '#/components/schemas/LineRef'}
         qty: {$ref: '#/components/schemas/PositiveCount'}
         amount: {$ref: '#/components/schemas/Amount'}
         optional: {type: boolean, description: Set for a gift.}
@@ -4063,7 +4300,7 @@ components:
         - $ref: '#/components/schemas/PaymentRefundedEvent'
         - $ref: '#/components/schemas/StockDepletedEvent'
         - $ref: '#/components/schemas/StockReplenishedEvent'
-        - $ref: '#/components/schemas/StockReleasedEvent'
+        - $ref: '#/components/schemas/StockChangedEvent'
         - $ref: '#/components/schemas/SkuCreatedEvent'
         - $ref: '#/components/schemas/SkuUpdatedEvent'
         - $ref: '#/components/schemas/SkuAdjustedEvent'
@@ -4090,7 +4327,7 @@ components:
           payment.refunded: '#/components/schemas/PaymentRefundedEvent'
           stock.depleted: '#/components/schemas/StockDepletedEvent'
           stock.replenished: '#/components/schemas/StockReplenishedEvent'
-          stock.released: '#/components/schemas/StockReleasedEvent'
+          stock.changed: '#/components/schemas/StockChangedEvent'
           sku.created: '#/components/schemas/SkuCreatedEvent'
           sku.updated: '#/components/schemas/SkuUpdatedEvent'
           sku.adjusted: '#/components/schemas/SkuAdjustedEvent'
@@ -4151,7 +4388,7 @@ components:
             type: {type: string, const: order.confirmed}
             data: {$ref: '#/components/schemas/ConfirmedOrderData'}
     OrderChangedEvent:
-      description: An unpaid order got another deadline, quantity, amount or revision.
+      description: An unpaid order got another deadline or other lines.
       allOf:
         - $ref: '#/components/schemas/EventBase'
         - type: object
@@ -4160,7 +4397,7 @@ components:
             type: {type: string, const: order.changed}
             data: {$ref: '#/components/schemas/UnpaidOrderData'}
     OrderCancelledEvent:
-      description: An unpaid order or an entry was cancelled, or a change removed this row of a cart.
+      description: An unpaid order or an entry was cancelled.
       allOf:
         - $ref: '#/components/schemas/EventBase'
         - type: object
@@ -4249,15 +4486,15 @@ components:
           properties:
             type: {type: string, const: stock.replenished}
             data: {$ref: '#/components/schemas/EmptyObject'}
-    StockReleasedEvent:
-      description: Units that were reserved for a cart are free, because it or its change failed.
+    StockChangedEvent:
+      description: An order of several SKUs moved units of this SKU, and no order event has these counters.
       allOf:
         - $ref: '#/components/schemas/EventBase'
         - type: object
           required: [type, data]
           properties:
-            type: {type: string, const: stock.released}
-            data: {$ref: '#/components/schemas/StockReleasedData'}
+            type: {type: string, const: stock.changed}
+            data: {$ref: '#/components/schemas/StockChangedData'}
     SkuCreatedEvent:
       description: A SKU was created.
       allOf:
@@ -4266,9 +4503,9 @@ components:
           required: [type, data]
           properties:
             type: {type: string, const: sku.created}
-            data: {$ref: '#/components/schemas/SkuSettings'}
+            data: {$ref: '#/components/schemas/SkuCreatedData'}
     SkuUpdatedEvent:
-      description: The settings of a SKU changed.
+      description: The settings of a SKU changed, or it got further variants.
       allOf:
         - $ref: '#/components/schemas/EventBase'
         - type: object
@@ -4339,25 +4576,49 @@ components:
           properties:
             type: {type: string, const: wave.opened}
             data: {$ref: '#/components/schemas/WaveOpenedData'}
-    OrderData:
-      description: The fields of the order events that a cart can have. It has one row per SKU.
+    EventLine:
       type: object
-      required: [order, qty, cart_rows, revision]
+      required: [sku, qty]
       properties:
-        order: {$ref: '#/components/schemas/OrderId', description: The ID of the order or of its row.}
+        sku: {$ref: '#/components/schemas/SkuName'}
+        variant: {$ref: '#/components/schemas/VariantName'}
+        ref: {$ref: '#/components/schemas/LineRef'}
+        qty: {$ref: '#/components/schemas/Count', description: 'In order.returned, the units of this return.'}
+        amount: {$ref: '#/components/schemas/Amount', description: For all units of the line.}
+        refund_amount: {$ref: '#/components/schemas/Amount', description: Only in order.returned. Present with amount.}
+    EventLines:
+      description: All lines of the order. In order.returned, only the returned lines.
+      type: array
+      items: {$ref: '#/components/schemas/EventLine'}
+    EventVariant:
+      type: object
+      required: [variant, stock, available, held, sold]
+      properties:
+        variant: {$ref: '#/components/schemas/VariantName'}
+        group: {$ref: '#/components/schemas/VariantName'}
+        stock: {$ref: '#/components/schemas/Count'}
+        available: {$ref: '#/components/schemas/Count'}
+        held: {$ref: '#/components/schemas/Count'}
+        sold: {$ref: '#/components/schemas/Count'}
+        shortfall: {$ref: '#/components/schemas/PositiveCount', description: Absent without a shortfall.}
+    EventVariants:
+      description: The new counters of the variants of the event's sku that it has moved or created.
+      type: array
+      items: {$ref: '#/components/schemas/EventVariant'}
+    LineSum: {type: integer, format: int64, minimum: 0, description: The sum over the event's lines.}
+    OrderData:
+      description: The fields of the order events, except those of entries.
+      type: object
+      required: [order, qty, revision, lines]
+      properties:
+        order: {$ref: '#/components/schemas/OrderId'}
         user: {$ref: '#/components/schemas/Name', description: Absent if the user was erased.}
         client_ref: {$ref: '#/components/schemas/ClientRef'}
-        qty:
-          $ref: '#/components/schemas/Count'
-          description: The units of the row. In order.returned, the units of this return.
-        amount: {$ref: '#/components/schemas/Amount', description: For all units of the row.}
-        cart_id:
-          $ref: '#/components/schemas/OrderId'
-          description: The order's ID. Absent if the order has only ever had one SKU.
-        cart_rows:
-          $ref: '#/components/schemas/PositiveCount'
-          description: The order's current number of rows, including the coordinator.
+        qty: {$ref: '#/components/schemas/LineSum'}
+        amount: {$ref: '#/components/schemas/LineSum'}
         revision: {$ref: '#/components/schemas/Revision'}
+        lines: {$ref: '#/components/schemas/EventLines'}
+        variants: {$ref: '#/components/schemas/EventVariants'}
     UnpaidOrderData:
       allOf:
         - $ref: '#/components/schemas/OrderData'
@@ -4375,15 +4636,16 @@ components:
             wave: {$ref: '#/components/schemas/WaveName'}
             incentive: {$ref: '#/components/schemas/Incentive', description: Present with wave.}
     EntryData:
-      description: An entry is never part of a cart.
+      description: An entry has one line.
       type: object
-      required: [order, qty]
+      required: [order, qty, lines]
       properties:
         order: {$ref: '#/components/schemas/OrderId'}
         user: {$ref: '#/components/schemas/Name', description: Absent if the user was erased.}
         client_ref: {$ref: '#/components/schemas/ClientRef'}
         qty: {$ref: '#/components/schemas/Count'}
         amount: {$ref: '#/components/schemas/Amount'}
+        lines: {$ref: '#/components/schemas/EventLines'}
     EnteredOrderData:
       allOf:
         - $ref: '#/components/schemas/EntryData'
@@ -4409,16 +4671,16 @@ components:
         - type: object
           required: [restocked]
           properties:
-            restocked: {$ref: '#/components/schemas/Count', description: Units that became available.}
+            restocked: {$ref: '#/components/schemas/Count', description: Units of the event's sku that became available.}
     ReturnedOrderData:
       allOf:
         - $ref: '#/components/schemas/OrderData'
         - type: object
           required: [restocked]
           properties:
-            restocked: {$ref: '#/components/schemas/Count', description: Units that became available.}
+            restocked: {$ref: '#/components/schemas/Count', description: Units of the event's sku that became available.}
             refund_amount:
-              $ref: '#/components/schemas/Amount'
+              $ref: '#/components/schemas/LineSum'
               description: What to pay back for the units of this event. Present with amount.
     PaymentData:
       type: object
@@ -4440,30 +4702,43 @@ components:
             owner:
               type: string
               description: The key name that the refund belongs to. Absent without API keys.
-    StockReleasedData:
+    StockChangedData:
       type: object
-      required: [qty]
+      required: [order, restocked]
       properties:
-        qty: {$ref: '#/components/schemas/Count'}
+        order: {$ref: '#/components/schemas/OrderId', description: It does not exist if its placement was refused.}
+        restocked: {$ref: '#/components/schemas/Count', description: Units that became available.}
+        variants: {$ref: '#/components/schemas/EventVariants'}
+    SkuCreatedData:
+      allOf:
+        - $ref: '#/components/schemas/SkuSettings'
+        - type: object
+          properties:
+            variants: {$ref: '#/components/schemas/EventVariants'}
     SkuUpdatedData:
       allOf:
         - $ref: '#/components/schemas/SkuSettings'
         - type: object
           required: [changed]
           properties:
-            changed: {type: array, items: {type: string}, description: 'The settings that changed, or commitment after a restore.'}
+            changed: {type: array, items: {type: string}, description: 'The settings that changed, or variants, or commitment after a restore.'}
+            variants: {$ref: '#/components/schemas/EventVariants'}
     SkuAdjustedData:
       type: object
       required: [delta]
       properties:
         delta: {type: integer, format: int64, description: Negative if units were removed.}
         reason: {$ref: '#/components/schemas/Reason'}
+        variant: {$ref: '#/components/schemas/VariantName'}
+        variants: {$ref: '#/components/schemas/EventVariants'}
     SkuCountedData:
       type: object
       required: [delta, shortfall]
       properties:
         delta: {type: integer, format: int64, description: The change of the stock.}
         shortfall: {$ref: '#/components/schemas/Count'}
+        variant: {$ref: '#/components/schemas/VariantName'}
+        variants: {$ref: '#/components/schemas/EventVariants'}
     SkuDrawnData:
       type: object
       required: [seed, digest, public_value]

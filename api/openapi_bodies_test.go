@@ -90,7 +90,8 @@ func (s *fixture) compareDecoder(c *contract, name, body string) error {
 // and rules that relate the values of two fields.
 var beyondSchema = regexp.MustCompile("decimal point|after opens_at|or hold_ttl_ms to|requires limit_per_user|in mode on_payment|requires mode hold|with late_payment_ms|the SKU itself|" +
 	"requires the allocation|requires closes_at|requires draw_at|with draw_at|with ranks or waves|either opens_at or after_ms|" +
-	"a promotion with scope|is required for|beside max_abandoned_percent|beside min_orders|must be the SKU of a line")
+	"a promotion with scope|is required for|beside max_abandoned_percent|beside min_orders|must be the SKU of a line|" +
+	"in the count of a batch|cannot be combined with variants|several SKUs")
 
 func operationsWithBody(t *testing.T) []operation {
 	return slices.DeleteFunc(servedOperations(t), func(op operation) bool { return op.body() == nil })
@@ -104,7 +105,8 @@ func TestDecodersMatchSchemas(t *testing.T) {
 		"placeBatch":  {`{"orders":[` + strings.Repeat(item+",", DefaultMaxBatchItems) + item + `]}`},
 		"placeOrder":  append(variants(spec().ops[postOrder].body().Schema.Value, cartOf(1)), cartOf(100), cartOf(101)),
 		"updateOrder": variants(spec().ops["PATCH /v1/orders/{id}"].body().Schema.Value, `{"lines":[{"sku":"s"}]}`),
-		"upsertSkus":  {skuBatchOf(maxBatchSKUs), skuBatchOf(maxBatchSKUs + 1)},
+		"upsertSkus":  append(batchesWithVariants(), skuBatchOf(maxBatchSKUs), skuBatchOf(maxBatchSKUs+1)),
+		"createSku":   variants(spec().ops["PUT /v1/skus/{sku}"].body().Schema.Value, validBodies["AddVariants"]),
 		"updateSku":   {`{"stock":5}`, `{"mode":"hold"}`, `{"sku":"x"}`},
 	}
 	for _, op := range operationsWithBody(t) {
@@ -117,6 +119,13 @@ func TestDecodersMatchSchemas(t *testing.T) {
 			}
 		}
 	}
+}
+
+func batchesWithVariants() (bodies []string) {
+	for _, list := range edgeValues(spec().Components.Schemas["SkuItem"].Value.Properties["variants"]) {
+		bodies = append(bodies, `{"skus":[`+withField(`{"sku":"s"}`, "variants", list)+`]}`)
+	}
+	return bodies
 }
 
 func TestDecodersMatchSchemasForRandomBodies(t *testing.T) {

@@ -52,6 +52,7 @@ var validBodies = map[string]string{
 	"UpdateSettings": `{"max_nodes":9}`, "WithReason": `{"reason":"r"}`, "RotateTicketKey": `{"revoke":true}`,
 	"NewLine": `{"sku":"shoe"}`, "MarkRefunded": `{"payment_id":"p"}`,
 	"PlaceSingleOrder": `{"sku":"shoe","user":"bob"}`, "PlaceCart": cartOf(1),
+	"AddVariants": `{"variants":[{"variant":"43","stock":1}]}`, "NewVariant": `{"variant":"43","stock":1}`, "UpsertVariant": `{"variant":"43"}`,
 	"EraseUser":  `{"user":"bob"}`,
 	"SubmitDraw": `{"public_value":"v"}`, "NewWave": `{"name":"w","after_ms":0}`,
 	"UpsertSkus": `{"skus":[{"sku":"cup","stock":7}]}`, "SkuItem": `{"sku":"cup","stock":7}`,
@@ -73,6 +74,9 @@ func newAttempt(t *testing.T, op operation) *attempt {
 	} else {
 		a.s.sku("shoe", `{"stock":9,"max_qty":5,"limit_per_user":5,"hold_ttl_ms":1000}`)
 		a.order("shoe", "first")
+	}
+	if strings.HasSuffix(op.path, "/variants") {
+		a.useSizes()
 	}
 	if op.OperationID == "deleteSku" {
 		a.s.sku("unused", `{"stock":1}`)
@@ -226,6 +230,7 @@ var provokers = map[stock.Code]func(t *testing.T, a *attempt){
 	stock.Overloaded: func(t *testing.T, a *attempt) {
 		a.inject(stock.Overloaded)
 		a.s.server.cfg.MaxQueuePolls = 0
+		a.s.server.variantViews.maxBytes = 0
 		a.path, a.s.server.cfg.MaxFeedWaits = strings.Replace(a.path, "/feed", "/feed?wait_ms=1", 1), 0
 		a.s.server.explains.Take("", maxExplains, maxExplains)
 		if a.op.OperationID == "watch" || a.op.OperationID == "getMetrics" {
@@ -247,6 +252,9 @@ var provokers = map[stock.Code]func(t *testing.T, a *attempt){
 	stock.NoLeader: func(_ *testing.T, a *attempt) {
 		a.inject(stock.NoLeader)
 		a.s.feed.Err = feedreader.ErrUnavailable
+		if a.op.OperationID == "explain" {
+			a.path = "/v1/explain?sku=shoe&key=unreachable"
+		}
 		a.s.health.checks = []Check{{Name: "shard 1"}}
 		if !a.op.callsCoreDo() {
 			a.s.server.real.core = unlistableCore{leaderlessCore{a.s.core}, stock.ErrNotExecuted}
@@ -313,8 +321,15 @@ var provokers = map[stock.Code]func(t *testing.T, a *attempt){
 
 	stock.SKUNotFound: func(_ *testing.T, a *attempt) {
 		a.header.Set("Queue-Ticket", ticketIn("cup", "bob", 0))
-		a.path = strings.NewReplacer("/shoe", "/cup", "/unused", "/cup", "=shoe", "=cup", "/watch", "/watch?sku=cup").Replace(a.path)
+		a.path = strings.NewReplacer("/shoe", "/cup", "/unused", "/cup", "/boot", "/cup", "=shoe", "=cup", "/watch", "/watch?sku=cup").Replace(a.path)
 		a.body = strings.Replace(a.body, "shoe", "cup", 1)
+	},
+	stock.VariantNotFound: func(_ *testing.T, a *attempt) {
+		if a.op.body() == nil {
+			a.path += "?variant=99"
+			return
+		}
+		a.body = withField(a.body, "variant", `"99"`)
 	},
 	stock.OrderNotFound:  func(_ *testing.T, a *attempt) { a.path = strings.Replace(a.op.path, "{id}", "no-id", 1) },
 	stock.OutcomeNotSeen: func(_ *testing.T, a *attempt) { a.path = strings.Replace(a.path, "first", "second", 1) },

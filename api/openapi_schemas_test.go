@@ -63,7 +63,7 @@ func distinct[T any](values []T) (texts []string) {
 
 func TestProblemSchemaMatchesTheCodes(t *testing.T) {
 	schemas := spec().Components.Schemas
-	enums := map[string][]any{"ConflictingState": append([]any{"feed_disabled", stock.StateCartLine}, schemas["OrderState"].Value.Enum...)}
+	enums := map[string][]any{"ConflictingState": append([]any{"feed_disabled"}, schemas["OrderState"].Value.Enum...)}
 	for _, conflict := range meta.Conflicts() {
 		enums["ConflictingState"] = append(enums["ConflictingState"], conflict)
 	}
@@ -162,7 +162,7 @@ func TestEveryDocumentedFieldOccurs(t *testing.T) {
 	s := newFixture(t)
 	s.sku("cap", `{"stock":1,"public":true}`)
 	seen.addText(t, "PublicAvailability", (&room{fixture: s}).visit("GET", "cap").body)
-	s.monitor.Change = func(v *watch.View) { v.SKU.Draw = nil }
+	s.monitor.Change = func(v *watch.View) { v.SKU.Draw, v.SKU.VariantCount = nil, 12 }
 	seen.addText(t, "Watch", s.admin("GET /v1/watch", "").body)
 	order := "POST /v1/orders/" + s.place("k", `{"sku":"cap","user":"ann","amount":900}`)
 	pay := order + "/payments"

@@ -386,12 +386,17 @@ func runScenario(t *testing.T) (all []exchange) {
 	do("GET /v1/explain?sku=sneaker&key=cart", "")
 	s.runDispatch(do)
 	s.runQuotes(do)
+	s.runVariants(do)
 	runRecovery(do)
+	s.runRefusals(do)
+	return all
+}
+
+func (s *fixture) runRefusals(do func(call, body string, headers ...string)) {
 	s.core.Before = fixedOutcome(everyRefusedLine())
 	do(postOrder, `{"sku":"cap","user":"joe"}`, "Idempotency-Key: refused")
 	s.core.Before = fixedOutcome(stock.Outcome{Code: stock.SKUNotFound})
 	do("GET /v1/explain?sku=sneaker&user=ada", "")
-	return all
 }
 
 func runRecovery(do func(call, body string, headers ...string)) {

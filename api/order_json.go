@@ -28,14 +28,20 @@ type orderBody struct {
 	rejection *problem
 }
 
+// The positions of the members whose presence matters, in singleOrderFields and batchItemFields.
+const (
+	skuAt = iota
+	userAt
+	keyAt         // only in a batch
+	coordinatorAt = keyAt
+)
+
 var (
-	orderFields = []string{"sku", "user", "qty", "client_ref", "hold_ttl_ms", "ticket"}
-	// optionFields are the members of ledger.PlaceOptions. They come last, because they are rare.
-	optionFields   = []string{"score", "wave", "waitlist"}
-	optionFeatures = map[string]stock.Features{"score": stock.FeatureScore, "wave": stock.FeatureWave, "waitlist": stock.FeatureWaitlist}
-	// A single order has its key in a header, and only a single order can be a cart.
-	singleOrderFields = slices.Concat(orderFields, []string{"lines", "amount", "coordinator"}, optionFields)
-	batchItemFields   = slices.Concat(orderFields, []string{"key", "amount"}, optionFields)
+	// orderFields has the frequent members first, because the scanner searches it.
+	orderFields = []string{"qty", "variant", "client_ref", "amount", "any_of", "ticket", "hold_ttl_ms", "ref", "score", "wave", "waitlist"}
+	// A single order has its key in a header, and only a single order can have lines.
+	singleOrderFields = slices.Concat([]string{skuAt: "sku", userAt: "user", coordinatorAt: "coordinator", "lines"}, orderFields)
+	batchItemFields   = slices.Concat([]string{skuAt: "sku", userAt: "user", keyAt: "key"}, orderFields)
 )
 
 func decodeOrder(body []byte, o *orderBody) *problem {
@@ -53,6 +59,7 @@ func decodeOrder(body []byte, o *orderBody) *problem {
 func (o *orderBody) scan(s *scanner, names []string) *problem {
 	o.Qty = 1
 	var coordinator string
+	var chosen choice
 	seen, p := s.object(names, func(i int) (p *problem) {
 		switch name := names[i]; name {
 		case "sku":
@@ -66,6 +73,10 @@ func (o *orderBody) scan(s *scanner, names []string) *problem {
 			if !fits || o.Qty < 1 {
 				o.rejection = outOfRange(name, 1, math.MaxInt64)
 			}
+		case "variant", "any_of", "ref":
+			var rejection *problem
+			rejection, p = chosen.scan(s, name)
+			o.rejection = cmp.Or(rejection, o.rejection)
 		case "client_ref":
 			o.ClientRef, p = s.text(name)
 		case "hold_ttl_ms":
@@ -92,24 +103,36 @@ func (o *orderBody) scan(s *scanner, names []string) *problem {
 	if p != nil {
 		return p
 	}
-	for i, name := range names {
-		needsSKU := name == "sku" && o.lines == nil
-		if !seen.has(i) && (needsSKU || name == "user" || name == "key") {
-			return fieldProblem(missingField, name, "")
-		}
-		if o.lines != nil && seen.has(i) && slices.Contains(lineFields, name) {
-			return invalid("lines", "cannot be combined with "+name+"; move it into a line")
-		}
-		if o.lines != nil && seen.has(i) {
-			if e := optionFeatures[name].Conflict(stock.FeatureLines); e != nil {
-				return invalid(e.Field, e.Reason)
+	if p := o.checkMembers(names, seen, coordinator); p != nil {
+		return p
+	}
+	o.Variant = chosen.variant
+	if chosen.anyOf != nil || chosen.ref != "" {
+		o.SetLines([]ledger.Line{{SKU: o.SKU, Variant: o.Variant, AnyOf: chosen.anyOf, Ref: chosen.ref, Qty: o.Qty, Amount: o.Amount}})
+	}
+	return nil
+}
+
+// checkMembers checks which members the order has, and its texts. It reports errors like scan.
+func (o *orderBody) checkMembers(names []string, seen fieldSet, coordinator string) *problem {
+	inBatch := names[keyAt] == "key"
+	switch {
+	case !seen.has(skuAt) && o.lines == nil:
+		return fieldProblem(missingField, "sku", "")
+	case !seen.has(userAt):
+		return fieldProblem(missingField, "user", "")
+	case inBatch && !seen.has(keyAt):
+		return fieldProblem(missingField, "key", "")
+	case inBatch:
+		o.rejection = cmp.Or(o.rejection, checkKey("key", o.Key))
+	case seen.has(coordinatorAt):
+		o.rejection = cmp.Or(o.rejection, o.chooseCoordinator(coordinator))
+	}
+	if o.lines != nil {
+		for i, name := range names {
+			if seen.has(i) && slices.Contains(lineFields, name) {
+				return besideLines(name)
 			}
-		}
-		if seen.has(i) && name == "coordinator" {
-			o.rejection = cmp.Or(o.rejection, o.chooseCoordinator(coordinator))
-		}
-		if name == "key" && o.rejection == nil {
-			o.rejection = checkKey(name, o.Key)
 		}
 	}
 	o.rejection = cmp.Or(o.rejection,
@@ -119,7 +142,7 @@ func (o *orderBody) scan(s *scanner, names []string) *problem {
 	return nil
 }
 
-// scanOption reads one of optionFields. It leaves o.Options nil while all options are zero.
+// scanOption reads score, wave or waitlist. It leaves o.Options nil while all options are zero.
 func (o *orderBody) scanOption(s *scanner, name string) (p *problem) {
 	var options ledger.PlaceOptions
 	if o.Options != nil {
@@ -140,7 +163,7 @@ func (o *orderBody) scanOption(s *scanner, name string) (p *problem) {
 	case "waitlist":
 		options.Waitlist, p = s.boolean(name)
 	}
-	if options != (ledger.PlaceOptions{}) {
+	if options.Score != 0 || options.Wave != "" || options.Waitlist {
 		o.Options = new(options)
 	}
 	return p
@@ -198,13 +221,14 @@ func appendOrder(b []byte, o *stock.Order) []byte { return append(beginOrder(b, 
 func beginOrder(b []byte, o *stock.Order) []byte {
 	b = append(b, `{"id":"`...)
 	b = append(o.ID.Append(b), '"')
-	one := [1]stock.Part{{Address: stock.Address{SKU: o.SKU}, Qty: o.Qty, Returned: o.ReturnedQty, Amount: o.Amount}}
+	one := [1]stock.Line{{Address: stock.Address{SKU: o.SKU}, Variant: o.Variant, Qty: o.Qty, Returned: o.ReturnedQty, Amount: o.Amount}}
 	lines := one[:]
-	if o.Cart != nil && !o.IsParticipant() {
-		lines = o.Cart.Parts
+	if o.Cart != nil {
+		lines = o.Cart.Lines
 	}
 	if len(lines) == 1 {
 		b = stringField(b, "sku", lines[0].SKU)
+		b = variantAndRef(b, lines[0].Variant, lines[0].Ref)
 	}
 	b = stringField(b, "user", o.User)
 	if len(lines) == 1 {
@@ -226,44 +250,13 @@ func beginOrder(b []byte, o *stock.Order) []byte {
 	b = appendTime(fieldName(b, "created_at"), o.CreatedAt)
 	b = appendTime(fieldName(b, "updated_at"), o.UpdatedAt)
 	b = strconv.AppendUint(fieldName(b, "as_of_index"), o.Version, 10)
-	b = intField(b, "revision", o.Link().Revision)
+	b = intField(b, "revision", o.Revision())
 	b = appendLines(fieldName(b, "lines"), lines)
-	if o.Cart != nil {
-		b = appendCartFields(b, o.Cart)
+	if o.Cart != nil && len(o.Cart.Dropped) > 0 {
+		b = appendArray(fieldName(b, "dropped"), o.Cart.Dropped, appendDroppedLine)
 	}
 	if o.Entry != nil {
 		b = appendEntryFields(b, o.Entry)
-	}
-	return b
-}
-
-// appendLines does not use appendArray, which would move the line of a single order to the heap.
-func appendLines(b []byte, lines []stock.Part) []byte {
-	b = append(b, '[')
-	for i := range lines {
-		if i > 0 {
-			b = append(b, ',')
-		}
-		b = appendString(append(b, `{"sku":`...), lines[i].SKU)
-		b = intField(b, "qty", lines[i].Qty)
-		b = amountField(b, "amount", lines[i].Amount)
-		if lines[i].Returned != 0 {
-			b = intField(b, "returned_qty", lines[i].Returned)
-		}
-		b = append(b, '}')
-	}
-	return append(b, ']')
-}
-
-func appendCartFields(b []byte, c *stock.Cart) []byte {
-	if len(c.Dropped) > 0 {
-		b = appendArray(fieldName(b, "dropped"), c.Dropped, func(b []byte, line *stock.DroppedLine) []byte {
-			b = appendString(append(b, `{"sku":`...), line.SKU)
-			return append(constField(b, "code", problemTypeOf(line.Code).name), '}')
-		})
-	}
-	if c.Cart != (stock.OrderID{}) {
-		b = constField(b, "cart_id", c.Cart.String())
 	}
 	return b
 }
@@ -290,15 +283,6 @@ func (o *orderBody) scanAmount(s *scanner) *problem {
 	}
 	o.Amount = stock.AmountOf(n)
 	return nil
-}
-
-func scanLineAmount(s *scanner) (stock.Amount, *problem) {
-	amount := field{name: "amount", max: stock.MaxAmount}
-	n, p := amount.scanInt(s)
-	if p != nil {
-		return stock.NoAmount, p
-	}
-	return stock.AmountOf(n), nil
 }
 
 // amountField omits the field if a is absent, which differs from 0, the amount of a gift.

@@ -29,6 +29,7 @@ func orderRoutes() []*route {
 		newRoute(query, "GET /v1/skus/{sku}/outcomes/{key}", withSKU((*request).getOutcome)).forShadow(shadowOpen),
 		newRoute(command, "POST /v1/skus/{sku}/outcomes/{key}/fence", withSKU((*request).fenceKey)).forShadow(shadowOpen),
 		newRoute(query, "GET /v1/skus/{sku}/availability", withSKU((*request).getAvailability)).forShadow(shadowOpen),
+		newRoute(query, "GET /v1/skus/{sku}/availability/variants", withSKU((*request).getVariantAvailability)).forShadow(shadowOpen),
 	}
 }
 
@@ -75,12 +76,12 @@ func (req *request) placeOrder() *problem {
 	} else {
 		req.countOrders([]ledger.Request{&o.Place}, []stock.Outcome{out})
 	}
-	req.hintRoute(o.SKU, len(o.lines) <= 1 && out.Code.RefusesEveryone())
+	req.hintRoute(o.SKU, len(o.lines) <= 1 && out.RefusesEveryone())
 	if out.Code == stock.OK && out.Order != nil {
 		req.w.Header()["Location"] = []string{"/v1/orders/" + out.Order.ID.String()}
 		req.markReplay(&out)
 	}
-	return req.writeOrder(http.StatusCreated, &out)
+	return withinLine(req.writeOrder(http.StatusCreated, &out), o.lines)
 }
 
 // do sends r to the Core and waits for the outcome, at most until the client's timeout.
@@ -162,14 +163,17 @@ func (req *request) returnOrder() *problem {
 		return p
 	}
 	if p := req.decode(requiredBody,
-		field{name: "sku", dst: &c.SKU, min: 1, max: stock.MaxNameBytes},
+		nameField("sku", &c.SKU),
+		nameField("variant", &c.Variant),
+		field{name: "ref", dst: scanFunc(func(s *scanner) *problem {
+			var label choice
+			c.Ref = &label.ref // An empty ref differs from an absent one.
+			return label.scanValid(s, "ref")
+		})},
 		field{name: "qty", dst: &c.Qty, min: 1, max: math.MaxInt64},
 		field{name: "restock", dst: &c.Restock},
 	); p != nil {
 		return p
-	}
-	if reason := stock.CheckSKU(c.SKU); c.SKU != "" && reason != "" {
-		return invalid("sku", reason)
 	}
 	return explainReturn(req.changeOrder(c, &c.Meta, &c.Order))
 }
@@ -287,24 +291,4 @@ func appendCurrentState(b []byte, out *stock.Outcome) []byte {
 		return b
 	}
 	return constField(b, "current_state", out.Current.String())
-}
-
-func (req *request) getAvailability(sku string) *problem {
-	a, ok := req.scope.core.Availability(sku)
-	if !ok {
-		ctx, cancel := req.context()
-		defer cancel()
-		var code stock.Code
-		a, code = req.scope.core.RemoteAvailability(ctx, sku)
-		if code != stock.OK {
-			return &problem{code: code}
-		}
-	}
-	now := stock.TimeOf(req.server.cfg.Now())
-	req.out = beginAvailability(req.out, &a, now)
-	req.allowCaching(req.server.limiter.Load().availabilityCacheControl())
-	if req.notModified(weakETag(req.out)) { // the ETag excludes server_time
-		return nil
-	}
-	return req.writeJSON(http.StatusOK, append(timeField(req.out, "server_time", now), '}'))
 }

@@ -3,6 +3,7 @@ package api
 import (
 	"cmp"
 	"net/http"
+	"slices"
 	"strconv"
 
 	"holdfast/api/waitingroom"
@@ -121,6 +122,9 @@ var problemTypes = [numCodes]problemType{
 		"Check the path, and whether it belongs to the public, the admin or the waiting-room listener."},
 	stock.SKUNotFound: {404, "sku_not_found", "SKU not found", "The SKU does not exist. Names are case-sensitive.",
 		"Check the name, or create the SKU."},
+	stock.VariantNotFound: {404, "variant_not_found", "Variant not found",
+		"The SKU has no variant or group with this name. Names are case-sensitive.",
+		"Compare `variant` with `GET /v1/skus/{sku}/variants`. A group belongs in `any_of`."},
 	stock.OrderNotFound: {404, "order_not_found", "Order not found",
 		"This cluster has no such order for this API key. It may belong to another key name or cluster, " +
 			"or have left memory after its retention.",
@@ -297,9 +301,7 @@ func overloaded(bound string) *problem {
 func outcomeProblem(out *stock.Outcome, hasResult bool) *problem {
 	switch {
 	case out.Code == stock.InvalidValue && out.Detail != nil && out.Detail.FieldMissing():
-		p := fieldProblem(missingField, out.Detail.Field, "")
-		p.explanation = "The field " + out.Detail.Reason + "."
-		return p
+		return &problem{code: missingField, detail: out.Detail, explanation: "The field " + out.Detail.Reason + "."}
 	case !out.Code.Executed():
 		return &problem{code: out.Code, detail: out.Detail}
 	case !hasResult:
@@ -329,26 +331,27 @@ func (p *problem) retryable() bool {
 }
 
 // appendProblem appends p as JSON. It drops the code-specific fields if they exceed the size limit,
-// except for those of the change feed, whose size depends on the number of shards. The refused
-// lines of a cart do not count.
+// except for those of the change feed, whose size depends on the number of shards. The names of
+// the line at fault, and the refused lines of a cart, do not count.
 func appendProblem(b []byte, p *problem, requestID string) []byte {
 	start := len(b)
 	b = beginProblem(b, p, requestID)
-	refused := p.details().Refused
-	if len(refused) > 0 {
-		b = stringField(b, "sku", p.detail.SKU)
-	}
-	if full := appendProblemFields(b, p); len(full)-start < maxProblemBytes || p.feed != nil {
+	d := p.details()
+	unnamed := len(b)
+	b = variantAndRef(optionalStringField(b, "sku", d.SKU), d.Variant, d.Ref)
+	limit := maxProblemBytes + len(b) - unnamed
+	if full := appendProblemFields(b, p); len(full)-start < limit || p.feed != nil {
 		b = full
 	}
-	if len(refused) > 0 {
-		b = appendArray(fieldName(b, "refused"), refused, appendRefusal)
+	if len(d.Refused) > 0 {
+		b = appendArray(fieldName(b, "refused"), d.Refused, appendRefusal)
 	}
 	return append(b, '}')
 }
 
 func appendRefusal(b []byte, r *stock.Refusal) []byte {
 	b = appendString(append(b, `{"sku":`...), r.SKU)
+	b = variantAndRef(b, r.Variant, r.Ref)
 	b = constField(b, "code", problemTypeOf(r.Code).name)
 	return append(appendProblemFields(b, &problem{code: r.Code, detail: r.Detail}), '}')
 }
@@ -372,9 +375,16 @@ func beginProblem(b []byte, p *problem, requestID string) []byte {
 	case p.code == stock.Frozen && p.details().Reason == stock.ReasonRecovery:
 		b = constField(b, "detail", "The SKU is recovering from a restore. Retry after an operator has repeated "+
 			"the lost requests and run 'holdfast cluster reopen'.")
+	case p.code == stock.VariantNotFound && p.details().Reason != "":
+		b = stringField(b, "detail", truncate(p.detail.Reason, maxReasonBytes))
+	case p.code == stock.SoldOut && p.details().OthersSell:
+		b = constField(b, "detail", "Every unit of the requested variants is sold. Other variants of the SKU have units.")
 	case p.code == stock.SKUExists && differsInFixedSetting(p.details()):
 		b = constField(b, "detail", "The SKU exists with another value of a setting that cannot be changed; see differs. "+
 			"Use another name, or delete the SKU first.")
+	case p.code == stock.SKUExists && slices.Contains(p.details().Differs, "variants"):
+		b = constField(b, "detail", "The SKU was created with other variants or without any, and PUT does not change it. "+
+			"If it has variants, add more with POST /v1/skus/{sku}/variants, and change their stock with counts or adjustments.")
 	case p.code == stock.QtyAboveMax && p.details().MaxQty == stock.MaxEntryQty:
 		b = constField(b, "detail", "The quantity exceeds the SKU's setting max_qty, or the 16 units of an order "+
 			"that could become an entry. Order fewer units.")

@@ -21,12 +21,8 @@ import (
 	"holdfast/stock/pricing"
 )
 
-const (
-	// maxPromotionsBodyBytes leaves room for indentation. The set's limit is for compact JSON.
-	maxPromotionsBodyBytes = 4 * pricing.MaxSetBytes
-	// maxAuditedSetBytes keeps a few large sets from rotating other records out of the audit log.
-	maxAuditedSetBytes = DefaultMaxBodyBytes
-)
+// maxPromotionsBodyBytes leaves room for indentation. The set's limit is for compact JSON.
+const maxPromotionsBodyBytes = 4 * pricing.MaxSetBytes
 
 // The set contains the codes, so the role view cannot read it.
 func promotionRoutes() []*route {
@@ -64,7 +60,7 @@ func (req *request) replacePromotions() *problem {
 	}
 	document := set.JSON()
 	audited := document
-	if len(document) > maxAuditedSetBytes {
+	if len(document) > maxAuditedBytes {
 		audited = fmt.Appendf(nil, `{"count":%d,"sha256":"%x"}`, len(set.Promotions()), sha256.Sum256(document))
 	}
 	if p := req.auditSummary("", audited); p != nil {

@@ -60,11 +60,12 @@ func TestIdleTimeoutIsConfigurable(t *testing.T) {
 
 // cacheable lists every successful response that a cache may keep, with Cache-Control and Vary.
 var cacheable = map[string]string{
-	"GET /v1/skus/{sku}/availability": "max-age=1 Authorization",
-	"GET /openapi.json":               "no-cache Accept-Encoding",
-	"GET /queue/{sku}":                "public, max-age=60 ",
-	"GET /queue.js":                   "public, max-age=60 ",
-	"console":                         "no-cache ",
+	"GET /v1/skus/{sku}/availability":          "max-age=1 Authorization",
+	"GET /v1/skus/{sku}/availability/variants": "max-age=1 Authorization",
+	"GET /openapi.json":                        "no-cache Accept-Encoding",
+	"GET /queue/{sku}":                         "public, max-age=60 ",
+	"GET /queue.js":                            "public, max-age=60 ",
+	"console":                                  "no-cache ",
 }
 
 // The test calls every route of every listener, in ways that succeed and in ways that fail. The
@@ -97,7 +98,7 @@ func TestEveryResponseHasCacheControl(t *testing.T) {
 						want = cacheable[name]
 						seen[name] = true
 					}
-					if rt.waitingRoom && name == "GET /v1/skus/{sku}/availability" {
+					if rt.waitingRoom && strings.HasPrefix(name, "GET /v1/skus/{sku}/availability") {
 						want = publicCaching // also for the 404 of this private SKU
 					}
 					if got != want {

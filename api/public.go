@@ -21,16 +21,11 @@ var (
 
 // getPublicAvailability omits held, sold and entries, which would publish the shop's sales.
 func (req *request) getPublicAvailability() *problem {
-	h := req.w.Header()
-	h["Access-Control-Allow-Origin"] = anyOrigin // also for errors, so that a page can read them
-	a, p := req.findForBrowser(req.params[0])
+	a, p := req.findPublic()
 	if p != nil {
 		return p
 	}
-	h["Cache-Control"] = cachePublic
-	if !a.Public {
-		return explained(stock.SKUNotFound, "No public SKU has this name. Check the name, and the SKU's setting public.")
-	}
+	req.w.Header()["Cache-Control"] = cachePublic
 	b := appendString(append(req.out, `{"sku":`...), a.SKU)
 	b = constField(b, "state", a.State(stock.TimeOf(req.server.cfg.Now())))
 	req.out = append(intField(b, "available", a.Available), '}')
@@ -38,6 +33,41 @@ func (req *request) getPublicAvailability() *problem {
 		return nil
 	}
 	return req.writeJSON(http.StatusOK, req.out)
+}
+
+func (req *request) getPublicVariants() *problem {
+	ctx, cancel := req.context()
+	defer cancel()
+	a, p := req.findPublic()
+	if p != nil {
+		return p
+	}
+	views := req.server.variantViews
+	view, p := views.get(ctx, req.scope, &a, browsers)
+	if p != nil {
+		return p
+	}
+	if !views.beginSending(view) {
+		return overloaded(boundVariantViews)
+	}
+	defer views.endSending(view)
+	req.w.Header()["Cache-Control"] = cachePublic
+	return req.writeView(view)
+}
+
+// findPublic returns the SKU in the path if it is public.
+func (req *request) findPublic() (stock.Availability, *problem) {
+	h := req.w.Header()
+	h["Access-Control-Allow-Origin"] = anyOrigin // also for errors, so that a page can read them
+	a, p := req.findForBrowser(req.params[0])
+	if p != nil {
+		return a, p
+	}
+	if !a.Public {
+		h["Cache-Control"] = cachePublic
+		return a, explained(stock.SKUNotFound, "No public SKU has this name. Check the name, and the SKU's setting public.")
+	}
+	return a, nil
 }
 
 // findForBrowser returns the zero value for an unknown name. A replica that lags may not have a new

@@ -104,6 +104,7 @@ func waitingRoomRoutes(checkoutURL string) []*route {
 	page := delegateTo(waitingroom.NewPage(checkoutURL).ServeHTTP)
 	return append(queueRoutes((*request).joinWithIdentity),
 		newRoute(query, "GET /v1/skus/{sku}/availability", (*request).getPublicAvailability),
+		newRoute(query, "GET /v1/skus/{sku}/availability/variants", (*request).getPublicVariants),
 		newRoute(query, "GET /queue/{sku}", page),
 		newRoute(query, "GET /queue.js", page),
 		newRoute(probe, "GET /livez", (*request).getLive),

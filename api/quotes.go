@@ -89,7 +89,8 @@ func (req *request) price(set *pricing.Set, cart pricing.Request) (quote pricing
 }
 
 // openSKUs reports which of the SKUs a cart can take. A SKU whose shard does not respond in time
-// counts as closed, so that the goods keep selling without its promotion.
+// counts as closed, so that the goods keep selling without its promotion. So does a SKU with
+// variants, because a promotion cannot choose one for the buyer.
 func (req *request) openSKUs(names []string, now stock.Time) map[string]bool {
 	if len(names) == 0 {
 		return nil
@@ -99,7 +100,7 @@ func (req *request) openSKUs(names []string, now stock.Time) map[string]bool {
 	open := make(map[string]bool, len(names))
 	for i, result := range lookUpAll(ctx, req.scope.core, names) {
 		if result.problem == nil {
-			open[names[i]] = result.State(now) == "open" && !result.NotInCarts
+			open[names[i]] = result.State(now) == "open" && !result.NotInCarts && result.Variants == 0
 		} else if result.problem.code != stock.SKUNotFound {
 			req.scope.metrics.failedQuoteLookups.Inc()
 		}
@@ -154,15 +155,16 @@ func scanText(s *scanner) (string, *problem) {
 
 func scanPricedLine(s *scanner) (pricing.Line, *problem) {
 	line := pricing.Line{Qty: 1}
-	fields := []field{
+	var chosen choice
+	p := scanFields(s, []field{
 		{name: "sku", dst: &line.SKU, min: 1, max: stock.MaxNameBytes, required: true},
 		{name: "qty", dst: &line.Qty, min: 1, max: stock.MaxStock},
 		{name: "unit_price", dst: &line.UnitPrice, max: pricing.MaxAmount, required: true},
 		{name: "shop", dst: &line.Shop, min: 1, max: maxShopBytes},
-	}
-	seen, p := s.object(fieldNames(fields), func(i int) *problem { return fields[i].scan(s) })
-	if p != nil {
-		return line, p
-	}
-	return line, checkFields(fields, seen)
+		chosen.field("variant"), chosen.field("any_of"), chosen.field("ref"),
+	})
+	line.Variant = chosen.variant
+	line.AnyOf = chosen.anyOf
+	line.Ref = chosen.ref
+	return line, p.ofVariant(line.Variant)
 }

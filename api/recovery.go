@@ -18,7 +18,7 @@ func (req *request) isRecovery() (bool, *problem) {
 	return boolParam(recoveryHeader, withoutRepeats(req.r.Header[recoveryHeader]))
 }
 
-// reopen ends the recovery of one page of SKUs. It keeps no state of its own, so a client can
+// reopen ends the recovery of one page of SKUs. It keeps no state, so a client can
 // repeat a page or start again after any failure.
 func (req *request) reopen() *problem {
 	q, p := parsePageQuery(req.query)

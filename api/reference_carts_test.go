@@ -5,6 +5,7 @@ import (
 
 	"holdfast/cluster/cart"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // lines parses the lines of a placement.
@@ -40,7 +41,7 @@ func (r *refParser) lines(o *orderBody) *refError {
 
 func (r *refParser) line() (cart.Line, *refError) {
 	line := cart.Line{Qty: 1}
-	seen, v := r.object([]string{"sku", "qty", "amount", "ticket", "optional"}, func(name string) (v *refError) {
+	seen, v := r.object([]string{"sku", "qty", "amount", "ticket", "optional", "variant", "any_of", "ref"}, func(name string) (v *refError) {
 		switch name {
 		case "sku":
 			line.SKU, v = r.text(name)
@@ -50,6 +51,9 @@ func (r *refParser) line() (cart.Line, *refError) {
 			var n int64
 			n, v = r.intInRange(name, 0, 1e15)
 			line.Amount = stock.AmountOf(n)
+		case "variant", "any_of", "ref":
+			bad, v := r.choice(&line, name)
+			return first(v, bad)
 		case "ticket":
 			line.Ticket, v = r.text(name)
 		default:
@@ -65,7 +69,7 @@ func refOrderMembers(seen map[string]bool) *refError {
 	switch {
 	case !seen["lines"]:
 		return refMissing(seen, "sku", "user")
-	case seen["sku"], seen["user"] && (seen["qty"] || seen["amount"] || seen["ticket"] || seen["score"] || seen["wave"] || seen["waitlist"]):
+	case seen["user"] && (seen["sku"] || seen["qty"] || seen["amount"] || seen["ticket"] || seen["variant"] || seen["any_of"] || seen["ref"]):
 		return refInvalid("lines")
 	}
 	return refMissing(seen, "user")
@@ -91,28 +95,119 @@ func refConfirm(b []byte) (c confirmBody, v *refError) {
 }
 
 type returnBody struct {
-	sku     string
-	qty     int64
-	restock bool
+	sku, variant string
+	ref          *string
+	qty          int64
+	restock      bool
 }
 
 func refReturn(b []byte) (back returnBody, v *refError) {
 	back.restock = true
-	v = refBody(b, []string{"sku", "qty", "restock"}, func(r *refParser, name string) (v *refError) {
+	v = refBody(b, []string{"sku", "variant", "ref", "qty", "restock"}, func(r *refParser, name string) (v *refError) {
 		switch name {
 		case "sku":
-			back.sku, v = r.text(name)
+			v = r.name(name, &back.sku)
+		case "variant":
+			v = r.name(name, &back.variant)
+		case "ref":
+			text, v := r.text(name)
+			back.ref = &text
+			return first(v, refText(name, text, 0, 64))
 		case "qty":
 			back.qty, v = r.intInRange(name, 1, math.MaxInt64)
 		default:
 			back.restock, v = r.boolean(name)
 		}
 		return v
-	}, noCheck, func(seen map[string]bool) *refError {
-		if !seen["sku"] {
-			return nil
-		}
-		return refName("sku", back.sku)
-	})
+	}, noCheck, noCheck)
 	return back, v
+}
+
+func (r *refParser) name(field string, dst *string) (v *refError) {
+	*dst, v = r.text(field)
+	return first(v, refName(field, *dst))
+}
+
+// list parses an array, and returns its length.
+func (r *refParser) list(field string, element func(i int) *refError) (n int, v *refError) {
+	if !r.take('[') {
+		return 0, r.typeError(field)
+	}
+	for ; v == nil && !r.take(']'); n++ {
+		if n > 0 && !r.take(',') {
+			return n, refMalformed()
+		}
+		v = element(n)
+	}
+	return n, v
+}
+
+// choice parses variant, any_of or ref. It returns an invalid value as bad.
+func (r *refParser) choice(line *cart.Line, name string) (bad, v *refError) {
+	switch name {
+	case "variant":
+		line.Variant, v = r.text(name)
+		bad = refName(name, line.Variant)
+	case "ref":
+		line.Ref, v = r.text(name)
+		bad = refText(name, line.Ref, 0, 64)
+	default:
+		_, v = r.list(name, func(int) *refError {
+			text, v := r.text(name)
+			line.AnyOf = append(line.AnyOf, text)
+			bad = first(bad, refName(name, text))
+			return v
+		})
+		if len(line.AnyOf) == 0 || len(line.AnyOf) > 16 {
+			bad = refInvalid(name)
+		}
+	}
+	if line.Variant != "" && len(line.AnyOf) > 0 {
+		bad = refInvalid("any_of")
+	}
+	return bad, v
+}
+
+func refChoose(o *orderBody, chosen *cart.Line) {
+	o.SetLines([]ledger.Line{{SKU: o.SKU, Variant: chosen.Variant, AnyOf: chosen.AnyOf, Ref: chosen.Ref, Qty: o.Qty, Amount: o.Amount}})
+}
+
+// newVariants leaves the relations between the entries to package stock, which tests them.
+func (r *refParser) newVariants() *refError {
+	var all []stock.VariantSpec
+	n, v := r.list("variants", func(i int) *refError {
+		if i == 1000 {
+			return refInvalid("variants")
+		}
+		var one stock.VariantSpec
+		seen, v := r.object([]string{"variant", "group", "stock"}, func(name string) (v *refError) {
+			if name == "stock" {
+				one.Stock, v = r.intInRange(name, 0, 1<<53-1)
+				return v
+			}
+			return r.name(name, map[string]*string{"variant": &one.Name, "group": &one.Group}[name])
+		})
+		all = append(all, one)
+		if v := first(v, refMissing(seen, "variant", "stock")); v != nil {
+			return refInItem("variants", i, v)
+		}
+		return nil
+	})
+	if v != nil || n == 0 {
+		return first(v, refInvalid("variants"))
+	}
+	if i, field, reason := stock.CheckVariants(all); reason != "" {
+		return refInItem("variants", i, refInvalid(field))
+	}
+	return nil
+}
+
+func refStockOrVariants(seen map[string]bool) *refError {
+	switch {
+	case !seen["variants"]:
+		return refMissing(seen, "stock")
+	case seen["stock"]:
+		return refInvalid("stock")
+	}
+	return nil
 }

@@ -2,6 +2,7 @@ package api
 
 import (
 	"math"
+	"reflect"
 	"regexp"
 	"slices"
 
@@ -41,7 +42,7 @@ func (r *refParser) option(o *orderBody, name string, bad **refError) (v *refErr
 	default:
 		options.Waitlist, v = r.boolean(name)
 	}
-	if options != (ledger.PlaceOptions{}) {
+	if !reflect.ValueOf(options).IsZero() {
 		o.Options = &options
 	}
 	return v

@@ -10,12 +10,17 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"holdfast/cluster/cart"
 	"holdfast/stock"
 )
 
 // refParser is a slow reference parser that shares no code with the scanner. It stops at the first
 // error from left to right. Strings are validated after the whole body is parsed.
-type refParser struct{ rest []byte }
+type refParser struct {
+	rest []byte
+	// chosen has the variant, any_of and ref of the current order.
+	chosen cart.Line
+}
 
 type refError struct{ code, field string }
 
@@ -190,7 +195,7 @@ func refBody(b []byte, names []string, read func(r *refParser, name string) *ref
 	if len(b) == 0 || bytes.HasPrefix(b, []byte("\xEF\xBB\xBF")) || !utf8.Valid(b) {
 		return refMalformed()
 	}
-	r := &refParser{b}
+	r := &refParser{rest: b}
 	seen, v := r.object(names, func(name string) *refError { return read(r, name) })
 	if v != nil && *v == *refInvalid("") {
 		return refMalformed() // not an object
@@ -230,7 +235,7 @@ var refKeyForm = regexp.MustCompile(`^[\x21-\x7e]{1,255}$`)
 
 func refKey(s string) bool { return refKeyForm.MatchString(s) && s != "." && s != ".." }
 
-var refOrderNames = []string{"sku", "user", "qty", "amount", "client_ref", "hold_ttl_ms", "ticket", "score", "wave", "waitlist"}
+var refOrderNames = []string{"sku", "user", "qty", "amount", "client_ref", "hold_ttl_ms", "ticket", "score", "wave", "waitlist", "variant", "any_of", "ref"}
 
 // order parses one field of an order. It stores a range error of qty in bad.
 func (r *refParser) order(o *orderBody, name string, bad **refError) (v *refError) {
@@ -245,6 +250,10 @@ func (r *refParser) order(o *orderBody, name string, bad **refError) (v *refErro
 		o.ticket, v = r.text(name)
 	case "key":
 		o.Key, v = r.text(name)
+	case "variant", "any_of", "ref":
+		rejection, v := r.choice(&r.chosen, name)
+		*bad = first(rejection, *bad)
+		return v
 	case "lines":
 		return r.lines(o)
 	case "score", "wave", "waitlist":
@@ -303,7 +312,9 @@ func lateOrder(o *orderBody, bad *refError, withKey bool) *refError {
 func refOrder(b []byte) (o orderBody, v *refError) {
 	o.Qty = 1
 	var bad *refError
-	v = refBody(b, append(refOrderNames, "lines"), func(r *refParser, name string) *refError { return r.order(&o, name, &bad) },
+	chosen := new(cart.Line)
+	defer func() { refChoose(&o, chosen) }()
+	v = refBody(b, append(refOrderNames, "lines"), func(r *refParser, name string) *refError { chosen = &r.chosen; return r.order(&o, name, &bad) },
 		func(seen map[string]bool) *refError { return refOrderMembers(seen) },
 		func(map[string]bool) *refError { return lateOrder(&o, bad, false) })
 	return o, v
@@ -346,10 +357,12 @@ func refBatch(b []byte, most int) (items []orderBody, bads []*refError, v *refEr
 
 func (r *refParser) item() (o orderBody, bad, v *refError) {
 	o.Qty = 1
+	r.chosen = cart.Line{}
 	seen, v := r.object(append(refOrderNames, "key"), func(name string) *refError { return r.order(&o, name, &bad) })
 	if v == nil {
 		v = refMissing(seen, "sku", "user", "key")
 	}
+	refChoose(&o, &r.chosen)
 	return o, lateOrder(&o, bad, true), v
 }
 
@@ -382,7 +395,10 @@ func refOther(call string, b []byte) (value any, v *refError) {
 	case "adjust":
 		var a adjustment
 		const most = 1<<53 - 1
-		v = refBody(b, []string{"delta", "reason"}, func(r *refParser, name string) (v *refError) {
+		v = refBody(b, []string{"delta", "reason", "variant"}, func(r *refParser, name string) (v *refError) {
+			if name == "variant" {
+				return r.name(name, &a.variant)
+			}
 			if name == "reason" {
 				a.reason, v = r.text(name)
 			} else {
@@ -403,8 +419,8 @@ func refOther(call string, b []byte) (value any, v *refError) {
 }
 
 type adjustment struct {
-	delta  int64
-	reason string
+	delta           int64
+	reason, variant string
 }
 
 var refBounds = map[string][2]int64{
@@ -423,10 +439,12 @@ func refCreate(b []byte) (spec stock.Spec, v *refError) {
 	names := []string{"max_hold_ms", "late_payment_ms", "stock", "mode", "hold_ttl_ms", "limit_per_user", "max_qty", "opens_at", "closes_at", "hot"}
 	numbers["delete_after_ms"], names = &spec.DeleteAfterMS, append(append(names, refAllocationNames...), "delete_after_ms", "auto_freeze")
 	numbers["shadow_ttl_ms"] = &spec.ShadowTTLMS
-	v = refBody(b, append(names, "shadow_ttl_ms", "queue", "think_ms", "max_unpaid", "public"), func(r *refParser, name string) (v *refError) {
+	v = refBody(b, append(names, "variants", "shadow_ttl_ms", "queue", "think_ms", "max_unpaid", "public"), func(r *refParser, name string) (v *refError) {
 		switch name {
 		case "allocation", "draw_at", "window_ms", "public_source", "waves":
 			v = r.allocation(&spec, name)
+		case "variants":
+			v = r.newVariants()
 		case "auto_freeze":
 			spec.AutoFreeze, v = r.autoFreeze()
 		case "mode":
@@ -464,7 +482,7 @@ func refCreate(b []byte) (spec stock.Spec, v *refError) {
 		if spec.Queue && (spec.LimitPerUser == 0 || spec.Mode == stock.ModeOnPayment || allocates) {
 			queue = refInvalid("queue")
 		}
-		return first(refMissing(seen, "stock"), refText("public_source", spec.PublicSource, 0, 255),
+		return first(refText("public_source", spec.PublicSource, 0, 255), refStockOrVariants(seen),
 			refOrderOfTimes(spec.OpensAt, spec.ClosesAt), hold, queue, refThinkTime(&spec.ThinkMS), refAllocation(&spec))
 	})
 	return spec, v
@@ -497,7 +515,7 @@ func refPatch(b []byte) (patch stock.Patch, v *refError) {
 	flags := map[string]**bool{"hot": &patch.Hot, "queue": &patch.Queue, "public": &patch.Public}
 	small := map[string]**int32{"think_ms": &patch.ThinkMS, "max_unpaid": &patch.MaxUnpaid}
 	var reason string
-	v = refBody(b, append(names, "reason", "shadow_ttl_ms", "queue", "think_ms", "max_unpaid", "public"), func(r *refParser, name string) (v *refError) {
+	v = refBody(b, append(names, "variants", "reason", "shadow_ttl_ms", "queue", "think_ms", "max_unpaid", "public"), func(r *refParser, name string) (v *refError) {
 		if name == "reason" {
 			reason, v = r.text(name)
 			return v

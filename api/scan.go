@@ -17,6 +17,9 @@ type scanner struct {
 	i int // offset of the next byte
 	// sku is the SKU of the previous order, which the orders of a batch mostly share.
 	sku string
+	// anyOf is likewise the previous valid any_of, and anyOfText is its JSON.
+	anyOf     []string
+	anyOfText []byte
 }
 
 func newScanner(body []byte) (scanner, *problem) {

@@ -177,6 +177,11 @@ func (shadowCore) PublicAvailability(context.Context, string) (stock.Availabilit
 	return stock.Availability{}, stock.SKUNotFound
 }
 
+// VariantAvailability implements Core.
+func (c shadowCore) VariantAvailability(ctx context.Context, sku string) (stock.VariantAvailability, stock.Code) {
+	return c.all.VariantAvailability(ctx, stock.ShadowName(sku))
+}
+
 // HasReplica implements Core.
 func (c shadowCore) HasReplica(sku string) bool { return c.all.HasReplica(stock.ShadowName(sku)) }
 
@@ -222,7 +227,7 @@ func publicOutcome(out stock.Outcome) stock.Outcome {
 func publicOrder(o *stock.Order) {
 	removePrefix(&o.SKU)
 	o.Cart = edited(o.Cart, func(c *stock.Cart) {
-		c.Parts = editedAll(c.Parts, func(p *stock.Part) { removePrefix(&p.SKU) })
+		c.Lines = editedAll(c.Lines, func(line *stock.Line) { removePrefix(&line.SKU) })
 		c.Dropped = editedAll(c.Dropped, func(line *stock.DroppedLine) { removePrefix(&line.SKU) })
 	})
 }

@@ -61,6 +61,9 @@ func (s *fixture) prepareSale(op operation) (created sale) {
 		s.sku("shoe", `{"stock":9,"queue":true,"limit_per_user":1}`)
 		joined := s.public("POST /v1/queues/shoe/tickets", `{"user":"ann"}`)
 		return sale{ticket: s.want(joined, 201, "")["ticket"].(string)}
+	case strings.HasSuffix(op.path, "/variants"):
+		s.sku("shoe", sizes)
+		return created
 	case strings.HasSuffix(op.path, "/draw"):
 		s.sku("shoe", withField(raffle, "public_source", `"dice"`))
 		return sale{order: s.place("k", `{"sku":"shoe","user":"ann"}`)}

@@ -58,12 +58,13 @@ type Server struct {
 	*queueService
 	verify cart.Verifier // Server.verifiedTicket; a method value would allocate for each cart
 	// bodyMemory is the sum of request.reserved over all requests in flight.
-	bodyMemory share.Pool
-	explains   share.Pool // the running calls of Monitor.Explain
-	promotions promotionCache
-	readTurns  readTurns
-	backingUp  atomic.Bool
-	draining   atomic.Bool
+	bodyMemory   share.Pool
+	explains     share.Pool // the running calls of Monitor.Explain
+	promotions   promotionCache
+	variantViews *variantViews
+	readTurns    readTurns
+	backingUp    atomic.Bool
+	draining     atomic.Bool
 	// feedWaits counts the requests that wait for events.
 	feedWaits   share.Pool
 	feedReaders *feedReaders
@@ -85,6 +86,7 @@ func New(cfg Config) (*Server, error) {
 	s.shadow = s.newScope(true)
 	s.metrics = s.real.metrics
 	s.limiter.Store(&limiter{Limits: meta.DefaultLimits()})
+	s.variantViews = newVariantViews(&s.cfg)
 	s.diversion = newDiversion()
 	s.requestLog = newRequestLogger(&cfg)
 	s.anonymousSpans = rate.NewLimiter(anonymousSpansPerSecond, anonymousSpansPerSecond)

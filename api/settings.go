@@ -7,6 +7,7 @@ import (
 	"strconv"
 
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 func settingField(s *stock.SKUSetting, dst any) field {
@@ -16,11 +17,11 @@ func settingField(s *stock.SKUSetting, dst any) field {
 	return field{name: s.Name, dst: dst, min: s.Min, max: s.Max}
 }
 
-// createFields binds the body of a creation to spec.
-func createFields(spec *stock.Spec) []field {
-	fields := []field{{name: "stock", dst: &spec.Stock, max: stock.MaxStock, required: true}}
+// createFields binds the body of a creation.
+func createFields(c *ledger.Create) []field {
+	fields := []field{{name: "stock", dst: &c.Spec.Stock, max: stock.MaxStock}, newVariantsField(&c.Variants)}
 	for _, s := range stock.SKUSettings() {
-		fields = append(fields, settingField(s, s.In(spec)))
+		fields = append(fields, settingField(s, s.In(&c.Spec)))
 	}
 	return fields
 }
@@ -32,6 +33,7 @@ func patchFields(patch *stock.Patch) []field {
 	fields := []field{
 		reasonField(), {name: "sku", dst: fixed},
 		{name: "stock", dst: rejected("is not a setting; set it with POST /v1/skus/{sku}/counts, or add units with POST /v1/skus/{sku}/adjustments")},
+		{name: "variants", dst: rejected("is not a setting; add variants with POST /v1/skus/{sku}/variants")},
 		{name: "frozen", dst: rejected("is not a setting; use POST /v1/skus/{sku}/freeze or /unfreeze")},
 	}
 	for _, s := range stock.SKUSettings() {

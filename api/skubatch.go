@@ -10,7 +10,6 @@ import (
 	"net/http"
 
 	"holdfast/stock"
-	"holdfast/stock/balance"
 	"holdfast/stock/ledger"
 )
 
@@ -137,12 +136,10 @@ func decodeSKUBatch(body []byte) ([]skuItem, *problem) {
 
 // skuItemDecoder has the fields of an item, which are bound to the decoder once for a whole batch.
 type skuItemDecoder struct {
-	item        skuItem
-	stock       int64
-	count       balance.Count
-	fields      []field
-	countFields []field
-	names       []string
+	item   skuItem
+	stock  int64
+	fields []field
+	names  []string
 }
 
 // The positions of the members in skuItemDecoder.fields that need more than field.scan.
@@ -150,15 +147,16 @@ const (
 	itemSKU = iota
 	itemStock
 	itemCount
+	itemVariants
 )
 
 func newSKUItemDecoder() *skuItemDecoder {
 	d := new(skuItemDecoder)
-	d.countFields = countFields(&d.count)
 	d.fields = []field{
-		itemSKU:   {name: "sku", dst: &d.item.SKU},
-		itemStock: {name: "stock", dst: &d.stock, max: stock.MaxStock},
-		itemCount: {name: "count"},
+		itemSKU:      {name: "sku", dst: &d.item.SKU},
+		itemStock:    {name: "stock", dst: &d.stock, max: stock.MaxStock},
+		itemCount:    {name: "count"},
+		itemVariants: {name: "variants"},
 	}
 	for _, s := range stock.SKUSettings() {
 		d.fields = append(d.fields, settingField(s, s.InPatch(&d.item.Patch)))
@@ -170,11 +168,18 @@ func newSKUItemDecoder() *skuItemDecoder {
 // scan reads one item. It returns structural errors, and stores the others in the item.
 func (d *skuItemDecoder) scan(s *scanner) (skuItem, *problem) {
 	d.item = skuItem{}
-	seen, p := s.object(d.names, func(i int) *problem {
-		if i == itemCount {
-			return d.scanCount(s).within("count")
+	seen, p := s.object(d.names, func(i int) (p *problem) {
+		var rejection *problem
+		switch i {
+		case itemCount:
+			d.item.Count, rejection, p = scanCount(s)
+		case itemVariants:
+			d.item.Variants, rejection, p = scanUpsertVariants(s)
+		default:
+			rejection, p = d.fields[i].scanValue(s)
 		}
-		return d.scanValue(s, &d.fields[i], "")
+		d.item.rejection = cmp.Or(d.item.rejection, rejection)
+		return p
 	})
 	if p != nil {
 		return skuItem{}, p
@@ -186,8 +191,10 @@ func (d *skuItemDecoder) scan(s *scanner) (skuItem, *problem) {
 	if seen.has(itemStock) {
 		item.Stock = new(d.stock)
 	}
-	if seen.has(itemCount) {
-		item.Count = new(d.count)
+	for _, i := range [...]int{itemStock, itemCount} {
+		if seen.has(i) && seen.has(itemVariants) {
+			item.rejection = cmp.Or(item.rejection, invalid(d.names[i], stockWithVariants))
+		}
 	}
 	if source := item.Patch.PublicSource; source != nil { // A longer text would not fit a command.
 		reason := stock.CheckText(*source, 0, stock.MaxPublicValueBytes)
@@ -195,27 +202,4 @@ func (d *skuItemDecoder) scan(s *scanner) (skuItem, *problem) {
 	}
 	item.rejection = cmp.Or(invalidIf("sku", stock.CheckSKU(item.SKU)), item.rejection, invalidIf(d.item.Patch.Check()))
 	return item, nil
-}
-
-func (d *skuItemDecoder) scanCount(s *scanner) *problem {
-	d.count = balance.Count{}
-	seen, p := s.object(fieldNames(d.countFields), func(i int) *problem {
-		return d.scanValue(s, &d.countFields[i], "count")
-	})
-	for i, f := range d.countFields {
-		if p == nil && f.required && !seen.has(i) {
-			p = fieldProblem(missingField, f.name, "")
-		}
-	}
-	return p
-}
-
-// scanValue rejects only the item if a value has the right type, but is invalid.
-func (d *skuItemDecoder) scanValue(s *scanner, f *field, parent string) *problem {
-	rejection, p := f.scanValue(s)
-	if parent != "" {
-		rejection = rejection.within(parent)
-	}
-	d.item.rejection = cmp.Or(d.item.rejection, rejection)
-	return p
 }

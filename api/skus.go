@@ -39,24 +39,43 @@ func skuRoutes() []*route {
 		newRoute(query, "GET /v1/skus/{sku}", withSKU((*request).getSKU)).allow(access.RoleView).forShadow(shadowOpen),
 		newRoute(query, "GET /v1/skus", rejectedFrom(meta.DegradationReduced, (*request).listSKUs)).
 			allow(access.RoleView).withQuery("prefix", "shortfall", "limit", "cursor").forShadow(shadowOpen),
+		newRoute(command, "POST /v1/skus/{sku}/variants", withSKU((*request).addVariants)).withQuery("if_id").forShadow(shadowOpen),
+		newRoute(query, "GET /v1/skus/{sku}/variants", withSKU((*request).listVariants)).allow(access.RoleView).
+			withQuery("limit", "cursor").forShadow(shadowOpen),
 		newRoute(command, "POST /v1/skus/{sku}/adjustments", (*request).adjustSKU).withQuery("if_id").forShadow(shadowOpen),
 		newRoute(command, "POST /v1/skus/{sku}/counts", withSKU((*request).countSKU)).forShadow(shadowOpen),
 		newRoute(query, "GET /v1/skus/{sku}/shortfall", withSKU((*request).getShortfall)).allow(access.RoleRead).
-			forShadow(shadowOpen),
+			withQuery("variant").forShadow(shadowOpen),
 		newRoute(command, "POST /v1/skus/{sku}/freeze", setFrozen(true)).withQuery("if_id").forShadow(shadowOpen),
 		newRoute(command, "POST /v1/skus/{sku}/unfreeze", setFrozen(false)).withQuery("if_id").forShadow(shadowOpen),
 	}
 }
 
 func (req *request) createSKU(sku string) *problem {
-	spec := stock.DefaultSpec(sku)
-	if p := req.decode(requiredBody, createFields(&spec)...); p != nil {
+	const absent = -1
+	c := &ledger.Create{Meta: req.commandMeta(), Spec: stock.DefaultSpec(sku)}
+	c.Spec.Stock = absent
+	if p := req.decodeLarge(createFields(c)...); p != nil {
 		return p
 	}
-	if p := invalidIf(spec.Check()); p != nil {
+	switch {
+	case c.Variants == nil && c.Spec.Stock == absent:
+		p := fieldProblem(missingField, "stock", "")
+		p.explanation = "A SKU needs either stock, or variants that each have a stock."
+		return p
+	case c.Variants != nil && c.Spec.Stock != absent:
+		return invalid("stock", stockWithVariants)
+	case c.Variants != nil:
+		c.Spec.Stock = 0
+	}
+	if p := invalidIf(c.Spec.Check()); p != nil {
 		return p
 	}
-	return req.doSKU(sku, &ledger.Create{Meta: req.commandMeta(), Spec: spec, Seed: seedFor(spec.Allocation)})
+	c.Seed = seedFor(c.Spec.Allocation)
+	if len(req.in) > maxAuditedBytes && c.Variants != nil {
+		req.in = append(appendSettings(fmt.Appendf(nil, `{"variants":%d`, len(c.Variants)), &c.Spec), '}')
+	}
+	return req.doSKU(sku, c)
 }
 
 func (req *request) updateSKU(sku string) *problem {
@@ -78,6 +97,7 @@ func (req *request) adjustSKU() *problem {
 	if p := req.decode(requiredBody,
 		field{name: "delta", dst: &c.Delta, min: -stock.MaxStock, max: stock.MaxStock, nonzero: true, required: true},
 		field{name: "reason", dst: &c.Reason, max: stock.MaxReasonBytes, required: true},
+		nameField("variant", &c.Variant),
 	); p != nil {
 		return p
 	}
@@ -124,7 +144,7 @@ func (req *request) deleteSKU(sku string) *problem {
 
 func (req *request) getSKU(sku string) *problem { return req.doSKU(sku, &ledger.GetSKU{SKU: sku}) }
 
-// doSKU executes r and responds with the SKU.
+// doSKU audits req.in, executes r and responds with the SKU.
 func (req *request) doSKU(sku string, r ledger.Request) *problem {
 	if p := req.auditIntent(sku); p != nil {
 		return p
@@ -141,7 +161,11 @@ func (req *request) doSKU(sku string, r ledger.Request) *problem {
 	if traits.Replays {
 		req.markReplay(&out)
 	}
-	return req.writeJSON(status, req.appendSKU(req.out, out.SKU))
+	b := req.beginSKU(req.out, out.SKU)
+	if out.Variant != nil {
+		b = appendVariant(fieldName(b, "variant"), out.Variant)
+	}
+	return req.writeJSON(status, append(b, '}'))
 }
 
 // listSKUs returns one page. The cursor is the last SKU name, encoded to keep it opaque.
@@ -245,14 +269,24 @@ func countFields(c *balance.Count) []field {
 
 func (req *request) countSKU(sku string) *problem {
 	var count balance.Count
-	if p := req.decode(requiredBody, countFields(&count)...); p != nil {
+	var variant string
+	if p := req.decode(requiredBody, append(countFields(&count), nameField("variant", &variant))...); p != nil {
 		return p
 	}
-	return req.doSKU(sku, &ledger.Upsert{Meta: req.commandMeta(), SKU: sku, Count: &count})
+	c := &ledger.Upsert{Meta: req.commandMeta(), SKU: sku}
+	if variant == "" {
+		c.Count = &count
+	} else {
+		c.Variants = []ledger.UpsertVariant{{Name: variant, Count: &count}}
+	}
+	return req.doSKU(sku, c)
 }
 
 func (req *request) getShortfall(sku string) *problem {
-	q := &ledger.GetShortfall{SKU: sku}
+	q := &ledger.GetShortfall{SKU: sku, Variant: req.query.Get("variant")}
+	if reason := stock.CheckSKU(q.Variant); reason != "" && req.query.Has("variant") {
+		return invalid("variant", reason)
+	}
 	if !req.reserve(int64(ledger.MaxPageBytes(q))) {
 		return req.outOfMemory()
 	}
@@ -260,6 +294,10 @@ func (req *request) getShortfall(sku string) *problem {
 	if p := outcomeProblem(&out, out.SKU != nil && out.Page != nil); p != nil {
 		return p
 	}
-	b := strconv.AppendInt(append(req.out, `{"shortfall":`...), out.SKU.Shortfall, 10)
+	shortfall := out.SKU.Shortfall
+	if out.Variant != nil {
+		shortfall = out.Variant.Shortfall
+	}
+	b := strconv.AppendInt(append(req.out, `{"shortfall":`...), shortfall, 10)
 	return req.writePage(append(appendArray(fieldName(b, "orders"), out.Page.Orders, appendOrder), '}'))
 }

@@ -153,8 +153,11 @@ func (req *request) countCart(user string, lines []cart.Line, out *stock.Outcome
 	}
 	m.CountCart(out.Code)
 	if out.Code == stock.OK && out.Order != nil {
-		for _, part := range out.Order.Parts() {
-			m.CountLine(part.SKU, stock.OK)
+		taken := out.Order.Lines()
+		for i, line := range taken {
+			if i == 0 || line.SKU != taken[i-1].SKU {
+				m.CountLine(line.SKU, stock.OK)
+			}
 		}
 	}
 	at := stock.TimeOf(cmp.Or(req.coreEnd, req.start))

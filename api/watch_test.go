@@ -15,7 +15,7 @@ import (
 // Every route of both listeners is tried with every role. A new route fails this test if a
 // read-only role can use it, until it is listed here.
 func TestRoles(t *testing.T) {
-	view := []string{"GET /v1/watch", "GET /v1/skus", "GET /v1/skus/{sku}", "GET /v1/cluster", "GET /v1/cluster/shards", "GET /v1/cluster/limits", "GET /metrics", "GET /openapi.json"}
+	view := []string{"GET /v1/watch", "GET /v1/skus", "GET /v1/skus/{sku}", "GET /v1/skus/{sku}/variants", "GET /v1/cluster", "GET /v1/cluster/shards", "GET /v1/cluster/limits", "GET /metrics", "GET /openapi.json"}
 	granted := map[string][]string{"view": view, "read": append([]string{"GET /v1/feed", "GET /v1/audit", "GET /v1/explain", "GET /v1/skus/{sku}/shortfall", getDraw, getPromotions}, view...)}
 	s := newFixture(t, withKeys(t, entryOf("shop", "order", "order"), entryOf("wall", "view", "view"),
 		entryOf("support", "read", "read"), entryOf("ops", "admin", "admin")))

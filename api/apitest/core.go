@@ -101,6 +101,9 @@ func (l *ledgers) Do(ctx context.Context, r ledger.Request) stock.Outcome {
 		return skus.Answer(q)
 	}
 	command, isCommand := r.(ledger.Command)
+	if isCommand && command.Head() == nil { // A leader proposes it without admission.
+		return c.apply(command)
+	}
 	if target := c.book.Owner(r).Ledger; target != nil {
 		var admission ledger.Admission
 		action, out := admission.Admit(target, c.now(), &ledger.Flight{Req: r})
@@ -146,6 +149,22 @@ func (c *Core) RemoteAvailability(_ context.Context, sku string) (stock.Availabi
 		return a, stock.OK
 	}
 	return stock.Availability{}, stock.SKUNotFound
+}
+
+// VariantAvailability implements api.Core.
+func (c *Core) VariantAvailability(_ context.Context, sku string) (all stock.VariantAvailability, code stock.Code) {
+	c.calls.Add(1)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	owner := c.book.Owner(&ledger.GetSKU{SKU: sku})
+	if owner.Ledger == nil {
+		return all, stock.SKUNotFound
+	}
+	for _, v := range owner.Ledger.Variants() {
+		all.Names = append(all.Names, v.Name)
+		all.Available = append(all.Available, v.Available)
+	}
+	return all, stock.OK
 }
 
 // HasReplica implements api.Core.

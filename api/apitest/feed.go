@@ -41,7 +41,7 @@ func (f *Feed) Read(_ context.Context, q feedreader.Query, visit feedreader.Visi
 	}
 	next := from
 	for ; next < len(f.events) && q.Limit > 0; next++ {
-		if e := &f.events[next]; q.Types.Has(e.Type) && (q.SKU == "" || q.SKU == e.SKU) {
+		if e := &f.events[next]; q.Types.Has(e.Type) && (q.SKU == "" || e.Concerns(q.SKU)) {
 			q.Limit--
 			if !visit(1, e) {
 				break
@@ -71,9 +71,14 @@ func EveryEventType(at time.Time) (events []stock.Event) {
 			Stock: 1000, Held: 57, Sold: 943, Order: stock.OrderID{SKU: 7, Counter: 1}, User: "ada", ClientRef: "cart-1",
 			Key: "secret-key", PaymentID: "p1", Owner: "shop", Qty: 2, Restocked: 1, ExpiresAt: now + 120_000, Delta: -3,
 			Spec: &stock.Spec{Mode: stock.ModeHold, HoldTTLMS: 1000, MaxQty: 2}, Changed: []string{"max_qty"},
-			Link: stock.Link{Cart: stock.OrderID{SKU: 3, Counter: 9}, Rows: 4, Revision: 2}, Reason: reasons[t],
-			Score: -7, Wave: "far", Incentive: 100, Seed: stock.Hash{1}, Digest: stock.Hash{2}, PublicValue: "7d1f",
+			Revision: 2, Reason: reasons[t], Variant: "42",
+			Variants: []stock.EventVariant{{Name: "42", Group: "men", Stock: 100, Held: 7, Sold: 93, Shortfall: 1}},
+			Score:    -7, Wave: "far", Incentive: 100, Seed: stock.Hash{1}, Digest: stock.Hash{2}, PublicValue: "7d1f",
 			Amount: stock.AmountOf(1000), RefundAmount: stock.AmountOf(666),
+		}
+		e.Lines = []stock.EventLine{{Address: stock.Address{SKU: e.SKU, Number: e.Number}, Variant: "42", Ref: "gift", Qty: e.Qty, Amount: e.Amount}}
+		if t == stock.EventReturned {
+			e.Lines[0].RefundAmount = e.RefundAmount
 		}
 		e.SKUDeleted = t == stock.EventRefunded
 		events = append(events, e)

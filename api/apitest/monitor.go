@@ -126,6 +126,7 @@ func (m *Monitor) Explain(_ context.Context, q explain.Query) *explain.Explanati
 		Refusals: []explain.Fact{{At: at(31), Type: explain.Refused, Node: "n1", Code: "sold_out_pending", Count: 9, FirstAt: new(at(22))}},
 		Shortage: []explain.Fact{{At: at(21), Type: "stock.depleted", SKU: "sneaker"}},
 	}
+	e.LacksOrder = q.Key == "unreachable"
 	if q.Key == "entry" {
 		won := &e.Events[0]
 		won.Won = true
@@ -136,8 +137,7 @@ func (m *Monitor) Explain(_ context.Context, q explain.Query) *explain.Explanati
 	}
 	if q.Key == "cart" {
 		held := &e.Events[0]
-		held.CartID = order
-		held.CartRows = 2
+		held.Lines = []explain.Line{{SKU: "sneaker", Variant: "42", Ref: "gift", Qty: 1}}
 		held.Revision = 1
 	}
 	return e.Explain(at(40).Time)

@@ -223,6 +223,41 @@ func TestUpsertSKUs(t *testing.T) {
 	}
 }
 
+func TestVariants(t *testing.T) {
+	c, _, _ := serve(t)
+	ctx := t.Context()
+	const floor = "floor &/?"
+	ok[client.SKU](t)(c.CreateSKU(ctx, client.SKUSpec{SKU: "gig", MaxQty: 4, Variants: []client.NewVariant{{Variant: floor, Stock: 1}}}))
+	var seats []client.NewVariant
+	for i := range client.MaxVariantsPerRequest + 1 {
+		seats = append(seats, client.NewVariant{Variant: fmt.Sprint(i), Group: "stalls", Stock: 1})
+	}
+	s := ok[client.SKU](t)(c.AddVariants(ctx, "gig", seats))
+	if all := ok[[]client.Variant](t)(c.AllVariants(ctx, "gig")); len(all) != len(seats)+1 || s.VariantCount != len(all) {
+		t.Fatalf("%d variants of %+v", len(all), s)
+	}
+	p := ok[client.Placed](t)(c.PlaceOrder(ctx, "k", client.NewOrder{SKU: "gig", User: "ann", Qty: 2, AnyOf: []string{floor, "stalls"}, Ref: "r"}))
+	if want := []client.Line{{SKU: "gig", Variant: "0", Ref: "r", Qty: 1}, {SKU: "gig", Variant: floor, Ref: "r", Qty: 1}}; !slices.Equal(p.Lines, want) {
+		t.Errorf("%+v", p)
+	}
+	if free := ok[map[string]int64](t)(c.VariantAvailability(ctx, "gig")); free["0"] != 0 || free["1"] != 1 {
+		t.Errorf("%v", free)
+	}
+	count := client.VariantItem{Variant: floor, Count: &client.Count{CountedAt: time.Now().Add(30 * time.Second)}}
+	r := ok[[]client.SKUResult](t)(c.UpsertSKUs(ctx, []client.SKUItem{{SKU: "gig", Variants: []client.VariantItem{count}}}, false))
+	if short := ok[client.Shortfall](t)(c.VariantShortfall(ctx, "gig", floor)); short.Shortfall != 1 || len(short.Orders) != 1 {
+		t.Errorf("%+v after %+v", short, r)
+	}
+	_, added := c.AddVariants(ctx, "gig", []client.NewVariant{{Variant: "\xff"}})
+	_, counted := c.CountVariant(ctx, "gig", "\xff", *count.Count)
+	_, placed := c.PlaceOrder(ctx, "k2", client.NewOrder{SKU: "gig", User: "ann", AnyOf: []string{"\xff"}})
+	for _, err := range []error{added, counted, placed} {
+		if !errors.Is(err, client.ErrNotUTF8) {
+			t.Errorf("a name that is not UTF-8: %v", err)
+		}
+	}
+}
+
 func TestSKUs(t *testing.T) {
 	c, _, h := serve(t)
 	ctx := t.Context()

@@ -21,11 +21,11 @@ var update = flag.Bool("update", false, "rewrite the client's sample responses")
 func TestClientHasTheServersRules(t *testing.T) {
 	got := []int{
 		client.Partitions, client.MaxNameBytes, client.MaxUserBytes, client.MaxKeyBytes, client.MaxClientRefBytes,
-		client.MaxWaveNameBytes, client.MaxDrawPage,
+		client.MaxWaveNameBytes, client.MaxDrawPage, client.MaxRefBytes, client.MaxAnyOf, client.MaxVariantsPerRequest,
 	}
 	want := []int{
 		stock.Partitions, stock.MaxNameBytes, stock.MaxUserBytes, stock.MaxKeyBytes, stock.MaxClientRefBytes,
-		stock.MaxWaveNameBytes, stock.MaxDrawPage,
+		stock.MaxWaveNameBytes, stock.MaxDrawPage, stock.MaxRefBytes, stock.MaxAnyOf, stock.MaxNewVariants,
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("the client's limits are %v, the server's %v", got, want)
@@ -49,7 +49,7 @@ func TestClientHasTheServersRules(t *testing.T) {
 func TestClientHasTheServersBatchResponses(t *testing.T) {
 	const file = "../../client/testdata/batch_responses.jsonl"
 	const replayed = `{"key":"a","sku":"s","user":"ü","client_ref":"r","amount":0}`
-	responses := [][]byte{batchResponse(t, replayed+","+replayed)}
+	responses := [][]byte{batchResponse(t, replayed+","+replayed+`,{"key":"a","sku":"v","variant":"42","ref":"r","user":"u"}`)}
 	for _, user := range []string{`ann`, `\"}}\\`, `}},`, `<ü>`} {
 		var orders []string
 		for _, key := range []string{"a", "a", "b", "c", "d", ""} {
@@ -72,7 +72,8 @@ func TestClientHasTheServersBatchResponses(t *testing.T) {
 	}
 }
 
-// batchResponse returns the server's response to a batch for a SKU with two units.
+// batchResponse returns the server's response to a batch for the SKU s with two units, and the SKU
+// v with one variant.
 func batchResponse(t testing.TB, orders string) []byte {
 	core := apitest.NewCore(func() stock.Time { return 1_800_000_000_123 })
 	server, err := api.New(api.Config{Core: core, Ready: func() []api.Check { return nil }})
@@ -80,6 +81,7 @@ func batchResponse(t testing.TB, orders string) []byte {
 		t.Fatal(err)
 	}
 	core.Do(t.Context(), &ledger.Create{Spec: stock.Spec{SKU: "s", Stock: 2, Mode: stock.ModeHold, HoldTTLMS: 600_000, MaxQty: 1}})
+	core.Do(t.Context(), &ledger.Create{Spec: stock.DefaultSpec("v"), Variants: []stock.VariantSpec{{Name: "42", Stock: 1}}})
 	w, r := httptest.NewRecorder(), httptest.NewRequest("POST", "http://localhost/v1/orders:batch", strings.NewReader(`{"orders":[`+orders+`]}`))
 	r.Header.Set("Content-Type", "application/json")
 	r.Header.Set("X-Request-Id", "sample") // Problems contain it, and the default is random.

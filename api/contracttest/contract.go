@@ -93,7 +93,8 @@ func (c *Contract) inherit(name string, schemas jsonObject) {
 	base := schemas[c.Bases[name]].(jsonObject)
 	added := parts[1].(jsonObject)
 	maps.Copy(added["properties"].(jsonObject), base["properties"].(jsonObject))
-	added["required"] = slices.Concat(base["required"].([]any), added["required"].([]any))
+	required, _ := added["required"].([]any)
+	added["required"] = slices.Concat(base["required"].([]any), required)
 	maps.Copy(schema, added)
 	delete(schema, "allOf")
 }

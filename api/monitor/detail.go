@@ -141,6 +141,7 @@ func (m *Monitor) describeSKU(
 		Available: d.Available, Held: d.Held, Sold: d.Sold, Shard: shard.ID, Leader: shard.Leader,
 		OpensAt: timestamp(d.OpensAt), ClosesAt: timestamp(d.ClosesAt), Expiring: d.Expiring[:],
 		Refusals: addCounts(map[string]int64{}, refusals), Replicas: len(shard.Replicas), Entries: d.Entries,
+		VariantCount: d.Variants,
 	}
 	if d.Draw != 0 {
 		v.SKU.Draw = &watch.Draw{State: d.Draw.String(), At: timestamp(d.DrawAt)}

@@ -23,6 +23,8 @@ const (
 	// maxEvents is the number of events in an explanation. The newest are kept. The limit bounds
 	// the response for a user who ordered in a loop.
 	maxEvents = 500
+	// maxLines bounds the lines in the events from one node, so that they fit into a frame.
+	maxLines = 3000
 	// feedCatchUp limits the wait for events that are applied but not yet readable. They normally
 	// become readable within the feed's write delay.
 	feedCatchUp = 500 * time.Millisecond
@@ -30,6 +32,8 @@ const (
 	// only adds context.
 	shortageTimeout = 2 * time.Second
 )
+
+var onlyNewestEvents = fmt.Sprintf("Only the newest %d events are considered.", maxEvents)
 
 // RecordRefusals records, for Explain, that one order of each user was not accepted.
 func (m *Monitor) RecordRefusals(sku string, users []string, code string, at stock.Time) {
@@ -41,8 +45,8 @@ type evidenceRequest struct {
 	Shard uint32
 	// SoldOutAt, if set, requests the shortage at that time instead of the orders and refusals.
 	SoldOutAt stock.Time
-	// Carts, if set, requests the events of these orders in all shards that the node leads.
-	Carts []string `json:",omitempty"`
+	// OnlyOrders omits the refusals, which do not depend on the shard.
+	OnlyOrders bool `json:",omitempty"`
 	// Budget limits the scan, including the wait for other scans.
 	Budget time.Duration
 }
@@ -53,15 +57,23 @@ type evidence struct {
 	RefusalsSince stock.Time
 	Events        []locatedFact
 	// Scanned means that the node has read its feed of the shard to the end.
-	Scanned  bool
-	Coverage feed.Coverage
-	Leads    bool
-	Disabled bool
+	Scanned   bool
+	Coverage  feed.Coverage
+	Leads     bool
+	Disabled  bool
+	NoReplica bool `json:",omitempty"`
+	// Coordinators has the partitions of the user's orders in the SKU's stock.changed events.
+	Coordinators []stock.Partition `json:",omitempty"`
+	// Trimmed is set if older events were left out because of maxLines.
+	Trimmed bool `json:",omitempty"`
 }
 
 type locatedFact struct {
 	explain.Fact
 	Position feed.Position
+	// Numbers has the Number of each line, which the JSON of a fact omits.
+	Numbers []uint32      `json:",omitempty"`
+	id      stock.OrderID // only on the node that has read the event
 }
 
 // Explain queries all nodes, and returns before the deadline of ctx with the facts it has by then.
@@ -80,7 +92,11 @@ func (m *Monitor) Explain(ctx context.Context, q explain.Query) *explain.Explana
 	}
 	all := m.gather(ctx, reachable, req)
 	e, source := combine(q, nodes, all)
-	m.addCartRows(ctx, reachable, e)
+	if q.Order == "" {
+		m.addOtherShards(ctx, slices.Sorted(maps.Keys(all)), e, m.otherShards(req.Shard, e, all))
+	} else {
+		e.LacksOrder = !anyReplica(all)
+	}
 	if at := e.SoldOutAt(); !at.IsZero() && source != "" {
 		req.SoldOutAt = stock.TimeOf(at)
 		ctx, cancel := context.WithTimeout(ctx, shortageTimeout)
@@ -123,7 +139,7 @@ func combine(q explain.Query, nodes []string, all map[string]evidence) (e *expla
 	events := make(map[feed.Position]explain.Fact)
 	var refusalsSince stock.Time
 	var best feed.Coverage
-	var current, disabled bool
+	var current, disabled, trimmed bool
 	for _, node := range nodes {
 		r, ok := all[node]
 		if !ok {
@@ -135,15 +151,17 @@ func combine(q explain.Query, nodes []string, all map[string]evidence) (e *expla
 			e.Refusals = append(e.Refusals, f)
 		}
 		for _, f := range r.Events {
+			for i := range min(len(f.Lines), len(f.Numbers)) {
+				f.Lines[i].Number = f.Numbers[i]
+			}
 			events[f.Position] = f.Fact
 		}
 		refusalsSince = max(refusalsSince, r.RefusalsSince)
 		if r.Scanned && r.Leads {
 			current = true
 		}
-		if r.Disabled {
-			disabled = true
-		}
+		disabled = disabled || r.Disabled
+		trimmed = trimmed || r.Trimmed
 		if r.Scanned && (source == "" || completeFrom(r.Coverage) < completeFrom(best)) {
 			source = node
 			best = r.Coverage
@@ -159,7 +177,8 @@ func combine(q explain.Query, nodes []string, all map[string]evidence) (e *expla
 			e.Warnings = append(e.Warnings, fmt.Sprintf(format, args...))
 		}
 	}
-	warn(len(positions) > maxEvents, "Only the newest %d events are considered.", maxEvents)
+	warn(len(positions) > maxEvents, "%s", onlyNewestEvents)
+	warn(trimmed, "Only the newest events with %d lines are considered.", maxLines)
 	switch {
 	case source == "" && disabled:
 		warn(true, "Accepted orders are missing: the change feed is disabled (--feed-bytes 0).")
@@ -177,9 +196,6 @@ func combine(q explain.Query, nodes []string, all map[string]evidence) (e *expla
 func (m *Monitor) localEvidence(ctx context.Context, _ string, req evidenceRequest) (e evidence, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, req.Budget)
 	defer cancel()
-	if len(req.Carts) > 0 {
-		return m.localCartRows(ctx, req), nil
-	}
 	e.RefusalsSince, _ = m.refusals.completeness()
 	text := req.User
 	visit := e.ordersOf(req.Query)
@@ -189,7 +205,7 @@ func (m *Monitor) localEvidence(ctx context.Context, _ string, req evidenceReque
 		visit = e.shortageAt(req.SKU, req.SoldOutAt)
 	case req.Key != "":
 		text = m.userOfKey(ctx, req)
-	case req.Order == "":
+	case req.Order == "" && !req.OnlyOrders:
 		e.Refusals, e.RefusalsSince = m.refusals.find(req.SKU, req.User)
 	}
 	leader, _, _ := m.cfg.Members.Leader(req.Shard)
@@ -198,29 +214,52 @@ func (m *Monitor) localEvidence(ctx context.Context, _ string, req evidenceReque
 	e.Scanned = err == nil
 	e.Leads = leader == m.cfg.NodeID
 	e.Disabled = errors.Is(err, feed.ErrDisabled)
+	e.NoReplica = errors.Is(err, feed.ErrNoShard)
+	e.trimLines()
 	return e, nil
+}
+
+func (e *evidence) trimLines() {
+	lines := 0
+	for i := len(e.Events) - 1; i >= 0; i-- {
+		lines += len(e.Events[i].Lines)
+		if lines > maxLines {
+			e.Events = e.Events[i+1:]
+			e.Trimmed = true
+			return
+		}
+	}
 }
 
 // userOfKey returns the text for a scan that finds all events of the orders with a key. Only an
 // order's first event has the key, but all have the user.
 func (m *Monitor) userOfKey(ctx context.Context, req evidenceRequest) string {
-	text := req.Key
-	found := false
-	_, err := m.scan(ctx, req.Shard, req.Key, func(e *stock.Event) bool {
-		if e.Key == req.Key && e.SKU == req.SKU {
-			if found && e.User != text {
-				text = req.SKU
-				return false
-			}
-			text = strings.Clone(e.User)
-			found = true
-		}
-		return true
-	})
+	s := keySearch{key: req.Key, text: req.Key}
+	_, err := m.scan(ctx, req.Shard, req.Key, s.visit)
 	if err != nil {
 		return req.SKU
 	}
-	return text
+	return s.text
+}
+
+type keySearch struct {
+	key, text string
+	found     bool
+}
+
+// visit selects all events if several users have the key. The SKU's name would miss the returns of
+// an order's other lines.
+func (s *keySearch) visit(e *stock.Event) bool {
+	if e.Key != s.key {
+		return true
+	}
+	if s.found && e.User != s.text {
+		s.text = ""
+		return false
+	}
+	s.text = strings.Clone(e.User)
+	s.found = true
+	return true
 }
 
 // scan visits the events of a local replica. One scan runs at a time, so queries use at most one
@@ -242,29 +281,6 @@ func (m *Monitor) scan(ctx context.Context, shard uint32, text string, visit fun
 	}
 	coverage, err := m.cfg.Feed.Scan(ctx, shard, text, visit)
 	return coverage, errors.Join(err, behind)
-}
-
-// ordersOf returns a visitor that collects the events of the orders that q selects.
-func (e *evidence) ordersOf(q explain.Query) func(*stock.Event) bool {
-	// Callers can use the same key, and a key can be used again after its retention.
-	var orders []stock.OrderID
-	if id, ok := stock.ParseOrderID(q.Order); ok {
-		orders = append(orders, id)
-	}
-	return func(event *stock.Event) bool {
-		if q.Key != "" && event.Key == q.Key && event.SKU == q.SKU {
-			orders = appendNewest(orders, maxEvents, event.Order)
-		}
-		// The refund of an order that has left memory has no user, so it is found by its order.
-		ofUser := q.Order == "" && q.User != "" && event.User == q.User && event.SKU == q.SKU
-		if ofUser && !slices.Contains(orders, event.Order) {
-			orders = appendNewest(orders, maxEvents, event.Order)
-		}
-		if event.Order.Counter != 0 && slices.Contains(orders, event.Order) {
-			e.Events = appendNewest(e.Events, maxEvents+1, factOf(event))
-		}
-		return true
-	}
 }
 
 // shortageAt returns a visitor that keeps the last depletion up to a time, and its replenishment.
@@ -299,15 +315,22 @@ func factOf(e *stock.Event) locatedFact {
 		f.Wave = strings.Clone(e.Wave)
 		f.Incentive = e.Incentive
 	}
-	if link := e.Link; link.Cart != (stock.OrderID{}) {
-		f.CartID = link.Cart.String()
-		f.CartRows = link.Rows
-		f.Revision = link.Revision
-	}
 	if e.Type.Has(stock.FieldExpiresAt) {
 		f.ExpiresAt = timestamp(e.ExpiresAt)
 	}
-	return locatedFact{f, feed.Position{Index: e.Index, Number: e.Number, Seq: e.Seq}}
+	located := locatedFact{Fact: f, Position: feed.Position{Index: e.Index, Number: e.Number, Seq: e.Seq}, id: e.Order}
+	special := func(line stock.EventLine) bool { return line.SKU != e.SKU || line.Variant != "" || line.Ref != "" }
+	if !slices.ContainsFunc(e.Lines, special) {
+		return located
+	}
+	located.Revision = e.Revision
+	for _, line := range e.Lines {
+		located.Numbers = append(located.Numbers, line.Number)
+		located.Lines = append(located.Lines, explain.Line{
+			SKU: strings.Clone(line.SKU), Variant: strings.Clone(line.Variant), Ref: strings.Clone(line.Ref), Qty: line.Qty,
+		})
+	}
+	return located
 }
 
 // The recent orders of a watched SKU are a sample from the newest log entries. It is small because
@@ -320,28 +343,41 @@ const (
 
 // sampleOrders updates s.orders, at most once a second.
 func (m *Monitor) sampleOrders(ctx context.Context, s *trackedSKU, now time.Time) {
-	shard := m.cfg.Gateway.ShardOf(stock.PartitionOf(s.name))
-	bounds, err := m.cfg.Feed.Bounds(shard)
 	m.mu.Lock()
-	due := err == nil && s.ordersAt != now.Unix()
+	due := s.ordersAt != now.Unix()
 	s.ordersAt = now.Unix()
 	m.mu.Unlock()
 	if !due {
 		return
 	}
-	from := feed.Position{Index: max(bounds.Recent.Index, max(bounds.End.Index, recentOrderEntries)-recentOrderEntries)}
-	page, err := m.cfg.Feed.Read(ctx, feed.Query{
-		Shard: shard, From: from, Limit: recentOrderEvents, SKU: s.name, Types: stock.EventTypesOf("order"),
-	})
-	if err != nil || len(page.Events) == 0 {
+	types := stock.EventTypesOf("order")
+	events := m.recentEvents(ctx, s.name, stock.PartitionOf(s.name), types|1<<stock.EventStockChanged)
+	ofOtherSKU := func(e stock.Event) bool { return e.Type == stock.EventStockChanged }
+	if n := len(events); n > 0 && ofOtherSKU(events[n-1]) {
+		events = m.recentEvents(ctx, s.name, events[n-1].Order.Partition, types)
+	}
+	events = slices.DeleteFunc(events, ofOtherSKU)
+	if len(events) == 0 {
 		return // The last sample stays.
 	}
 	var orders []watch.Event
-	for _, e := range page.Events[max(0, len(page.Events)-recentOrders):] {
+	for _, e := range events[max(0, len(events)-recentOrders):] {
 		f := factOf(&e)
 		orders = append(orders, watch.Event{At: f.At, Type: f.Type, SKU: s.name, Order: f.Order, User: f.User})
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	s.orders = orders
+}
+
+// recentEvents reads the newest entries of a partition's shard. It returns nil after an error.
+func (m *Monitor) recentEvents(ctx context.Context, sku string, at stock.Partition, types stock.EventTypes) []stock.Event {
+	shard := m.cfg.Gateway.ShardOf(at)
+	bounds, err := m.cfg.Feed.Bounds(shard)
+	if err != nil {
+		return nil
+	}
+	from := feed.Position{Index: max(bounds.Recent.Index, max(bounds.End.Index, recentOrderEntries)-recentOrderEntries)}
+	page, _ := m.cfg.Feed.Read(ctx, feed.Query{Shard: shard, From: from, Limit: recentOrderEvents, SKU: sku, Types: types})
+	return page.Events
 }

@@ -97,3 +97,61 @@ func TestShortageAroundARefusal(t *testing.T) {
 		}
 	}
 }
+
+// The order gets the SKU only by a change, and loses it again.
+func TestOrderIsFoundByAnyOfItsSKUs(t *testing.T) {
+	id := stock.OrderID{Partition: 9, Counter: 1}
+	lines := []stock.EventLine{{Address: stock.Address{SKU: "cap"}, Qty: 1}, {Address: stock.Address{SKU: "cup", Number: 4}, Qty: 1}}
+	for _, q := range []explain.Query{{SKU: "cup", User: "ada"}, {SKU: "cup", Key: "k"}, {Order: id.String(), User: "ada"}} {
+		var n1 evidence
+		visit := n1.ordersOf(q)
+		for i, e := range []stock.Event{
+			{Type: stock.EventHeld, SKU: "cap", Order: id, Key: "k", Lines: lines[:1]},
+			{Type: stock.EventHeld, SKU: "cap", Order: stock.OrderID{Counter: 2}, Key: "k", Lines: lines[:1]},
+			{Type: stock.EventChanged, SKU: "cap", Order: id, Lines: lines},
+			{Type: stock.EventStockChanged, SKU: "cup", Order: id},
+			{Type: stock.EventChanged, SKU: "cap", Order: id, Lines: lines[:1]},
+		} {
+			e.Index, e.User = uint64(i), "ada"
+			visit(&e)
+		}
+		e, _ := combine(q, []string{"n1"}, map[string]evidence{"n1": n1})
+		if len(e.Events) != 3 || e.Events[1].Lines[1].Number != 4 || e.Explain(after(0)).Verdict != "held" {
+			t.Errorf("%+v: %+v", q, e.Events)
+		}
+		if q.SKU != "" && q.User != "" && fmt.Sprint(n1.Coordinators) != "[9]" {
+			t.Errorf("the coordinators are in the partitions %v", n1.Coordinators)
+		}
+	}
+}
+
+func TestKeyOfSeveralUsersSkipsNoEvent(t *testing.T) {
+	s := keySearch{key: "k"}
+	for _, c := range []struct{ key, user, want string }{{"k", "ada", "ada"}, {"k2", "bob", "ada"}, {"k", "bob", ""}} {
+		s.visit(&stock.Event{Key: c.key, User: c.user})
+		if s.text != c.want {
+			t.Errorf("%+v: the scan requires %q", c, s.text)
+		}
+	}
+}
+
+func TestUnreachableCoordinatorFailsTheQuery(t *testing.T) {
+	for _, named := range []bool{false, true} {
+		var e explain.Evidence
+		addShard(&e, []string{"n1"}, map[string]evidence{"n1": {NoReplica: true}}, named)
+		if e.LacksOrder != named || len(e.Warnings) != 1 {
+			t.Errorf("named %t: %+v", named, e)
+		}
+	}
+}
+
+func TestLinesOfEvidenceAreBounded(t *testing.T) {
+	var n1 evidence
+	for range maxEvents {
+		n1.Events = append(n1.Events, locatedFact{Fact: explain.Fact{Lines: make([]explain.Line, stock.MaxLines)}})
+	}
+	n1.trimLines()
+	if len(n1.Events) != maxLines/stock.MaxLines || !n1.Trimmed {
+		t.Errorf("%d events", len(n1.Events))
+	}
+}

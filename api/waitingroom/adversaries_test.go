@@ -178,8 +178,8 @@ func joinsAgain(act behavior) behavior {
 // lower changes the user's order to one unit.
 func (x *line) lower(u *lineUser) {
 	c := &ledger.BeginChange{Meta: x.meta(), Order: u.held.ID, Revision: 1}
-	c.Plan.Parts = u.held.Parts()
-	c.Plan.Parts[0].Qty = 1
+	at := u.held.Lines()[0].Address
+	c.Plan.Parts = []stock.WantedPart{{Address: at, Lines: []ledger.Line{{SKU: at.SKU, Qty: 1}}}}
 	x.must(x.now, c)
 }
 

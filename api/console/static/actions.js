@@ -3,7 +3,8 @@
 import { call, randomID, skuPath, sleep } from './api.js';
 import { stockBar } from './charts.js';
 import { h, render, table } from './dom.js';
-import { number, plural, saleLink, saleState, skusLink } from './format.js';
+import { itemName, number, plural, saleLink, saleState, skusLink } from './format.js';
+import { variantField } from './variants.js';
 
 const dialog = document.getElementById('dialog');
 const adjustAttempts = 3, retryMs = 1000;
@@ -12,13 +13,15 @@ let current; // identifies the open dialog, so that a late response cannot draw 
 function show(...content) {
   dialog.replaceChildren();
   render(dialog, content);
-  if (!dialog.open) dialog.showModal();
+  if (dialog.open) dialog.querySelector('input, button').focus(); // The focused element is gone.
+  else dialog.showModal();
 }
 
 // ask shows the dialog of an action. action.run gets the form's values and returns the text of the
 // notice. The dialog stays open until the action has succeeded or the operator closes it.
 // action.fields may be a function of the form's values. action.errors replaces the API's text for
 // some codes, where that text names routes instead of buttons.
+// An action with next instead of run changes nothing, and returns the action that follows it.
 export function ask(state, action) {
   let busy = false, error = null;
   let typed = {};
@@ -30,6 +33,11 @@ export function ask(state, action) {
     busy = true;
     update();
     try {
+      if (action.next) {
+        const next = await action.next(values).catch((e) => Promise.reject(Object.assign(e, { unknown: false })));
+        if (current === action && dialog.open) ask(state, next);
+        return;
+      }
       const notice = await action.run({ ...values, reason: values.reason || undefined });
       if (current === action) dialog.close();
       state.notify(notice);
@@ -128,7 +136,7 @@ const end = ({ sku, state: saleIs, draw, entries }, state) => ({
   },
 });
 
-function adjust({ sku, stock }) {
+function adjust({ sku, stock, variant_count: variants }, state) {
   let key, inDoubt = false;
   // Once an attempt is in doubt, only a response that took the key into account resolves it.
   const send = async (body) => {
@@ -149,12 +157,15 @@ function adjust({ sku, stock }) {
   };
   return {
     title: `Adjust the stock of ${sku}`,
-    effect: `The stock is ${plural(stock, 'unit')}. Added units go on sale at once. Only available units can be removed.`,
-    fields: h('label', h('span', 'Units to add ', h('span.note', 'negative to remove')),
-      h('input', { name: 'delta', type: 'number', step: 1, required: true })),
+    effect: `The stock is ${plural(stock, 'unit')}${variants ? ` in ${plural(variants, 'variant')}` : ''}. `
+      + 'Added units go on sale at once. Only available units can be removed.',
+    fields: [variants && variantField(state, sku), h('label', h('span', 'Units to add ', h('span.note', 'negative to remove')),
+      h('input', { name: 'delta', type: 'number', step: 1, required: true }))],
     needsReason: true,
     button: 'Adjust stock',
-    run: ({ delta, reason }) => send({ delta: Number(delta), reason }).then((s) => `The stock of ${sku} is now ${number(s.stock)}.`),
+    errors: { variant_not_found: (body) => `${sku} has no variant “${body.variant}”. Upper and lower case differ.` },
+    run: ({ variant, delta, reason }) => send({ variant, delta: Number(delta), reason })
+      .then((s) => `The stock of ${itemName(sku, variant)} is now ${number((s.variant ?? s).stock)}.`),
   };
 }
 

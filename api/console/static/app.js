@@ -11,6 +11,7 @@ import { clock, moment, number, saleLink, saleState, skusLink } from './format.j
 import { loadPromotions, openPromotions, promotionsView } from './promotions.js';
 import { saleView } from './sale.js';
 import { loadSKUs, openSKUs, skusActions, skusView } from './skus.js';
+import { loadVariants, openVariants } from './variants.js';
 
 const pollMs = 1000;
 const overdueMs = 1900; // pollMs + overdueMs < 3 s, the time to report a silent node
@@ -19,7 +20,7 @@ const noticeMs = 5000;
 const verifiedPolls = 5; // Replicas reach a hash mark at different times, so one poll can count too few.
 
 const views = {
-  sale: { title: 'Sale', describe: saleView, actions: (s) => s.watch.sku && saleActions(s) },
+  sale: { title: 'Sale', describe: saleView, load: loadVariants, actions: (s) => s.watch.sku && saleActions(s) },
   skus: { title: 'SKUs', describe: skusView, load: loadSKUs, actions: skusActions },
   promotions: { title: 'Promotions', describe: promotionsView, load: loadPromotions },
   cluster: { title: 'Cluster', describe: clusterView, load: loadCluster },
@@ -34,6 +35,7 @@ const initialData = () => ({
   verified: [], // sku.verified of the latest polls
   outage: null, // the text of the banner while polls fail
   promotions: openPromotions(),
+  variants: openVariants(),
   cluster: null,
   audit: null,
   viewError: null, // from the view's load function

@@ -63,6 +63,7 @@ const actions = [
   [/^POST .*\/cluster\/reopen$/, 'Reopen after a restore'],
   [/^POST .*\/adjustments$/, 'Adjust'],
   [/^POST .*\/counts$/, 'Count'],
+  [/^POST .*\/variants$/, 'Add variants to'],
   [/^POST .*\/draw$/, 'Draw'],
   [/^POST \/v1\/skus:batch$/, 'Batch of SKUs'],
   [/^POST \/v1\/users:erase$/, 'Erase a user'],

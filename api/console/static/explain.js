@@ -3,7 +3,7 @@
 
 import { call } from './api.js';
 import { card, h, table } from './dom.js';
-import { moment, number, plural, refusal, words } from './format.js';
+import { itemName, moment, number, plural, refusal, words } from './format.js';
 
 const timeoutMs = 8000; // below the timeout of call()
 const subjects = { user: 'User', key: 'Idempotency key', order: 'Order ID' };
@@ -97,15 +97,17 @@ const facts = {
   outcome_unknown: ['held', 'Outcome unknown'],
 };
 
+const lineText = ({ sku, variant, ref, qty }) => `${number(qty)} × ${itemName(sku, variant)}${ref ? ` “${ref}”` : ''}`;
+
 function row(f, now) {
   const [colour, label] = f.won ? ['held', 'Won'] : facts[f.type] ?? ['muted', refusal(f.type.replace(/^order\./, '').replace('.', '_'))];
   const details = f.code
     ? [refusal(f.code), f.count > 1 && `${number(f.count)} times since ${moment(f.first_at, now)}`, `on ${f.node}`]
-    : [f.cart_id && f.sku, f.qty && plural(f.qty, 'unit'), f.expires_at && `until ${moment(f.expires_at, now)}`,
+    : [f.lines ? f.lines.map(lineText).join(', ') : f.qty && plural(f.qty, 'unit'), f.expires_at && `until ${moment(f.expires_at, now)}`,
       f.score && `score ${number(f.score)}`, f.wave && `wave ${f.wave}`, f.incentive && `incentive ${number(f.incentive)}`,
       f.payment_id && `payment ${f.payment_id}`, f.owner && `key ${f.owner}`,
       f.late && 'late', f.reason && words(f.reason)];
-  const order = f.cart_id ?? f.order;
+  const { order } = f;
   return h('tr',
     h('td.when', moment(f.at, now), h('small', `.${f.at.slice(-4, -1)}`)),
     h('td.result', { 'data-colour': colour }, label),

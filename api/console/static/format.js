@@ -39,6 +39,9 @@ export function moment(time, now) {
 export const saleLink = (sku) => (sku ? `#sale/${encodeURIComponent(sku)}` : '#sale');
 export const skusLink = (prefix) => (prefix ? `#skus/${encodeURIComponent(prefix)}` : '#skus');
 
+// itemName names a SKU, or one of its variants.
+export const itemName = (sku, variant) => (variant ? `${sku} (${variant})` : sku);
+
 export const words = (code) => code.replaceAll('_', ' ');
 
 const states = {

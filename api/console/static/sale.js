@@ -5,6 +5,7 @@ import { alertItem, eventList, replicaLegend, replicaMark } from './cluster.js';
 import { card, h } from './dom.js';
 import { entryPanel } from './entries.js';
 import { compact, duration, millis, number, percent, plural, refusal, sum, words } from './format.js';
+import { variantPanel } from './variants.js';
 
 const sparklineSeconds = 60;
 const forecastSeconds = 5;
@@ -15,7 +16,7 @@ export function saleView(state) {
   const { watch, seconds } = state, { sku } = watch;
   const recent = seconds.filter((s) => s.t >= seconds.at(-1).t - sparklineSeconds);
   return h('main.sale',
-    sku ? [heroPanel(state), entryPanel(state), historyPanel(state)] : missingPanel(state.sku),
+    sku ? [heroPanel(state), entryPanel(state), historyPanel(state), variantPanel(state)] : missingPanel(state.sku),
     ratePanel('orders', 'Orders/s', recent),
     ratePanel('requests', 'Requests/s', recent),
     latencyPanel(recent),

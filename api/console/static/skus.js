@@ -5,7 +5,8 @@ import { ask, askAfter, inform } from './actions.js';
 import { call, skuPath } from './api.js';
 import { h, pagerBar, table } from './dom.js';
 import { explainLink } from './explain.js';
-import { clock, moment, number, plural, saleLink, saleState, skusLink } from './format.js';
+import { clock, itemName, moment, number, plural, saleLink, saleState, skusLink, sum } from './format.js';
+import { findVariant, scanVariants, variantField } from './variants.js';
 
 const pageSize = 25;
 const refreshMs = 3000; // Every request queries the leaders of all shards.
@@ -99,7 +100,8 @@ export function stateOf(s, now) {
   if (later(s.opens_at) || (s.waves?.length > 0 && s.waves.every((w) => later(w.opens_at)))) return 'upcoming';
   if (s.commitment && (!s.draw_at || later(s.draw_at))) return 'entering';
   // A listing does not show whether the entries fit. If none does, the SKU is in fact open.
-  if (s.available > 0) return s.entries > 0 ? 'allocating' : 'open';
+  // With variants, entries usually wait for a sold-out size, while the others sell.
+  if (s.available > 0) return s.entries > 0 && !s.variant_count ? 'allocating' : 'open';
   return s.held > 0 ? 'sold_out_pending' : 'sold_out';
 }
 
@@ -119,14 +121,16 @@ function row(state, s) {
   return h('tr',
     h('th', { scope: 'row' }, h('a', { href: saleLink(s.sku) }, s.sku), s.public && h('span.tag', 'public'),
       s.recovering === true && h('span.tag', 'recovering'),
+      s.variant_count > 0 && h('span.tag', plural(s.variant_count, 'variant')),
       s.entries > 0 && h('span.tag', `${number(s.entries)} entered`), autoFreezeNote(s)),
     h('td.state', { 'data-colour': colour }, h('span', { 'aria-hidden': 'true' }, symbol, ' '), label),
     units('Available', s.available), units('Held', s.held), units('Sold', s.sold),
     units('Shortfall', s.shortfall, !s.shortfall ? '–' : role === 'view' ? h('b', { 'data-colour': 'bad' }, short)
-      : h('button.small.shortfall', { onclick: () => showShortfall(state, s), 'aria-label': `${short} short: orders of ${s.sku}` }, `${short} short`)),
+      : h('button.small.shortfall', { onclick: () => (s.variant_count ? showShortVariants : showShortfall)(state, s), 'aria-label': `${short} short: orders of ${s.sku}` }, `${short} short`)),
     h('td.right.when', s.counted_at && moment(s.counted_at, now)),
     role === 'admin' && h('td.right.row-actions',
-      button('count-sku', 'Count', () => askAfter(state, `Cannot count ${s.sku}`, () => count(state, s.sku))),
+      button('count-sku', 'Count', () => (s.variant_count ? ask(state, chooseVariant(state, s.sku))
+        : askAfter(state, `Cannot count ${s.sku}`, () => count(state, s.sku)))),
       button('delete-sku', 'Delete', () => ask(state, remove(state, s)))));
 }
 
@@ -136,7 +140,7 @@ const checkbox = (name, label, note) => h('label.check', h('input', { name, type
 
 const create = (state) => ({
   title: 'Create a SKU',
-  effect: ['The sale opens at once. To set an opening time or a queue, use ', h('code', 'holdfast sku create'), '.'],
+  effect: ['The sale opens at once. For variants, an opening time or a queue, use ', h('code', 'holdfast sku create'), '.'],
   fields: [
     // A browser would resolve the names . and .. as parts of the path.
     h('label', 'Name', h('input', { name: 'sku', required: true, maxlength: 128, pattern: '(?!\\.\\.?$).*', autocomplete: 'off', autocapitalize: 'none' })),
@@ -159,17 +163,27 @@ const create = (state) => ({
 
 const balance = (available, shortfall) => (shortfall > 0 ? `a shortfall of ${plural(shortfall, 'unit')}` : `${plural(available, 'unit')} available`);
 
+const chooseVariant = (state, sku) => ({
+  title: `Count a variant of ${sku}`,
+  effect: ['Each variant is counted separately. To count many from a file, use ', h('code', 'holdfast sku import'), '.'],
+  fields: variantField(state, sku),
+  noReason: true,
+  button: 'Continue',
+  next: ({ variant }) => count(state, sku, variant),
+});
+
 // count fixes sold_seen and counted_at before the operator counts, so that later sales are subtracted
 // and a later count wins. The time is the node's, because the browser's clock may be wrong.
-async function count(state, sku) {
-  const seen = await call('GET', skuPath(sku));
+async function count(state, sku, variant) {
+  const seen = variant ? (await findVariant(sku, variant)).variant : await call('GET', skuPath(sku));
+  if (seen.variant !== variant) throw new Error(`${variant} is a group. Enter one of its variants, such as ${seen.variant}.`);
   const { server_time: serverTime } = await call('GET', `v1/watch?since=${Math.floor(state.now / 1000)}`);
   // The node's clock may be behind the clock that dated the last count.
   const at = Math.max(Date.parse(serverTime), (Date.parse(seen.counted_at) || 0) + 1);
   const preview = (onHand) => (onHand ? `Without further sales, this leaves ${balance(onHand - seen.held, seen.held - onHand)}.`
     : `Holdfast expects ${plural(Math.max(0, seen.available + seen.held - seen.shortfall), 'unit')}.`);
   return {
-    title: `Count ${sku}`,
+    title: `Count ${itemName(sku, variant)}`,
     effect: `Enter the units that were unsold at ${clock(at)}. Include held units (${number(seen.held)}), but not sold units that `
       + 'wait for shipping or are returned later. The sale continues: Holdfast subtracts the sales and adds the returns from now on.',
     fields: (values) => [numberField('on_hand', 'Units on hand', 'replaces the current number'), h('output.note', preview(values.on_hand))],
@@ -177,10 +191,11 @@ async function count(state, sku) {
     button: 'Save count',
     errors: { stale_count: () => 'The stock was counted or adjusted after this dialog opened, so nothing was saved. Close the dialog and count again.' },
     async run({ on_hand: onHand }) {
-      const body = { on_hand: Number(onHand), sold_seen: seen.sold_total, returned_seen: seen.returned_total, counted_at: new Date(at).toISOString() };
+      const body = { variant, on_hand: Number(onHand), sold_seen: seen.sold_total, returned_seen: seen.returned_total, counted_at: new Date(at).toISOString() };
       const counted = await call('POST', `${skuPath(sku)}/counts`, { body });
       show(state);
-      return `${sku} has ${balance(counted.available, counted.shortfall)}.`;
+      const { available, shortfall } = counted.variant ?? counted;
+      return `${itemName(sku, variant)} has ${balance(available, shortfall)}.`;
     },
   };
 }
@@ -214,23 +229,45 @@ function remove(state, { sku, id, available }) {
   };
 }
 
-async function showShortfall(state, { sku }) {
-  let shortfall, orders;
+// showShortVariants lists the first variants that have a shortfall.
+async function showShortVariants(state, { sku, shortfall }) {
+  const short = [];
+  let unlisted = shortfall;
   try {
-    ({ shortfall, orders } = await call('GET', `${skuPath(sku)}/shortfall`));
+    for await (const { variant } of scanVariants(sku)) {
+      if (variant.shortfall > 0) short.push(variant);
+      unlisted -= variant.shortfall;
+      if (unlisted <= 0 || short.length === pageSize) break;
+    }
   } catch (error) {
     return inform(`Cannot read the shortfall of ${sku}`, h('p.error', error.message));
   }
-  if (shortfall === 0) return inform(`${sku} has no shortfall`, h('p', 'It has been covered in the meantime.'));
-  // A row of a cart cannot be cancelled alone, so the list has the cart's ID.
-  const idOf = (o) => o.cart_id ?? o.id;
-  const unitsOf = (o) => o.lines.find((line) => line.sku === sku)?.qty ?? o.qty ?? 0;
-  const listed = orders.reduce((units, o) => units + unitsOf(o), 0);
+  if (short.length === 0) return showCovered(sku);
+  const variantRow = ({ variant, shortfall: units }) => h('tr', h('th', { scope: 'row' }, variant),
+    h('td.right', h('button.small.shortfall', { onclick: () => showShortfall(state, { sku, variant }) }, `${number(units)} short`)));
+  inform(`${sku} is ${plural(shortfall, 'unit')} short`,
+    h('p.effect', 'Choose a variant to see its holds.', short.length === pageSize && unlisted > 0 && ` These are only the first ${pageSize}.`),
+    table('Variants with a shortfall', ['Variant', '#Shortfall'], short.map(variantRow)));
+}
+
+const showCovered = (name) => inform(`${name} has no shortfall`, h('p', 'It has been covered in the meantime.'));
+
+async function showShortfall(state, { sku, variant }) {
+  const name = itemName(sku, variant), query = variant ? `?${new URLSearchParams({ variant })}` : '';
+  let shortfall, orders;
+  try {
+    ({ shortfall, orders } = await call('GET', `${skuPath(sku)}/shortfall${query}`));
+  } catch (error) {
+    return inform(`Cannot read the shortfall of ${sku}`, h('p.error', error.message));
+  }
+  if (shortfall === 0) return showCovered(name);
+  const unitsOf = (o) => sum(o.lines.filter((line) => line.sku === sku && line.variant === variant).map((line) => line.qty));
+  const listed = sum(orders.map(unitsOf));
   const orderRow = (o) => h('tr',
-    h('th', { scope: 'row' }, h('a', { href: explainLink({ order: idOf(o) }) }, idOf(o)), h('div.note', o.user)),
+    h('th', { scope: 'row' }, h('a', { href: explainLink({ order: o.id }) }, o.id), h('div.note', o.user)),
     h('td.right', number(unitsOf(o))),
     h('td.right.when', o.expires_at && moment(o.expires_at, state.now)));
-  inform(`${sku} is ${plural(shortfall, 'unit')} short`,
+  inform(`${name} is ${plural(shortfall, 'unit')} short`,
     h('p.effect', 'More units are held or sold than the last count found. Restock and count again',
       orders.length > 0 ? ', or cancel these newest holds. Until then, their buyers can still pay.' : '. There is no hold left to cancel.',
       orders.length > 0 && listed < shortfall && ` They cover only ${plural(listed, 'unit')}.`),

@@ -51,6 +51,9 @@ type Explanation struct {
 	Unreachable meta.List[string] `json:"unreachable"`
 	// Warnings has a sentence for each other reason why facts may be missing, and for Unreachable.
 	Warnings meta.List[string] `json:"warnings"`
+	// LacksOrder is set if no replica has responded for the shard of an order that the query
+	// selects. The verdict could then be wrong, so the API returns an error instead.
+	LacksOrder bool `json:"-"`
 }
 
 // Fact is an event of the change feed, or all responses with one code that a node sent to a user.
@@ -78,9 +81,8 @@ type Fact struct {
 	Won       bool   `json:"won,omitempty"`
 	Wave      string `json:"wave,omitempty"`
 	Incentive int64  `json:"incentive,omitempty"`
-	// The next three are set as in the feed, if the event belongs to a row of a cart.
-	CartID   string `json:"cart_id,omitempty"`
-	CartRows int    `json:"cart_rows,omitempty"`
+	// Lines and Revision are omitted if the event has one line of SKU without a variant or a ref.
+	Lines    []Line `json:"lines,omitempty"`
 	Revision int64  `json:"revision,omitempty"`
 	// SKUDeleted is set by LabelDeleted.
 	SKUDeleted bool `json:"sku_deleted,omitempty"`
@@ -89,8 +91,8 @@ type Fact struct {
 // OrderedSKUs returns the sorted names of the SKUs of the orders among the facts.
 func (x *Explanation) OrderedSKUs() (names []string) {
 	for _, f := range x.Facts {
-		if f.Order != "" {
-			names = append(names, f.SKU)
+		for _, line := range f.allLines() {
+			names = append(names, line.SKU)
 		}
 	}
 	slices.Sort(names)
@@ -100,16 +102,15 @@ func (x *Explanation) OrderedSKUs() (names []string) {
 // LabelDeleted marks the orders of deleted SKUs. current has the number of the SKU that has a name
 // now, or 0 if there is none. It lacks the names whose number is unknown.
 func (x *Explanation) LabelDeleted(current map[string]uint32) {
+	deleted := func(line Line) bool {
+		number, known := current[line.SKU]
+		return known && line.Number != number
+	}
 	var orders []string
 	for i, f := range x.Facts {
-		id, ok := stock.ParseOrderID(f.Order)
-		number, known := current[f.SKU]
-		if !ok || !known || id.SKU == number {
-			continue
-		}
-		x.Facts[i].SKUDeleted = true
-		if order := cmp.Or(f.CartID, f.Order); !slices.Contains(orders, order) {
-			orders = append(orders, order)
+		x.Facts[i].SKUDeleted = slices.ContainsFunc(f.allLines(), deleted)
+		if x.Facts[i].SKUDeleted && !slices.Contains(orders, f.Order) {
+			orders = append(orders, f.Order)
 		}
 	}
 	switch {
@@ -123,7 +124,7 @@ func (x *Explanation) LabelDeleted(current map[string]uint32) {
 // Evidence is what the nodes have recorded about a query.
 type Evidence struct {
 	Query
-	// Events are the events of the orders. Those of one row are in log order.
+	// Events are the events of the orders. Those of one order are in log order.
 	Events   []Fact
 	Refusals []Fact
 	// Shortage is the stock.depleted event before SoldOutAt, and the next stock.replenished if
@@ -132,6 +133,7 @@ type Evidence struct {
 	RefusalsSince time.Time
 	Unreachable   []string
 	Warnings      []string
+	LacksOrder    bool
 }
 
 // SoldOutAt returns the time of the last refusal for lack of units, or the zero time.
@@ -148,19 +150,14 @@ func (e *Evidence) SoldOutAt() (at time.Time) {
 func (e *Evidence) Explain(now time.Time) *Explanation {
 	x := &Explanation{
 		Facts: slices.Concat(e.Events, e.Shortage, e.Refusals), RefusalsSince: meta.Timestamp{Time: e.RefusalsSince},
-		Unreachable: e.Unreachable, Warnings: e.Warnings,
+		Unreachable: e.Unreachable, Warnings: e.Warnings, LacksOrder: e.LacksOrder,
 	}
 	slices.SortStableFunc(x.Facts, func(a, b Fact) int { return a.At.Compare(b.At.Time) })
 	if len(e.Unreachable) > 0 {
 		x.Warnings = append(x.Warnings, fmt.Sprintf("The facts of %s are missing: no response.", strings.Join(e.Unreachable, ", ")))
 	}
-	orders := joinCarts(replay(e.Events))
+	orders := replay(e.Events)
 	w := writer{now: now}
-	for _, o := range orders {
-		if o.lacksRows() {
-			x.Warnings = append(x.Warnings, fmt.Sprintf("Lines of order %s are missing: their shard lags behind, or its feed was not read.", o.cart))
-		}
-	}
 	x.Verdict = verdict(orders, e.Refusals)
 	if len(orders)+len(e.Refusals) == 0 {
 		w.nothing(e)
@@ -171,20 +168,14 @@ func (e *Evidence) Explain(now time.Time) *Explanation {
 	return x
 }
 
-// order is the result of the events of an order, or of one row of a cart.
+// order is the result of the events of an order.
 type order struct {
 	Fact              // the event that set state
 	state      string // empty if only events without a state were found
-	qty        int64  // without returned units
+	lines      []Line // without returned units
 	expiresAt  *meta.Timestamp
 	wonAt      time.Time // zero unless the order was an entry and has won
 	refundsDue []Fact
-	// cart, cartRows and revision are those of the latest event that has them.
-	cart     string
-	cartRows int
-	revision int64
-	// participants are the cart's other rows; see joinCarts.
-	participants []*order
 }
 
 // stateAfter returns the state that an event of the named type gives its order, or "".
@@ -207,11 +198,6 @@ func replay(events []Fact) (orders []*order) {
 			byID[f.Order] = o
 			orders = append(orders, o)
 		}
-		if f.CartID != "" {
-			o.cart = f.CartID
-			o.cartRows = f.CartRows
-			o.revision = f.Revision
-		}
 		if f.Won {
 			o.wonAt = f.At.Time
 		}
@@ -219,14 +205,14 @@ func replay(events []Fact) (orders []*order) {
 		case state != "":
 			o.Fact = f
 			o.state = state
-			o.qty = f.Qty
+			o.lines = f.allLines()
 			o.expiresAt = f.ExpiresAt
 		case f.Type == "order.changed":
-			o.qty = f.Qty
+			o.lines = f.allLines()
 			o.expiresAt = f.ExpiresAt
 		case f.Type == "order.returned" && o.state != "":
-			o.qty -= f.Qty
-			if o.qty <= 0 {
+			o.subtract(f.allLines())
+			if len(o.lines) == 0 {
 				o.Fact = f
 				o.state = "returned"
 			}
@@ -320,7 +306,7 @@ func (w *writer) orders(orders []*order) {
 		orders = orders[len(orders)-describedOrders:]
 	}
 	for _, o := range orders {
-		name := "Order " + cmp.Or(o.cart, o.Order)
+		name := "Order " + o.Order
 		units := o.units()
 		at := w.at(o.At.Time)
 		if o.User != "" {
@@ -349,7 +335,9 @@ func (w *writer) orders(orders []*order) {
 		if !o.wonAt.IsZero() {
 			w.add("It was an entry, and won at %s.", w.at(o.wonAt))
 		}
-		w.cart(o)
+		if released := o.state == "expired" || o.state == "cancelled"; released && len(o.Lines) > 0 {
+			w.add("It was for %s.", units)
+		}
 		for _, f := range o.refundsDue {
 			if f.User == "" && f.Owner != "" { // any key can name an order that has left memory
 				w.add("Payment %s, reported by key %s, must be refunded (%s).", f.PaymentID, f.Owner, f.Reason)

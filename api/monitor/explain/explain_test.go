@@ -85,44 +85,45 @@ func TestVerdictsAndSummaries(t *testing.T) {
 	}
 }
 
-// cartEvents parses "SECOND ROW TYPE QTY REVISION". A row has the name of its SKU, and cap is the
-// coordinator.
-func cartEvents(rows int, text string) (facts []Fact) {
-	for line := range strings.SplitSeq(text, ",") {
-		f, at := Fact{User: "ada", CartID: "cap", CartRows: rows, Revision: 1}, 0
-		_, _ = fmt.Sscan(line, &at, &f.Order, &f.Type, &f.Qty, &f.Revision)
+// cartEvents parses "SECOND TYPE CAPS SHOES", the events of an order that cap coordinates.
+func cartEvents(text string) (facts []Fact) {
+	for event := range strings.SplitSeq(text, ",") {
+		f, at := Fact{Order: "A", SKU: "cap", User: "ada", ExpiresAt: second(60)}, 0
+		lines := []Line{{SKU: "cap", Number: 1}, {SKU: "shoe", Number: 2, Variant: "42"}}
+		_, _ = fmt.Sscan(event, &at, &f.Type, &lines[0].Qty, &lines[1].Qty)
 		f.At = *second(at)
-		f.ExpiresAt = second(60)
-		f.SKU = f.Order
+		f.Lines = slices.DeleteFunc(lines, func(l Line) bool { return l.Qty == 0 })
 		facts = append(facts, f)
 	}
 	return facts
 }
 
 func TestCartIsOneOrder(t *testing.T) {
-	const held, sold = "1 shoe order.held 1,1 cap order.held 2,", "2 shoe order.confirmed 1,2 cap order.confirmed 2,"
-	for _, c := range []struct {
-		events           []Fact
-		verdict, summary string
-		warnings         int
-	}{
-		{cartEvents(3, held+"1 venue order.held 3"),
-			"held", "holds 2 units of cap, 1 unit of shoe, 3 units of venue until 20:01:00 UTC.", 0},
-		{cartEvents(2, held+"3 cap order.expired 2"), // the participant lags behind
-			"expired", "expired unpaid at 20:00:03 UTC. It was for 2 units of cap, 1 unit of shoe.", 0},
-		{cartEvents(2, held+"2 cap order.changed 0 2,2 shoe order.changed 4 2"),
-			"held", "holds 4 units of shoe until 20:01:00 UTC.", 0},
-		{cartEvents(1, held+"2 cap order.changed 2 2,2 shoe order.cancelled 1 1"),
-			"held", "holds 2 units of cap until 20:01:00 UTC.", 0},
-		{cartEvents(1, held+"2 shoe order.cancelled 1 1,3 cap order.cancelled 2 2"),
-			"cancelled", "was cancelled at 20:00:03 UTC. It was for 2 units of cap.", 0},
-		{cartEvents(2, sold+"3 cap order.returned 2"), "confirmed", "bought 1 unit of shoe at 20:00:02 UTC.", 0},
-		{cartEvents(2, sold+"3 cap order.returned 2,4 shoe order.returned 1"), "returned", "was returned at 20:00:04 UTC.", 0},
-		{cartEvents(2, "1 shoe order.held 1"), "held", "holds 1 unit of shoe until 20:01:00 UTC.", 1},
+	const held, sold = "1 order.held 2 1", "2 order.confirmed 2 1"
+	for _, c := range []struct{ events, verdict, summary string }{
+		{held, "held", "holds 2 units of cap, 1 unit of shoe (variant 42) until 20:01:00 UTC."},
+		{held + ",3 order.expired 2 1", "expired", "expired unpaid at 20:00:03 UTC. It was for 2 units of cap, 1 unit of shoe (variant 42)."},
+		{held + ",2 order.changed 0 4", "held", "holds 4 units of shoe (variant 42) until 20:01:00 UTC."},
+		{held + ",2 order.changed 2 0", "held", "holds 2 units of cap until 20:01:00 UTC."},
+		{sold + ",3 order.returned 2 0", "confirmed", "bought 1 unit of shoe (variant 42) at 20:00:02 UTC."},
+		{sold + ",3 order.returned 2 0,4 order.returned 0 1", "returned", "was returned at 20:00:04 UTC."},
 	} {
-		x := (&Evidence{Events: c.events}).Explain(opening)
-		if x.Verdict != c.verdict || x.Summary != "Order cap of ada "+c.summary || len(x.Warnings) != c.warnings {
+		x := (&Evidence{Events: cartEvents(c.events)}).Explain(opening)
+		if x.Verdict != c.verdict || x.Summary != "Order A of ada "+c.summary || len(x.Warnings) > 0 {
 			t.Errorf("got  %s: %s %q\nwant %s: %s", x.Verdict, x.Summary, x.Warnings, c.verdict, c.summary)
+		}
+		if x.Facts[0].Lines[0].Qty != 2 {
+			t.Errorf("a return has changed an earlier fact: %+v", x.Facts[0])
+		}
+	}
+}
+
+func TestAnyDeletedLineIsLabelled(t *testing.T) {
+	for shoe, want := range map[uint32]bool{2: false, 0: true, 3: true} {
+		x := (&Evidence{Events: cartEvents("1 order.held 2 1")}).Explain(opening)
+		x.LabelDeleted(map[string]uint32{"cap": 1, "shoe": shoe})
+		if x.Facts[0].SKUDeleted != want || !slices.Equal(x.OrderedSKUs(), []string{"cap", "shoe"}) {
+			t.Errorf("shoe has the number %d: %+v", shoe, x)
 		}
 	}
 }

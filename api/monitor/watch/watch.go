@@ -71,6 +71,8 @@ type SKU struct {
 	ClosesAt  *meta.Timestamp `json:"closes_at"`
 	// Entries is the number of orders in the state entered.
 	Entries int64 `json:"entries"`
+	// VariantCount is 0 for a SKU without variants.
+	VariantCount int64 `json:"variant_count,omitempty"`
 	// Draw is nil unless the SKU is ranked.
 	Draw  *Draw           `json:"draw,omitempty"`
 	Waves meta.List[Wave] `json:"waves"`
