@@ -9,7 +9,6 @@ import (
 	"io"
 	"net/http"
 	"net/url"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -115,7 +114,7 @@ func (c *Client) MarkRefunded(ctx context.Context, id, paymentID string) (Refund
 // latest change, and refuses older changes with revision_mismatch.
 func (c *Client) UpdateOrder(ctx context.Context, id string, p OrderPatch) (Order, error) {
 	p.ExpiresAt = p.ExpiresAt.Truncate(time.Millisecond) // the API rejects more decimals
-	if !validLines(p.Lines) {
+	if !validLines(p.Lines) || !utf8.ValidString(p.Variant) {
 		return Order{}, &NoResponseError{Err: ErrNotUTF8, permanent: true}
 	}
 	k := c.public.call("PATCH", orderPath(id), p)
@@ -137,6 +136,10 @@ func (c *Client) Cancel(ctx context.Context, id, reason string) (Order, error) {
 func (c *Client) Return(ctx context.Context, key, id string, units ReturnUnits) (Order, error) {
 	body := optional(object{"restock": !units.Discard}, "qty", units.Qty)
 	body = optional(body, "sku", units.SKU)
+	body = optional(body, "variant", units.Variant)
+	if units.Ref != nil {
+		body["ref"] = *units.Ref
+	}
 	k := c.public.call("POST", orderPath(id)+"/return", body).withKey(key)
 	o, err := do[Order](ctx, c, k)
 	o.setCurrentState(k.header.Get(orderStateHeader))
@@ -170,7 +173,7 @@ func (c *Client) Availability(ctx context.Context, sku string) (Availability, er
 
 // Availabilities returns the public views of up to 200 SKUs, in the same order.
 func (c *Client) Availabilities(ctx context.Context, skus []string) ([]AvailabilityResult, error) {
-	if slices.ContainsFunc(skus, func(sku string) bool { return !utf8.ValidString(sku) }) {
+	if !validTexts(skus...) {
 		return nil, &NoResponseError{Err: ErrNotUTF8, permanent: true}
 	}
 	type response struct{ Results []AvailabilityResult }
@@ -212,19 +215,18 @@ func (c *Client) UpdateSKU(ctx context.Context, sku string, p SKUPatch) (SKU, er
 
 // AdjustSKU adds delta units to the stock. A negative delta removes available units.
 func (c *Client) AdjustSKU(ctx context.Context, key, sku string, delta int64, reason string) (SKU, error) {
-	body := object{"delta": delta, "reason": reason}
-	return do[SKU](ctx, c, c.admin.call("POST", c.conditional(skuPath(sku)+"/adjustments"), body).withKey(key))
+	return c.AdjustVariant(ctx, key, sku, "", delta, reason)
 }
 
 // CountSKU sets the stock from an absolute count. It needs no key, because a repetition changes
 // nothing. A count that is not later than SKU.CountedAt gets stale_count.
 func (c *Client) CountSKU(ctx context.Context, sku string, count Count) (SKU, error) {
-	return do[SKU](ctx, c, c.admin.call("POST", skuPath(sku)+"/counts", count.rounded()))
+	return c.CountVariant(ctx, sku, "", count)
 }
 
 // Shortfall returns the units that a SKU's last count did not cover, and the orders to cancel.
 func (c *Client) Shortfall(ctx context.Context, sku string) (Shortfall, error) {
-	return do[Shortfall](ctx, c, c.admin.call("GET", skuPath(sku)+"/shortfall", nil))
+	return c.VariantShortfall(ctx, sku, "")
 }
 
 // Freeze pauses the sale of a SKU.
@@ -293,8 +295,7 @@ type Erasure struct {
 	// Result is "erased", or "no_match" if no SKU had the name.
 	Result string `json:"result"`
 	SKUs   int64  `json:"skus"`
-	// Orders counts a cart once for each of its SKUs.
-	Orders int64 `json:"orders"`
+	Orders int64  `json:"orders"`
 	// Of these orders, CancelledEntries can no longer win, and UnpaidOrders can still be paid.
 	CancelledEntries int64 `json:"cancelled_entries"`
 	UnpaidOrders     int64 `json:"unpaid_orders"`
@@ -373,8 +374,8 @@ func (c *Client) WithReason(reason string) *Client {
 	return &with
 }
 
-// IfID returns a client that shares c's connections. Its UpdateSKU, AdjustSKU, Freeze, Unfreeze,
-// DeleteSKU and SubmitDraw fail with sku_replaced unless the SKU has this SKU.ID.
+// IfID returns a client that shares c's connections. Its adjustments, UpdateSKU, AddVariants,
+// Freeze, Unfreeze, DeleteSKU and SubmitDraw fail with sku_replaced unless the SKU has this SKU.ID.
 func (c *Client) IfID(id string) *Client {
 	with := *c
 	with.ifID = &id

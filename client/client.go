@@ -351,7 +351,15 @@ func checkUTF8(body any) error {
 			return ErrNotUTF8
 		}
 	case SKUSpec:
-		return checkUTF8(body.PublicSource)
+		return cmp.Or(checkUTF8(body.PublicSource), checkUTF8(body.Variants))
+	case countBody:
+		return checkUTF8(body.Variant)
+	case []NewVariant:
+		for i, v := range body {
+			if !validTexts(v.Variant, v.Group) {
+				return fmt.Errorf("%w in variant %d", ErrNotUTF8, i)
+			}
+		}
 	case []BatchItem:
 		for i := range body {
 			if !body[i].validUTF8() {

@@ -101,8 +101,8 @@ type orderScanner struct {
 	rest   []byte
 	failed bool
 	// The orders of a batch mostly share these values, so each is converted only when it changes.
-	sku, state, mode string
-	expires, created cachedTime
+	sku, variant, ref, state, mode string
+	expires, created               cachedTime
 }
 
 type cachedTime struct {
@@ -136,6 +136,13 @@ func (s *orderScanner) repeated(prefix string, previous *string) string {
 		*previous = string(text)
 	}
 	return *previous
+}
+
+func (s *orderScanner) optionalText(prefix string, previous *string) string {
+	if !s.skip(prefix) {
+		return ""
+	}
+	return s.repeated("", previous)
 }
 
 func (s *orderScanner) number(prefix string) int64 {

@@ -10,7 +10,7 @@ import (
 )
 
 // serverResponses returns responses to batches. A test in api/clienttest keeps them equal to the
-// server's. The first has an accepted order and its replay.
+// server's. The first has an accepted order, its replay, and an order of a variant.
 func serverResponses(t testing.TB) [][]byte {
 	data, err := os.ReadFile("testdata/batch_responses.jsonl")
 	if err != nil {
@@ -23,13 +23,13 @@ func serverResponses(t testing.TB) [][]byte {
 func TestScannerAcceptsTheServersLayout(t *testing.T) {
 	body := string(serverResponses(t)[0])
 	items := strings.SplitAfter(strings.TrimPrefix(body, `{"results":[`), "}}")
-	for i := range 2 {
+	for i := range 3 {
 		var r BatchResult
 		if !new(orderScanner).accepted([]byte(strings.TrimPrefix(items[i], ",")), &r) || r.Replayed != (i == 1) {
 			t.Errorf("%s: %+v", items[i], r)
 		}
 	}
-	if _, ok := scanResults([]byte(body), 2); !ok {
+	if _, ok := scanResults([]byte(body), 3); !ok {
 		t.Error(body)
 	}
 }

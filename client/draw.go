@@ -56,11 +56,12 @@ func (d Draw) MarshalJSON() ([]byte, error) {
 
 // DrawEntry is an order that takes part in a draw. Qty is as it was placed.
 type DrawEntry struct {
-	ID     string `json:"id"`
-	Qty    int64  `json:"qty"`
-	Score  int32  `json:"score"`
-	Wave   string `json:"wave"`
-	Result string `json:"result"`
+	ID      string `json:"id"`
+	Qty     int64  `json:"qty"`
+	Score   int32  `json:"score"`
+	Wave    string `json:"wave"`
+	Variant string `json:"variant"`
+	Result  string `json:"result"`
 }
 
 // The values of DrawEntry.Result. All but the first are final.

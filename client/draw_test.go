@@ -27,7 +27,7 @@ func drawOf(seedByte byte, scores ...int32) client.Draw {
 	d := client.Draw{State: client.DrawDrawn, Seed: fmt.Sprintf("%x", seed), Commitment: fmt.Sprintf("%x", digest), Entries: []client.DrawEntry{}}
 	for i, score := range scores {
 		d.Entries = append(d.Entries, client.DrawEntry{ID: fmt.Sprint("h", i), Qty: 1, Score: score, Result: client.EntryEntered})
-		digest = sha256.Sum256(fmt.Appendf(digest[:], "h%d,1,%d,", i, score))
+		digest = sha256.Sum256(fmt.Appendf(digest[:], "h%d,1,%d,,", i, score))
 	}
 	d.Digest = fmt.Sprintf("%x", digest)
 	return d
@@ -93,6 +93,23 @@ func TestExportKeepsAnEntryThatWasPassedOver(t *testing.T) {
 	}
 }
 
+func TestVerifyComparesEntriesOfOneVariant(t *testing.T) {
+	t.Parallel()
+	for winnersSize, want := range map[string]error{"41": nil, "42": client.ErrPassedOver} {
+		d := withWinners(drawOf(1, 2, 1), func(score int32) bool { return score == 1 })
+		d.Entries[0].Variant = "42"
+		d.Entries[1].Variant = winnersSize
+		digest := [32]byte{1} // the seed
+		for _, text := range []string{"", "h0,1,2,,42", "h1,1,1,," + winnersSize} {
+			digest = sha256.Sum256(append(digest[:], text...))
+		}
+		d.Digest = fmt.Sprintf("%x", digest)
+		if _, err := d.Verify(""); !errors.Is(err, want) {
+			t.Errorf("a winner of size %s: got %v, want %v", winnersSize, err, want)
+		}
+	}
+}
+
 func TestExportNoticesAChangeBetweenPages(t *testing.T) {
 	t.Parallel()
 	drawn, other := drawOf(1, 2, 1), drawOf(2, 2, 1)
@@ -137,6 +154,8 @@ func TestParseDrawReadsOnlyWhatOtherProgramsRead(t *testing.T) {
 		"a fraction":                  {`"score":0`, `"score":0.0`, client.ErrDrawMalformed},
 		"a missing value":             {`"public_value":"",`, ``, client.ErrDrawMalformed},
 		"a null entry":                {`"entries":[`, `"entries":[null,`, client.ErrDrawMalformed},
+		"another variant":             {`"variant":""`, `"variant":"42"`, client.ErrDrawHash},
+		"a comma in a wave":           {`"wave":""`, `"wave":","`, client.ErrDrawMalformed},
 		"a short seed":                {`"seed":"01`, `"seed":"`, client.ErrDrawMalformed},
 		"invalid UTF-8":               {`"wave":"`, "\"wave\":\"\xff", client.ErrDrawMalformed},
 		"a second object":             {`]}`, `]}{}`, client.ErrDrawMalformed},

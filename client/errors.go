@@ -60,9 +60,12 @@ type Problem struct {
 	OldestCursor   string     `json:"oldest_cursor,omitempty"`
 	// Revision is the order's current revision, after revision_mismatch.
 	Revision int64 `json:"revision,omitempty"`
-	// Refused has all lines that were found to refuse a cart. Its entries have only SKU,
-	// Code and the fields of that code. The problem itself repeats the entry for SKU.
-	SKU     string    `json:"sku,omitempty"`
+	// SKU, Variant and Ref name the line that the problem is about.
+	SKU     string `json:"sku,omitempty"`
+	Variant string `json:"variant,omitempty"`
+	Ref     string `json:"ref,omitempty"`
+	// Refused has all lines that were found to refuse a cart. Its entries have only the names of
+	// the line, Code and the fields of that code. The problem itself repeats one entry.
 	Refused []Problem `json:"refused,omitempty"`
 	// LostAfter has the last log index that survived a restore, by shard.
 	LostAfter map[uint32]uint64 `json:"lost_after,omitempty"`
@@ -95,6 +98,8 @@ func (p *Problem) extraFields() string {
 		}
 	}
 	add(p.SKU != "", "sku", p.SKU)
+	add(p.Variant != "", "variant", p.Variant)
+	add(p.Ref != "", "ref", p.Ref)
 	add(p.Promotion != "", "promotion", p.Promotion)
 	switch {
 	case p.Field != "" && p.Reason != "":
@@ -125,9 +130,20 @@ func (p *Problem) extraFields() string {
 	add(p.Location != "", "location", p.Location)
 	add(p.Revision > 0, "revision", p.Revision)
 	for _, line := range p.Refused {
-		add(line.SKU != p.SKU, "also "+line.SKU, line.Code)
+		add(line.lineName() != p.lineName(), "also "+line.lineName(), line.Code)
 	}
 	return strings.Join(all, "; ")
+}
+
+func (p *Problem) lineName() string {
+	name := p.SKU
+	if p.Variant != "" {
+		name += " variant " + p.Variant
+	}
+	if p.Ref != "" {
+		name += " ref " + p.Ref
+	}
+	return name
 }
 
 // NoResponseError reports a request that got no usable response.
@@ -206,7 +222,7 @@ const requiresTLSHeader = "Holdfast-Requires-Tls"
 func isBusinessRefusal(err error) bool {
 	switch CodeOf(err) {
 	case "not_started", "ended", "frozen", "sku_not_found", "order_not_found", "outcome_not_seen",
-		"ticket_required", "ticket_not_active", "ticket_used":
+		"variant_not_found", "ticket_required", "ticket_not_active", "ticket_used":
 		return IsRefused(err)
 	}
 	p, ok := errors.AsType[*Problem](err)

@@ -106,18 +106,31 @@ type OrderEventData struct {
 	Late      bool   `json:"late,omitempty"`
 	Restocked int64  `json:"restocked,omitempty"`
 	Reason    string `json:"reason,omitempty"`
-	// CartID is the order's ID if the order has ever had several SKUs. Order then identifies the
-	// row of one SKU. A sale is whole after CartRows order.confirmed events with one CartID.
-	// Do not ship a row whose Qty is 0.
-	CartID    string `json:"cart_id,omitempty"`
-	CartRows  int    `json:"cart_rows,omitempty"`
-	Revision  int64  `json:"revision,omitempty"`
-	Score     int32  `json:"score,omitempty"`
-	Wave      string `json:"wave,omitempty"`
-	Incentive int64  `json:"incentive,omitempty"`
-	// Amount is for all units of the row. RefundAmount is what one order.returned pays back.
+	// Lines are all lines of the order, or the returned units in order.returned.
+	Lines []EventLine `json:"lines,omitempty"`
+	// Variants has the new counters of the variants of Event.SKU that the event has moved.
+	Variants  []EventVariant `json:"variants,omitempty"`
+	Revision  int64          `json:"revision,omitempty"`
+	Score     int32          `json:"score,omitempty"`
+	Wave      string         `json:"wave,omitempty"`
+	Incentive int64          `json:"incentive,omitempty"`
+	// Amount is for all units of the order. RefundAmount is what one order.returned pays back.
 	Amount       *int64 `json:"amount,omitempty"`
 	RefundAmount *int64 `json:"refund_amount,omitempty"`
+}
+
+// EventLine is a line in an event. Only order.returned sets RefundAmount.
+type EventLine struct {
+	Line
+	RefundAmount *int64 `json:"refund_amount,omitempty"`
+}
+
+// EventVariant has a variant's units directly after an event.
+type EventVariant struct {
+	Variant string `json:"variant"`
+	Group   string `json:"group,omitempty"`
+	Balances
+	Shortfall int64 `json:"shortfall,omitempty"`
 }
 
 // SKUEventData is the data of a sku.* or wave.opened event. Each type sets some of the fields.
@@ -135,6 +148,9 @@ type SKUEventData struct {
 	Delta     int64    `json:"delta,omitempty"`
 	Shortfall int64    `json:"shortfall,omitempty"`
 	Reason    string   `json:"reason,omitempty"`
+	// Variant is the adjusted or counted variant. Variants is as in OrderEventData.
+	Variant  string         `json:"variant,omitempty"`
+	Variants []EventVariant `json:"variants,omitempty"`
 	// Seed, Digest and PublicValue are those of sku.drawn.
 	Seed        string `json:"seed,omitempty"`
 	Digest      string `json:"digest,omitempty"`
@@ -144,7 +160,7 @@ type SKUEventData struct {
 	Incentive int64  `json:"incentive,omitempty"`
 }
 
-// OrderData returns the data of an order.* or payment.* event, or of stock.released.
+// OrderData returns the data of an order.* or payment.* event, or of stock.changed.
 func (e Event) OrderData() (data OrderEventData, err error) {
 	err = e.decodeData(&data)
 	return data, err

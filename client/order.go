@@ -11,12 +11,16 @@ import (
 	"unicode/utf8"
 )
 
-// NewOrder is an order to place. It has either SKU, Qty, Amount and Ticket, or Lines. Qty defaults
-// to 1.
+// NewOrder is an order to place. It has either Lines, or the fields of its only line: SKU, Variant,
+// AnyOf, Ref, Qty, Amount and Ticket. Qty defaults to 1.
 type NewOrder struct {
 	SKU  string `json:"sku"`
 	User string `json:"user"`
 	Qty  int64  `json:"qty,omitempty"`
+	// Variant, AnyOf and Ref are as in NewLine.
+	Variant string   `json:"variant,omitempty"`
+	AnyOf   []string `json:"any_of,omitzero"`
+	Ref     string   `json:"ref,omitempty"`
 	// Amount is what the buyer pays for all units, in the currency's minor unit. It is optional,
 	// and 0 differs from nil.
 	Amount *int64 `json:"amount,omitempty"`
@@ -43,7 +47,15 @@ type NewOrder struct {
 type NewLine struct {
 	SKU string `json:"sku"`
 	Qty int64  `json:"qty,omitempty"`
-	// Amount is as in NewOrder. Either all or none of the lines of one SKU have one.
+	// A SKU with variants needs either Variant or AnyOf.
+	Variant string `json:"variant,omitempty"`
+	// AnyOf lists variants or groups, from which the server fills Qty in turn. The order then has
+	// one line for each variant that it got.
+	AnyOf []string `json:"any_of,omitzero"`
+	// Ref is the shop's label, which distinguishes lines of the same SKU and variant.
+	Ref string `json:"ref,omitempty"`
+	// Amount is as in NewOrder. A line that has one must differ from all others in SKU, Variant or
+	// Ref.
 	Amount *int64 `json:"amount,omitempty"`
 	// Ticket is the user's queue ticket for the SKU.
 	Ticket string `json:"ticket,omitempty"`
@@ -70,9 +82,11 @@ func (o *NewOrder) Coordinator() string {
 func (o *NewOrder) clone() NewOrder {
 	c := *o
 	c.Amount = cloneAmount(o.Amount)
+	c.AnyOf = slices.Clone(o.AnyOf)
 	c.Lines = slices.Clone(o.Lines)
 	for i, line := range o.Lines {
 		c.Lines[i].Amount = cloneAmount(line.Amount)
+		c.Lines[i].AnyOf = slices.Clone(line.AnyOf)
 	}
 	return c
 }
@@ -98,12 +112,21 @@ type BatchItem struct {
 
 // validUTF8 reports whether the order arrives unchanged; see checkUTF8.
 func (o *NewOrder) validUTF8() bool {
-	return utf8.ValidString(o.SKU) && utf8.ValidString(o.User) && utf8.ValidString(o.ClientRef) &&
-		utf8.ValidString(o.Wave) && utf8.ValidString(o.ChosenCoordinator) && validLines(o.Lines)
+	return validTexts(o.SKU, o.User, o.ClientRef, o.Wave, o.ChosenCoordinator, o.Variant, o.Ref) &&
+		validTexts(o.AnyOf...) && validLines(o.Lines)
 }
 
 func validLines(lines []NewLine) bool {
-	return !slices.ContainsFunc(lines, func(line NewLine) bool { return !utf8.ValidString(line.SKU) })
+	return !slices.ContainsFunc(lines, func(l NewLine) bool { return !validTexts(l.SKU, l.Variant, l.Ref) || !validTexts(l.AnyOf...) })
+}
+
+func validTexts(texts ...string) bool {
+	for _, text := range texts {
+		if text != "" && !utf8.ValidString(text) {
+			return false
+		}
+	}
+	return true
 }
 
 // maxTicketBytes exceeds the size of every valid ticket.
@@ -113,18 +136,22 @@ const maxTicketBytes = 512
 func fitsGroup(key string, o *NewOrder) bool {
 	return o.Lines == nil && o.ChosenCoordinator == "" &&
 		ValidKey(key) && len(o.SKU) <= MaxNameBytes && len(o.User) <= MaxUserBytes &&
-		len(o.ClientRef) <= MaxClientRefBytes && len(o.Ticket) <= maxTicketBytes && len(o.Wave) <= MaxWaveNameBytes
+		len(o.ClientRef) <= MaxClientRefBytes && len(o.Ticket) <= maxTicketBytes && len(o.Wave) <= MaxWaveNameBytes &&
+		len(o.Variant) <= MaxNameBytes && len(o.Ref) <= MaxRefBytes && len(o.AnyOf) <= MaxAnyOf &&
+		!slices.ContainsFunc(o.AnyOf, func(name string) bool { return len(name) > MaxNameBytes })
 }
 
-// Order is the state of an order. It always has Lines. SKU, Qty, Amount and ReturnedQty are set
-// only if it has exactly one line. ExpiresAt is nil in mode on_order, and for an entry that has not
-// won.
+// Order is the state of an order. It always has Lines. SKU, Variant, Ref, Qty, Amount and
+// ReturnedQty are set only if it has exactly one line. ExpiresAt is nil in mode on_order, and for
+// an entry that has not won.
 //
 // An entry has the State entered and holds no units. It becomes held if it wins, and lost if the
 // SKU closes first.
 type Order struct {
 	ID          string     `json:"id"`
 	SKU         string     `json:"sku,omitempty"`
+	Variant     string     `json:"variant,omitempty"`
+	Ref         string     `json:"ref,omitempty"`
 	User        string     `json:"user"`
 	Qty         int64      `json:"qty,omitempty"`
 	Amount      *int64     `json:"amount,omitempty"`
@@ -140,15 +167,12 @@ type Order struct {
 	AsOfIndex uint64 `json:"as_of_index"`
 	// Revision starts at 1, and rises with every change of the lines.
 	Revision int64 `json:"revision"`
-	// Lines are sorted by SKU.
+	// Lines are sorted by SKU, Variant and Ref.
 	Lines []Line `json:"lines"`
 	// Dropped has the optional lines that the placement or the latest change could not get.
 	Dropped []DroppedLine `json:"dropped,omitempty"`
-	// CartID is the order's ID if the order has ever had several SKUs. If it differs from ID, this
-	// is only the row of one SKU, and all calls except Client.Order need CartID.
-	CartID string `json:"cart_id,omitempty"`
-	Score  int32  `json:"score,omitempty"`
-	Wave   string `json:"wave,omitempty"`
+	Score   int32         `json:"score,omitempty"`
+	Wave    string        `json:"wave,omitempty"`
 	// Incentive is that of the order's wave.
 	Incentive int64 `json:"incentive,omitempty"`
 	// WonAt or LostAt is set once an entry has won or lost.
@@ -167,9 +191,12 @@ func (o *Order) setCurrentState(state string) {
 	}
 }
 
-// Line is the units of one SKU in an order. A return changes neither Qty nor Amount.
+// Line is the units of an order that have one SKU, Variant and Ref. A return changes neither Qty
+// nor Amount.
 type Line struct {
 	SKU         string `json:"sku"`
+	Variant     string `json:"variant,omitempty"`
+	Ref         string `json:"ref,omitempty"`
 	Qty         int64  `json:"qty"`
 	Amount      *int64 `json:"amount,omitempty"`
 	ReturnedQty int64  `json:"returned_qty,omitempty"`
@@ -177,8 +204,10 @@ type Line struct {
 
 // DroppedLine is an optional line that was refused with the problem code Code.
 type DroppedLine struct {
-	SKU  string `json:"sku"`
-	Code string `json:"code"`
+	SKU     string `json:"sku"`
+	Variant string `json:"variant,omitempty"`
+	Ref     string `json:"ref,omitempty"`
+	Code    string `json:"code"`
 }
 
 // Placed is the result of placing an order.
@@ -249,8 +278,9 @@ func (s *orderScanner) accepted(item []byte, r *BatchResult) bool {
 	}
 	o := &one.order
 	*o = Order{
-		ID: s.text(`,"order":{"id":"`), SKU: s.repeated(`,"sku":"`, &s.sku), User: s.text(`,"user":"`),
-		Qty: s.number(`,"qty":`), Amount: s.optionalNumber(`,"amount":`),
+		ID: s.text(`,"order":{"id":"`), SKU: s.repeated(`,"sku":"`, &s.sku),
+		Variant: s.optionalText(`,"variant":"`, &s.variant), Ref: s.optionalText(`,"ref":"`, &s.ref),
+		User: s.text(`,"user":"`), Qty: s.number(`,"qty":`), Amount: s.optionalNumber(`,"amount":`),
 		State: s.repeated(`,"state":"`, &s.state), Mode: s.repeated(`,"mode":"`, &s.mode),
 	}
 	if s.skip(`,"client_ref":"`) {
@@ -264,8 +294,11 @@ func (s *orderScanner) accepted(item []byte, r *BatchResult) bool {
 	o.UpdatedAt = s.time(`,"updated_at":"`, &s.created)
 	o.AsOfIndex = uint64(s.number(`,"as_of_index":`))
 	o.Revision = s.number(`,"revision":`)
-	one.lines[0] = Line{SKU: s.repeated(`,"lines":[{"sku":"`, &s.sku), Qty: s.number(`,"qty":`)}
-	one.lines[0].Amount = s.optionalNumber(`,"amount":`)
+	one.lines[0] = Line{
+		SKU:     s.repeated(`,"lines":[{"sku":"`, &s.sku),
+		Variant: s.optionalText(`,"variant":"`, &s.variant), Ref: s.optionalText(`,"ref":"`, &s.ref),
+		Qty: s.number(`,"qty":`), Amount: s.optionalNumber(`,"amount":`),
+	}
 	o.Lines = one.lines[:]
 	if s.failed || string(s.rest) != "}]}}" {
 		return false

@@ -299,7 +299,7 @@ func TestPaymentIsRefundedOnlyIfDue(t *testing.T) {
 		"a proxy's 404":   {404, `{"type":"about:blank","code":"order_not_found"}`, "", nil},
 		"frozen":          {423, `{"code":"frozen"}`, "", nil},
 		"foreign":         {404, `{"code":"order_not_found"}`, Review, nil},
-		"a cart's row":    {409, `{"code":"invalid_state","state":"cart_line"}`, Review, nil},
+		"a wrong state":   {409, `{"code":"invalid_state"}`, Review, nil},
 		"failed review":   {404, `{"code":"order_not_found"}`, "", full},
 	} {
 		onWire(t, Config{}, func(w *wire) {

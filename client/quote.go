@@ -14,7 +14,6 @@ import (
 	"errors"
 	"net/http"
 	"slices"
-	"unicode/utf8"
 )
 
 var keySuffixes = []string{"", "~2", "~3", "~4"}
@@ -35,6 +34,10 @@ type LineWithPrice struct {
 	Qty       int64  `json:"qty,omitempty"`
 	UnitPrice int64  `json:"unit_price"`
 	Shop      string `json:"shop,omitempty"`
+	// Variant, AnyOf and Ref are as in NewLine.
+	Variant string   `json:"variant,omitempty"`
+	AnyOf   []string `json:"any_of,omitzero"`
+	Ref     string   `json:"ref,omitempty"`
 	// Ticket is as in NewLine. It is sent only with the order.
 	Ticket string `json:"ticket,omitempty"`
 }
@@ -57,9 +60,12 @@ type Quote struct {
 
 func (q *Quote) isEmpty() bool { return len(q.OrderLines) == 0 }
 
-// QuoteLine has the Amount that the buyer pays for all units of one SKU, after its Discounts.
+// QuoteLine has the Amount that the buyer pays for all units of one line, after its Discounts.
 type QuoteLine struct {
 	SKU       string          `json:"sku"`
+	Variant   string          `json:"variant,omitempty"`
+	AnyOf     []string        `json:"any_of,omitzero"`
+	Ref       string          `json:"ref,omitempty"`
 	Qty       int64           `json:"qty"`
 	Amount    int64           `json:"amount"`
 	Discounts []QuoteDiscount `json:"discounts"`
@@ -117,9 +123,10 @@ func (c *Client) Quote(ctx context.Context, r QuoteRequest) (Quote, error) {
 	texts := slices.Concat([]string{r.User}, r.Codes, r.Exclude)
 	for i, line := range r.Lines {
 		r.Lines[i].Ticket = ""
-		texts = append(texts, line.SKU, line.Shop)
+		texts = append(texts, line.SKU, line.Shop, line.Variant, line.Ref)
+		texts = append(texts, line.AnyOf...)
 	}
-	if slices.ContainsFunc(texts, func(text string) bool { return !utf8.ValidString(text) }) {
+	if !validTexts(texts...) {
 		return Quote{}, &NoResponseError{Err: ErrNotUTF8, permanent: true}
 	}
 	return do[Quote](ctx, c, c.public.call("POST", "/v1/quotes", r))
@@ -188,6 +195,9 @@ func (c *Client) newPurchase(key string, o OrderWithQuote) (*purchase, error) {
 		return nil, newProblem(http.StatusBadRequest, "invalid_value", "Nothing was sent. The cart needs at least one line.")
 	}
 	o.Lines = slices.Clone(o.Lines)
+	for i, line := range o.Lines {
+		o.Lines[i].AnyOf = slices.Clone(line.AnyOf)
+	}
 	o.Codes = slices.Clone(o.Codes)
 	o.Exclude = slices.Clone(o.Exclude)
 	first := slices.MinFunc(o.Lines, func(a, b LineWithPrice) int { return cmp.Compare(a.SKU, b.SKU) })
@@ -286,23 +296,30 @@ func (p *purchase) adopt(o *Order, q *Quoted) error {
 	return refuseEnded(o)
 }
 
-// sameGoods allows for free gifts and coupons, and for a gift that adds a unit to a line.
+// sameGoods allows for free gifts and coupons, and for a gift that adds a unit to a line. Any
+// variant can be the pick for AnyOf, because an order does not show the groups.
 func (p *purchase) sameGoods(lines []Line) bool {
-	wanted := make(map[string]int64)
+	type identity struct{ sku, variant, ref string }
+	missing := make(map[identity]int64)
 	for _, line := range p.cart.Lines {
-		wanted[line.SKU] += cmp.Or(line.Qty, 1)
+		missing[identity{line.SKU, line.Variant, line.Ref}] += cmp.Or(line.Qty, 1)
 	}
 	for _, line := range lines {
-		qty := wanted[line.SKU]
-		if line.Amount == nil || line.Qty < qty {
+		surplus := line.Qty
+		for _, variant := range []string{line.Variant, ""} {
+			wanted := identity{line.SKU, variant, line.Ref}
+			units := min(surplus, missing[wanted])
+			surplus -= units
+			missing[wanted] -= units
+			if missing[wanted] == 0 {
+				delete(missing, wanted)
+			}
+		}
+		if line.Amount == nil || (surplus == line.Qty && *line.Amount > 0) {
 			return false
 		}
-		if qty == 0 && *line.Amount > 0 {
-			return false
-		}
-		delete(wanted, line.SKU)
 	}
-	return len(wanted) == 0
+	return len(missing) == 0
 }
 
 func (p *purchase) resolve(ctx context.Context) (Placed, error) {

@@ -7,12 +7,16 @@ import "github.com/cespare/xxhash/v2"
 
 // The longest texts that the server accepts in an order.
 const (
-	MaxNameBytes      = 128 // of a SKU
+	MaxNameBytes      = 128 // of a SKU, a variant or a group
+	MaxRefBytes       = 64
 	MaxUserBytes      = 255
 	MaxKeyBytes       = 255
 	MaxClientRefBytes = 255
 	MaxWaveNameBytes  = 32
 )
+
+// MaxAnyOf is the most names in NewLine.AnyOf.
+const MaxAnyOf = 16
 
 // minIdentityKeyBytes is the size of the shortest key that HS256 allows.
 const minIdentityKeyBytes = 32

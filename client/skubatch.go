@@ -5,8 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"time"
-	"unicode/utf8"
 )
 
 // MaxBatchSKUs is the most items that UpsertSKUs can send at once.
@@ -20,6 +20,8 @@ type SKUItem struct {
 	Stock *int64
 	// Count is applied to an existing SKU. A new SKU only stores it as its last count.
 	Count *Count
+	// Variants replaces Stock and Count, and has at most MaxVariantsPerRequest elements.
+	Variants []VariantItem
 	// Mode may be empty. An existing SKU with another mode gets sku_exists.
 	Mode string
 	// These settings are like Mode. SKUSpec describes them.
@@ -31,6 +33,19 @@ type SKUItem struct {
 	ShadowTTLMS  int64
 	// SKUPatch has the settings to apply. A new SKU gets the server's defaults for the others.
 	SKUPatch
+}
+
+// VariantItem creates or counts a variant. Stock and Count are as in SKUItem.
+type VariantItem struct {
+	Variant string `json:"variant"`
+	Group   string `json:"group,omitempty"`
+	Stock   *int64 `json:"stock,omitempty"`
+	Count   *Count `json:"count,omitempty"`
+}
+
+func (item *SKUItem) validUTF8() bool {
+	return validTexts(item.SKU, item.PublicSource) &&
+		!slices.ContainsFunc(item.Variants, func(v VariantItem) bool { return !validTexts(v.Variant, v.Group) })
 }
 
 // Count is an absolute stock count.
@@ -67,16 +82,17 @@ const (
 
 // skuItemBody is an item in the request of UpsertSKUs.
 type skuItemBody struct {
-	SKU          string     `json:"sku"`
-	Stock        *int64     `json:"stock,omitempty"`
-	Count        *Count     `json:"count,omitempty"`
-	Mode         string     `json:"mode,omitempty"`
-	Allocation   string     `json:"allocation,omitempty"`
-	DrawAt       *time.Time `json:"draw_at,omitempty"`
-	WindowMS     int64      `json:"window_ms,omitempty"`
-	PublicSource string     `json:"public_source,omitempty"`
-	Waves        []Wave     `json:"waves,omitempty"`
-	ShadowTTLMS  int64      `json:"shadow_ttl_ms,omitempty"`
+	SKU          string        `json:"sku"`
+	Stock        *int64        `json:"stock,omitempty"`
+	Count        *Count        `json:"count,omitempty"`
+	Variants     []VariantItem `json:"variants,omitempty"`
+	Mode         string        `json:"mode,omitempty"`
+	Allocation   string        `json:"allocation,omitempty"`
+	DrawAt       *time.Time    `json:"draw_at,omitempty"`
+	WindowMS     int64         `json:"window_ms,omitempty"`
+	PublicSource string        `json:"public_source,omitempty"`
+	Waves        []Wave        `json:"waves,omitempty"`
+	ShadowTTLMS  int64         `json:"shadow_ttl_ms,omitempty"`
 	patchBody
 }
 
@@ -89,7 +105,7 @@ type skuItemBody struct {
 func (c *Client) UpsertSKUs(ctx context.Context, items []SKUItem, dryRun bool) ([]SKUResult, error) {
 	bodies := make([]skuItemBody, len(items))
 	for i, item := range items {
-		if !utf8.ValidString(item.SKU) || !utf8.ValidString(item.PublicSource) {
+		if !item.validUTF8() {
 			return nil, &NoResponseError{Err: fmt.Errorf("%w in item %d", ErrNotUTF8, i), permanent: true}
 		}
 		bodies[i] = skuItemBody{
@@ -99,6 +115,12 @@ func (c *Client) UpsertSKUs(ctx context.Context, items []SKUItem, dryRun bool) (
 		}
 		if item.Count != nil {
 			bodies[i].Count = new(item.Count.rounded())
+		}
+		for _, v := range item.Variants {
+			if v.Count != nil {
+				v.Count = new(v.Count.rounded())
+			}
+			bodies[i].Variants = append(bodies[i].Variants, v)
 		}
 	}
 	path := "/v1/skus:batch"

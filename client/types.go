@@ -7,11 +7,13 @@ import (
 
 // OrderPatch changes the lines or extends the deadline of an unpaid order. Zero fields are ignored.
 type OrderPatch struct {
-	// Revision is the revision that Lines, Qty or Amount replaces. The default is 1.
+	// Revision is the revision that the change replaces. The default is 1.
 	Revision int64 `json:"revision,omitempty"`
 	// Lines are the complete new lines. Qty is the alternative for an order with one line.
 	Lines []NewLine `json:"lines,omitzero"`
 	Qty   int64     `json:"qty,omitempty"`
+	// Variant is the new variant of an order with one line.
+	Variant string `json:"variant,omitempty"`
 	// Amount is the new amount of an order with one line. A line that has an amount needs a new one
 	// if its quantity changes.
 	Amount    *int64    `json:"amount,omitempty"`
@@ -47,8 +49,11 @@ type Refund struct {
 // ReturnUnits describes a return. Qty 0 returns all remaining units. Discard removes the units from
 // the stock instead of putting them on sale again.
 type ReturnUnits struct {
-	// SKU selects a line. Without it, all lines are returned, and Qty needs an order with one line.
-	SKU     string
+	// SKU, Variant and Ref select a line, and may be omitted where the others suffice. Without any
+	// of them, all lines are returned, and Qty needs an order with one line.
+	SKU, Variant string
+	// Ref selects the line without a label if it points to "".
+	Ref     *string
 	Qty     int64
 	Discard bool
 }
@@ -90,6 +95,8 @@ type Availability struct {
 	ClosesAt   *time.Time `json:"closes_at,omitempty"`
 	ServerTime time.Time  `json:"server_time"`
 	AsOfIndex  uint64     `json:"as_of_index"`
+	// VariantCount is as in SKU.
+	VariantCount int `json:"variant_count,omitempty"`
 }
 
 // AvailabilityResult is the result for one name. Either Availability or Problem is set.
@@ -137,6 +144,8 @@ type SKUSpec struct {
 	ThinkMS       int64      `json:"think_ms,omitempty"`
 	MaxUnpaid     int64      `json:"max_unpaid,omitempty"`
 	Public        bool       `json:"public,omitempty"`
+	// Variants replaces Stock. Use Client.AddVariants for those beyond MaxVariantsPerRequest.
+	Variants []NewVariant `json:"variants,omitempty"`
 	// Allocation is first_come, raffle or score. The last two need LimitPerUser, ClosesAt, and
 	// either DrawAt or WindowMS.
 	Allocation string `json:"allocation,omitempty"`
@@ -152,6 +161,19 @@ type SKUSpec struct {
 	// ShadowTTLMS deletes a shadow SKU this long after its creation; 0 means one hour. It needs a
 	// shadow key.
 	ShadowTTLMS int64 `json:"shadow_ttl_ms,omitempty"`
+}
+
+// MarshalJSON implements json.Marshaler. It omits the unset Stock of a SKU with variants, because
+// the server rejects a request with both.
+func (s SKUSpec) MarshalJSON() ([]byte, error) {
+	type plain SKUSpec
+	if len(s.Variants) == 0 {
+		return json.Marshal(plain(s))
+	}
+	return json.Marshal(struct {
+		plain
+		Stock int64 `json:"stock,omitempty"`
+	}{plain(s), s.Stock})
 }
 
 // AutoFreeze has the limits beyond which a SKU freezes itself. A field of 0 is absent.
@@ -228,6 +250,10 @@ type SKU struct {
 	Available int64  `json:"available"`
 	Held      int64  `json:"held"`
 	Sold      int64  `json:"sold"`
+	// VariantCount is 0 for a SKU without variants. Otherwise the counters are the variants' sums.
+	VariantCount int `json:"variant_count,omitempty"`
+	// Variant is set only by Client.AdjustVariant and Client.CountVariant.
+	Variant *Variant `json:"variant,omitempty"`
 	// SoldTotal is the units ever sold. Returns do not lower it.
 	SoldTotal int64 `json:"sold_total"`
 	// ReturnedTotal is the sold units that were ever returned to the stock.

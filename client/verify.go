@@ -65,7 +65,8 @@ func parseDraw(data []byte) (d Draw, err error) {
 		if json.Unmarshal(raw, &m) != nil {
 			return d, fmt.Errorf("entry %d is not an object", i+1)
 		}
-		err = cmp.Or(m.need("id", &e.ID), m.need("qty", &e.Qty), m.need("score", &e.Score), m.need("wave", &e.Wave), m.need("result", &e.Result))
+		err = cmp.Or(m.need("id", &e.ID), m.need("qty", &e.Qty), m.need("score", &e.Score), m.need("wave", &e.Wave),
+			m.read("variant", &e.Variant), m.need("result", &e.Result))
 		if err != nil {
 			return d, fmt.Errorf("entry %d: %w", i+1, err)
 		}
@@ -95,7 +96,7 @@ func (m members) read(name string, value any) error {
 
 // Verify returns the entries of an export from the best rank to the worst, and checks that the
 // winners follow from that ranking: no entry that waits or has lost outranks a winner of its wave
-// with at least its quantity. With ErrPassedOver, Verify still returns the ranking.
+// and variant with at least its quantity. With ErrPassedOver, Verify still returns the ranking.
 //
 // commitment is the value that the shop published before the entries. If it is "", Verify can only
 // show that the export agrees with itself. Compare PublicValue with its source yourself.
@@ -160,7 +161,7 @@ func (d *Draw) rankingKey() (key [sha256.Size]byte, err error) {
 	}
 	var text []byte
 	for _, e := range d.Entries {
-		text = fmt.Appendf(append(text[:0], digest[:]...), "%s,%d,%d,%s", e.ID, e.Qty, e.Score, e.Wave)
+		text = fmt.Appendf(append(text[:0], digest[:]...), "%s,%d,%d,%s,%s", e.ID, e.Qty, e.Score, e.Wave, e.Variant)
 		digest = sha256.Sum256(text)
 	}
 	if hex.EncodeToString(digest[:]) != d.Digest {
@@ -169,7 +170,8 @@ func (d *Draw) rankingKey() (key [sha256.Size]byte, err error) {
 	return sha256.Sum256(slices.Concat(seed, digest[:], []byte(d.PublicValue))), nil
 }
 
-// checkEntries rejects a comma in an ID, because different entries could then have one digest.
+// checkEntries rejects a comma in an ID or a wave, because different entries could then have one
+// digest. A variant may contain commas, because it ends the text.
 func checkEntries(entries []DrawEntry) error {
 	seen := make(map[string]bool, len(entries))
 	for i, e := range entries {
@@ -179,6 +181,8 @@ func checkEntries(entries []DrawEntry) error {
 			return fmt.Errorf("entry %d has the invalid id %q", i+1, e.ID)
 		case seen[id]:
 			return fmt.Errorf("entry %d repeats the id %s", i+1, e.ID)
+		case strings.Contains(e.Wave, ","):
+			return fmt.Errorf("entry %d has the invalid wave %q", i+1, e.Wave)
 		case e.Qty < 1:
 			return fmt.Errorf("entry %d has the qty %d", i+1, e.Qty)
 		case !slices.Contains([]string{EntryEntered, EntryWon, EntryLost, EntryCancelled}, e.Result):
@@ -190,14 +194,16 @@ func checkEntries(entries []DrawEntry) error {
 }
 
 // passedOver yields each entry that should have won before a winner, with that winner. Whenever the
-// winner fitted into the stock and into its wave's cap, the entry fitted too.
+// winner fitted into its variant's stock and into its wave's cap, the entry fitted too.
 func passedOver(ranking []DrawEntry) iter.Seq2[DrawEntry, DrawEntry] {
 	return func(yield func(entry, winner DrawEntry) bool) {
-		largest := make(map[string]DrawEntry) // among the winners with a worse rank, by wave
+		type rivals struct{ wave, variant string }
+		largest := make(map[rivals]DrawEntry) // among the winners with a worse rank
 		for _, e := range slices.Backward(ranking) {
-			winner := largest[e.Wave]
+			key := rivals{e.Wave, e.Variant}
+			winner := largest[key]
 			if e.Result == EntryWon && e.Qty > winner.Qty {
-				largest[e.Wave] = e
+				largest[key] = e
 			}
 			unserved := e.Result == EntryEntered || e.Result == EntryLost
 			if unserved && e.Qty <= winner.Qty && !yield(e, winner) {

@@ -147,26 +147,26 @@ func TestConformance(t *testing.T) {
 
 // runScenario relies on the order of subtests: parallel ones start after all others have ended.
 func runScenario(t *testing.T, cluster *sdktest.Cluster, d *driver, s *scenario) {
-	run := func(t *testing.T, variant object) {
+	run := func(t *testing.T, variables object) {
 		if s.Alone {
 			longtest.Skip(t, "waits for an election and a restart")
 		}
-		if findings, transcript := play(t, cluster, d, s, variant); findings != "" {
+		if findings, transcript := play(t, cluster, d, s, variables); findings != "" {
 			t.Errorf("%s\n\n%s\n\n%s", s.About, findings, transcript)
 		}
 	}
 	if !s.Alone {
 		t.Parallel()
 	}
-	if s.Variants == nil {
+	if s.Runs == nil {
 		run(t, nil)
 	}
-	for name, variant := range s.Variants {
+	for name, variables := range s.Runs {
 		t.Run(name, func(t *testing.T) {
 			if !s.Alone {
 				t.Parallel()
 			}
-			run(t, variant)
+			run(t, variables)
 		})
 	}
 }

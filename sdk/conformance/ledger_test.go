@@ -6,10 +6,12 @@ import (
 	"fmt"
 	"maps"
 	"path/filepath"
+	"strings"
 
 	"holdfast/bench/adapter"
 	"holdfast/bench/sale"
 	"holdfast/cmd/holdfast/fleettest"
+	"holdfast/stock"
 	"holdfast/storage"
 )
 
@@ -30,6 +32,15 @@ func newLedger() *ledger {
 		log: sale.NewLog(1), skus: make(map[string]string),
 		byCall: make(map[int64]object), byKey: make(map[[2]string]object), byID: make(map[string]sale.Order),
 	}
+}
+
+func skuOf(name string, settings object) sale.SKU {
+	s := sale.SKU{Name: name, Stock: number(settings, "stock"), Mutable: settings["mutable"] == true, Entries: settings["entries"] == true}
+	for _, v := range list(settings, "variants") {
+		s.Variants = append(s.Variants, stock.VariantSpec{Name: text(v, "variant"), Group: text(v, "group"), Stock: number(v, "stock")})
+		s.Stock += number(v, "stock")
+	}
+	return s
 }
 
 // record logs the result of one call.
@@ -69,7 +80,11 @@ func (l *ledger) record(call, result object) {
 // placed logs one result for the order with the given request body.
 func (l *ledger) placed(body object, key string, result object) {
 	cart := sale.Cart{Key: key, User: text(body, "user"), Lines: linesOf(body, "lines")}
-	o := sale.Order{Key: key, SKU: text(body, "sku"), User: cart.User, Qty: cmp.Or(number(body, "qty"), 1)}
+	only := lineOf(body)
+	o := sale.Order{Key: key, SKU: only.SKU, Variant: only.Variant, User: cart.User, Qty: only.Qty}
+	if only.AnyOf != "" || only.Ref != "" { // For a cart, the checker compares the reported lines.
+		cart.Lines = []sale.Line{only}
+	}
 	if cart.Lines != nil {
 		o, l.hasCarts = cart.Order(), true
 	}
@@ -107,9 +122,20 @@ func (l *ledger) observe(order any) {
 
 func linesOf(value any, path string) (lines []sale.Line) {
 	for _, line := range list(value, path) {
-		lines = append(lines, sale.Line{SKU: text(line, "sku"), Qty: cmp.Or(number(line, "qty"), 1), Optional: at(line, "optional") == true})
+		lines = append(lines, lineOf(line))
 	}
 	return lines
+}
+
+func lineOf(line any) sale.Line {
+	var anyOf []string
+	for _, name := range list(line, "any_of") {
+		anyOf = append(anyOf, fmt.Sprint(name))
+	}
+	return sale.Line{
+		SKU: text(line, "sku"), Variant: text(line, "variant"), AnyOf: strings.Join(anyOf, ","), Ref: text(line, "ref"),
+		Qty: cmp.Or(number(line, "qty"), 1), Optional: at(line, "optional") == true,
+	}
 }
 
 // checkCounters compares the leaders' counters with the log, and then with the pattern want.
@@ -142,7 +168,7 @@ func (l *ledger) checkDatabase(ctx context.Context, n *fleettest.Node, wantRefun
 	}
 	var records []sale.Record
 	for _, row := range rows {
-		if l.skus[row.SKU] != "" {
+		if l.skus[row.Lines[0].SKU] != "" {
 			record := adapter.RecordOfRow(row)
 			record.Key = keySuffix.ReplaceAllString(record.Key, "")
 			records = append(records, record)

@@ -58,7 +58,7 @@ func TestBrokenClientsFail(t *testing.T) {
 			t.Run(l.name+"/"+c.name, func(t *testing.T) {
 				s := scenarios[slices.IndexFunc(scenarios, func(s *scenario) bool { return s.name == c.scenario })]
 				d := startDriver(t, l.driver(t, &c.mutation))
-				findings, transcript := play(t, cluster, d, s, s.Variants["single"])
+				findings, transcript := play(t, cluster, d, s, s.Runs["single"])
 				for _, want := range c.want {
 					if !strings.Contains(findings, want) {
 						t.Fatalf("the findings lack %q:\n%s\n\n%s", want, findings, transcript)

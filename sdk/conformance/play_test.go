@@ -18,7 +18,6 @@ import (
 
 	"holdfast/api/operator"
 	"holdfast/bench/fleet/child"
-	"holdfast/bench/sale"
 	"holdfast/internal/testkit/waittest"
 	"holdfast/sdk/sdktest"
 )
@@ -58,7 +57,7 @@ func (r *report) result() (findings, transcript string) {
 	return strings.Join(r.findings, "\n"), strings.Join(r.transcript, "\n")
 }
 
-// player runs one variant of one scenario. Only the test's goroutine uses it.
+// player performs one run of a scenario. Only the test's goroutine uses it.
 type player struct {
 	report
 	t       *testing.T
@@ -78,11 +77,11 @@ var plays atomic.Int64
 // play runs a scenario. A scenario expects only its injected faults, but a busy machine can cause
 // an election or a real 503. If a step of a disturbed run fails, play repeats the scenario with new
 // SKUs and clients. A ledger that contradicts a completed run is a fault whatever has happened.
-func play(t *testing.T, c *sdktest.Cluster, d *driver, s *scenario, variant object) (findings, transcript string) {
+func play(t *testing.T, c *sdktest.Cluster, d *driver, s *scenario, variables object) (findings, transcript string) {
 	const maxRuns = 5
 	for run := 1; ; run++ {
 		before := leadership(t, c)
-		p, completed := playOnce(t, c, d, s, variant)
+		p, completed := playOnce(t, c, d, s, variables)
 		findings, transcript = p.result()
 		// A scenario that kills a node is always disturbed, and is written for that.
 		if completed || s.Alone || run == maxRuns || (!p.proxy.nodeFailed.Load() && leadership(t, c) == before) {
@@ -103,7 +102,7 @@ func leadership(t *testing.T, c *sdktest.Cluster) (terms string) {
 }
 
 // playOnce runs the steps of a scenario up to the first failure, and then checks the ledger.
-func playOnce(t *testing.T, c *sdktest.Cluster, d *driver, s *scenario, variant object) (p *player, completed bool) {
+func playOnce(t *testing.T, c *sdktest.Cluster, d *driver, s *scenario, variables object) (p *player, completed bool) {
 	p = &player{
 		t: t, cluster: c, driver: d, ledger: newLedger(), prefix: fmt.Sprintf("s%d-", plays.Add(1)),
 		opened: make(map[string]bool), background: make(map[string]*pendingCall),
@@ -115,7 +114,7 @@ func playOnce(t *testing.T, c *sdktest.Cluster, d *driver, s *scenario, variant 
 	}
 	p.createSKUs(s.SKUs)
 	p.addPromotions(s.Promotions)
-	maps.Copy(p.variables, p.expand(variant).(object))
+	maps.Copy(p.variables, p.expand(variables).(object))
 	for i := range s.Steps {
 		p.logf("step %d", i+1)
 		if err := p.step(&s.Steps[i]); err != nil {
@@ -140,7 +139,7 @@ func (p *player) createSKUs(skus map[string]object) {
 	for alias, settings := range skus {
 		body := p.expand(settings).(object)
 		name := p.prefix + cmp.Or(text(body, "name"), alias)
-		p.ledger.log.AddSKUs(sale.SKU{Name: name, Stock: number(body, "stock"), Mutable: body["mutable"] == true, Entries: body["entries"] == true})
+		p.ledger.log.AddSKUs(skuOf(name, body))
 		p.ledger.skus[name], p.variables[alias] = alias, name
 		delete(body, "name")
 		delete(body, "mutable")

@@ -24,7 +24,7 @@ type scenario struct {
 	About      string
 	Needs      string
 	Alone      bool
-	Variants   map[string]object
+	Runs       map[string]object
 	SKUs       map[string]object
 	Promotions []any
 	Steps      []step

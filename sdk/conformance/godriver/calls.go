@@ -107,6 +107,9 @@ func (k *call) runPublic(ctx context.Context, c *client.Client) (any, error) {
 		return c.Availability(ctx, k.SKU)
 	case "availabilities":
 		return withBody(k, func(b struct{ SKUs []string }) (any, error) { return c.Availabilities(ctx, b.SKUs) })
+	case "variant_availability":
+		variants, err := c.VariantAvailability(ctx, k.SKU)
+		return object{"variants": variants}, err
 	case "join_queue":
 		return c.JoinQueue(ctx, k.SKU, k.User)
 	case "queue_position":
@@ -136,16 +139,26 @@ func (k *call) runAdmin(ctx context.Context, c *client.Client) (any, error) {
 		return page.SKUs, err
 	case "upsert_skus":
 		return withBody(k, func(b struct{ SKUs []client.SKUItem }) (any, error) { return c.UpsertSKUs(ctx, b.SKUs, false) })
+	case "add_variants":
+		return withBody(k, func(b client.SKUSpec) (any, error) { return c.AddVariants(ctx, k.SKU, b.Variants) })
+	case "list_variants":
+		return c.AllVariants(ctx, k.SKU)
 	case "adjust":
 		type adjustment struct {
-			Delta  int64
-			Reason string
+			Delta           int64
+			Variant, Reason string
 		}
-		return withBody(k, func(a adjustment) (any, error) { return c.AdjustSKU(ctx, k.Key, k.SKU, a.Delta, a.Reason) })
+		return withBody(k, func(a adjustment) (any, error) {
+			return c.AdjustVariant(ctx, k.Key, k.SKU, a.Variant, a.Delta, a.Reason)
+		})
 	case "count":
-		return withBody(k, func(count client.Count) (any, error) { return c.CountSKU(ctx, k.SKU, count) })
+		type count struct {
+			client.Count
+			Variant string
+		}
+		return withBody(k, func(b count) (any, error) { return c.CountVariant(ctx, k.SKU, b.Variant, b.Count) })
 	case "shortfall":
-		return c.Shortfall(ctx, k.SKU)
+		return c.VariantShortfall(ctx, k.SKU, k.Variant)
 	case "get_draw":
 		return c.Draw(ctx, k.SKU, k.Cursor, k.Limit)
 	case "submit_draw":

@@ -38,7 +38,7 @@ type call struct {
 	Retry, Refunded                bool
 	RefundFails                    bool `json:"refund_fails"`
 	Cursor, Until, Secret, Payload string
-	Commitment                     string
+	Commitment, Variant            string
 	Headers                        map[string]string
 	IfID                           string `json:"if_id"`
 }

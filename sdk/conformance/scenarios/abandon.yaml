@@ -1,5 +1,5 @@
 about: Abandon blocks a delayed attempt, cancels an unpaid order, and keeps a paid order.
-variants:
+runs:
   single: {order: {sku: $lamp, user: ada}}
   # The coordinator is lamp: the first required SKU in byte order.
   cart: {order: {user: ada, lines: [{sku: $shade}, {sku: $lamp}, {sku: $bulb, optional: true}]}}

@@ -1,7 +1,7 @@
 about: >-
   The first attempt is delayed, and its retry is refused. Then a unit returns, and the first attempt
   arrives. Without the retry mark it takes the unit, although the shop has reported a refusal.
-variants:
+runs:
   single: {order: {sku: $lamp, user: ada}}
   # The coordinator is lamp: the first required SKU in byte order.
   cart: {order: {user: ada, lines: [{sku: $shade}, {sku: $lamp}, {sku: $bulb, optional: true}]}}

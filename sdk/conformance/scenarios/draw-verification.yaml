@@ -8,9 +8,9 @@ steps:
         state: drawn
         commitment: 630dcd2966c4336691125448bbb25b4ff412a49c732db2c8abc1b8581bd710dd
         seed: 000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f
-        digest: ca5aadb48e0eb4bda412c721a8d6e872a99efa14f310dbf05aef705666e368f9
+        digest: 10ffed7be7a85bc5d94b4fc11b2ad88e2af14a71f591a3caa8cb577d5c770360
         public_source: the lottery
-        public_value: größe 42
+        public_value: größe 22
         entries:
           - &h1 {id: h1, qty: 1, score: 0, wave: near, result: cancelled}
           - &h2 {id: h2, qty: 2, score: 7, wave: near, result: lost}
@@ -27,8 +27,8 @@ steps:
   - {call: verify_draw, with: {draw: {<<: *draw, entries: [*h2, *h1, *h3, *h4, *h5, *h6]}}, want: *fails}
   - {call: verify_draw, with: {draw: {<<: *draw, entries: [*h1, *h2, *h3, {<<: *h4, score: -4}, *h5, *h6]}}, want: *fails}
 
-  # Results. With the value 41, h3 outranks h6.
-  - {call: verify_draw, with: {draw: {<<: *draw, public_value: "41"}}, want: *fails}
+  # Results. With the value 44, h3 outranks h6.
+  - {call: verify_draw, with: {draw: {<<: *draw, public_value: "44"}}, want: *fails}
   - {call: verify_draw, with: {draw: {<<: *draw, entries: [{<<: *h1, result: lost}, *h2, *h3, *h4, *h5, *h6]}}, want: *fails}
   - {call: verify_draw, with: {draw: {<<: *draw, entries: [{<<: *h1, result: gone}, *h2, *h3, *h4, *h5, *h6]}}, want: *fails}
 
@@ -44,13 +44,30 @@ steps:
     with:
       draw:
         <<: *draw
-        digest: 261d16bd01c10d240f977578883f3c2aef7fe4b59d7c3f00867503f2b2d828c9
+        digest: 6d5b80e495891ab778a2087b40edf1e153b836c8297a46e967629f637c44eda4
         entries: [&twice {id: h1, qty: 1, score: 0, wave: "", result: won}, *twice]
     want: *fails
   - call: verify_draw
     with:
       draw:
         <<: *draw
-        digest: e41cb7cbe8c15deec1b0b417f6d98468394341322f921e237a9ff33ca11a069c
+        digest: 8a758dd5249ab39aadaf0ab78cb8cece676254a24ab3642697c86665ae921406
         entries: [{<<: *twice, id: "h,1"}]
     want: *fails
+
+  # An entry competes only with the entries for its variant, whose name may have a comma.
+  - call: verify_draw
+    with:
+      draw: &sizes
+        <<: *draw
+        digest: 1ac537558442e0ca79d3eb030212fbd4c85aafac9205f1199414455e74c83070
+        entries:
+          - &s1 {id: h1, qty: 1, score: 3, wave: "", variant: "41", result: lost}
+          - &s2 {id: h2, qty: 1, score: 2, wave: "", variant: "42,5", result: won}
+          - &s3 {id: h3, qty: 1, score: 1, wave: "", variant: "41", result: lost}
+    want: {value: [{id: h1, variant: "41"}, {id: h2}, {id: h3}]}
+  - {call: verify_draw, with: {draw: {<<: *sizes, entries: [*s1, *s2, {<<: *s3, result: won}]}}, want: *fails}
+  - {call: verify_draw, with: {draw: {<<: *sizes, entries: [*s1, *s2, {<<: *s3, variant: "43"}]}}, want: *fails}
+  # These two have the right digest.
+  - {call: verify_draw, with: {draw: {<<: *sizes, entries: [*s1, *s2, {<<: *s3, variant: 41}]}}, want: *fails}
+  - {call: verify_draw, with: {draw: {<<: *sizes, entries: [*s1, {<<: *s2, wave: ",42", variant: "5"}, *s3]}}, want: *fails}

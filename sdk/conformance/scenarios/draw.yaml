@@ -2,7 +2,7 @@ about: The client submits a public value, and its export of the draw passes its 
 skus:
   # The window ends right after the first entry, so the scenario does not depend on speed.
   lamp:
-    stock: 2
+    variants: [{variant: grün, stock: 2}]
     entries: true
     allocation: score
     window_ms: 1
@@ -19,7 +19,7 @@ steps:
     as: published
   - {call: export_draw, client: ops, with: {sku: $lamp}, want: {value: {state: entering, seed: null}}}
   - call: place
-    with: {body: {sku: $lamp, user: ada, qty: 2, score: -7, wave: near}}
+    with: {body: {sku: $lamp, variant: grün, user: ada, qty: 2, score: -7, wave: near}}
     want: {order: {state: entered, score: -7, wave: near, incentive: 100}}
     as: ada
   - call: get_draw
@@ -40,6 +40,6 @@ steps:
   - {call: export_draw, client: ops, with: {sku: $lamp}, faults: [drop-response], as: export}
   - call: verify_draw
     with: {draw: $export.value, commitment: $published.value.commitment}
-    want: {value: [{id: $ada.order.id, qty: 2, score: -7, wave: near, result: won}]}
+    want: {value: [{id: $ada.order.id, qty: 2, score: -7, wave: near, variant: grün, result: won}]}
 ledger:
   lamp: {held: 2}

@@ -2,7 +2,7 @@ about: >-
   Every order of a lost group is retried with the mark. The mark applies to a whole batch, so the proxy
   reports a batch that mixes retries and first attempts.
 needs: grouping
-variants:
+runs:
   dropped-response: {fault: drop-response}
   page: {fault: html-200-executed}
 skus:

@@ -1,5 +1,5 @@
 about: After a lost response, an error that did not look at the key must not end the doubt.
-variants:
+runs:
   status-503: {fault: overloaded}
   status-429: {fault: rate-limited}
   status-401: {fault: unauthenticated}

@@ -1,5 +1,5 @@
 about: After an attempt without a response from Holdfast, a marked retry with the same key gets the order.
-variants:
+runs:
   dropped-request: {fault: drop-request}
   dropped-response: {fault: drop-response}
   truncated-body: {fault: truncate}

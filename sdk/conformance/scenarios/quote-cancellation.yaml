@@ -1,6 +1,6 @@
 about: A cancelled call reports the key of its purchase, and not that of its last request.
 needs: cancellation
-variants:
+runs:
   cart: {cart: {user: ada, lines: [{sku: $lamp, unit_price: 1000}]}}
 skus:
   coupon: {stock: 5, limit_per_user: 1}

@@ -1,5 +1,5 @@
 about: The keys of one purchase place at most one order, and abandoning it covers them all.
-variants:
+runs:
   cart: {cart: {user: ada, lines: [{sku: $lamp, unit_price: 1000}]}}
 skus:
   coupon: {stock: 5, limit_per_user: 1}

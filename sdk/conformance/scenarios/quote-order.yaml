@@ -1,5 +1,5 @@
 about: An order with a quote has its amounts, gifts and coupons, and falls back if a coupon is refused.
-variants:
+runs:
   cart:
     cart: {user: ada, client_ref: ref-1, codes: [$coupon], lines: [{sku: $lamp, qty: 2, unit_price: 500}]}
 skus:

@@ -1,5 +1,5 @@
 about: A repeated call returns the first order and its total, although that order took the last coupon.
-variants:
+runs:
   cart: {cart: {user: ada, lines: [{sku: $lamp, unit_price: 1000}]}}
 skus:
   coupon: {stock: 1} # It would be the default coordinator.

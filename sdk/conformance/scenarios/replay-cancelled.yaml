@@ -1,5 +1,5 @@
 about: The body of a replay has the state held. The client must report the current state.
-variants:
+runs:
   single: {order: {sku: $lamp, user: ada}}
   # The coordinator is lamp: the first required SKU in byte order.
   cart: {order: {user: ada, lines: [{sku: $shade}, {sku: $lamp}, {sku: $bulb, optional: true}]}}

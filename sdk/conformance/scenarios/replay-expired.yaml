@@ -1,5 +1,5 @@
 about: An order that has expired since it was placed is refused with order_expired.
-variants:
+runs:
   single: {order: {sku: $lamp, user: ada, hold_ttl_ms: 1}}
   cart: {order: {user: ada, lines: [{sku: $shade}, {sku: $lamp}], hold_ttl_ms: 1}}
 skus:

@@ -1,5 +1,5 @@
 about: Resolve sends marked retries, and stays unknown until one of them is decided.
-variants:
+runs:
   single: {order: {sku: $lamp, user: ada}}
   # The coordinator is lamp: the first required SKU in byte order.
   cart: {order: {user: ada, lines: [{sku: $shade}, {sku: $lamp}, {sku: $bulb, optional: true}]}}

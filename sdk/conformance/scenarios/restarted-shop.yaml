@@ -1,5 +1,5 @@
 about: A shop that has crashed continues with the keys that it has stored.
-variants:
+runs:
   single: {order: {sku: $lamp, user: ada}}
   # The coordinator is lamp: the first required SKU in byte order.
   cart: {order: {user: ada, lines: [{sku: $shade}, {sku: $lamp}, {sku: $bulb, optional: true}]}}

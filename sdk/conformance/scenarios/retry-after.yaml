@@ -1,5 +1,5 @@
 about: The client waits for the whole Retry-After. The proxy reports a retry that comes sooner.
-variants:
+runs:
   status-503: {fault: overloaded-2s, outcome: accepted}
   # A user who is rate limited may also get the error at once.
   status-429: {fault: rate-limited, outcome: accepted|refused|not_executed}

@@ -9,7 +9,7 @@ steps:
         "data":{"cursor":"a","next_cursor":"b","more":false,"events":[
         {"id":"k7m2q-2-10-1-0","type":"order.expired","timestamp":"2030-01-31T10:00:00.000Z",
         "version":10,"sku":"lamp","stock":{"stock":1,"available":1,"held":0,"sold":0},
-        "data":{"order":"hkrk7m2q111","user":"Zoë","qty":1,"restocked":1,"cart_rows":1,"revision":1}}]}}
+        "data":{"order":"hkrk7m2q111","user":"Zoë","qty":1,"restocked":1,"lines":[{"sku":"lamp","qty":1}],"revision":1}}]}}
     sign: {secrets: [&current whsec_c2VjcmV0IG9mIHRoZSBjb25mb3JtYW5jZSBzdWl0ZSE=]}
     want: &verified {value: [{type: order.expired, data: {user: Zoë}}]}
   # While the secret is rotated, a webhook has two signatures.

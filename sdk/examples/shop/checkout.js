@@ -26,7 +26,7 @@ export async function makeOffer(cart) {
 /** @param {string} user @param {Offer} offer */
 export function buy(user, offer) {
   /** @type {Purchase} */
-  const purchase = { user, ...offer, state: 'unknown', refusals: [], confirmedSkus: new Set(), refunds: new Map() };
+  const purchase = { user, ...offer, state: 'unknown', refusals: [], refunds: new Map() };
   // One transaction, before the first attempt: the key is stored, and a second click finds no cart.
   purchases.set(purchase.key, purchase);
   carts.delete(user);

@@ -4,7 +4,7 @@
 import { holdfast } from './config.js';
 import { advance, COUPON_SKU, feedPosition, purchases } from './store.js';
 
-/** @import { FeedEvent } from 'holdfast-sdk' */
+/** @import { EventLine, FeedEvent } from 'holdfast-sdk' */
 /** @import { Purchase } from './store.js' */
 
 export async function followFeed() {
@@ -22,16 +22,13 @@ function apply(event) {
   if (!purchase) return; // The feed has the orders of all API keys.
   switch (event.type) {
     case 'order.confirmed':
-      // Each SKU of a cart has a row, and each row has an event. Ship after the last of them.
-      purchase.confirmedSkus.add(event.sku);
-      if (purchase.confirmedSkus.size === event.data.cart_rows) ship(purchase);
+      ship(purchase, event.data.lines);
       break;
     case 'order.expired':
       advance(purchase, 'expired');
       break;
     case 'order.cancelled':
-      // On any other row than the order's own, this event can mean that one line was removed.
-      if (event.data.order === (event.data.cart_id ?? event.data.order)) advance(purchase, 'cancelled');
+      advance(purchase, 'cancelled');
       break;
     case 'payment.refund_due':
     case 'payment.refunded':
@@ -45,11 +42,10 @@ function apply(event) {
 /**
  * A real shop inserts a row into an outbox table, in the page's transaction.
  *
- * @param {Purchase} purchase
+ * @param {Purchase} purchase @param {EventLine[]} lines They lack a gift that had run out.
  */
-function ship(purchase) {
+function ship(purchase, lines) {
   advance(purchase, 'shipped');
-  // A gift that had run out was dropped from the order, so it has no event.
-  const parcel = purchase.lines.filter(({ sku }) => sku !== COUPON_SKU && purchase.confirmedSkus.has(sku));
+  const parcel = lines.filter(({ sku }) => sku !== COUPON_SKU);
   console.log(`Shipping purchase ${purchase.key}: ${parcel.map(({ sku, qty }) => `${qty} ${sku}`).join(', ')}`);
 }

@@ -69,7 +69,7 @@ func stackPromotions(t *testing.T, s *shop) {
 	}
 	var refunded int64
 	for _, part := range []client.ReturnUnits{{SKU: "cap", Qty: 1}, {}} {
-		returned, err := s.admin.Return(ctx, rand.Text(), sold.Orders[0].CartID, part)
+		returned, err := s.admin.Return(ctx, rand.Text(), sold.Orders[0].ID, part)
 		if err != nil || returned.RefundAmount == nil {
 			t.Fatalf("return of %+v: %+v, %v", part, returned, err)
 		}

@@ -38,7 +38,6 @@ export const GIFT_SKU = 'stickers';
  * @property {Promise<void>} [firstAttempt] Takes the place of a lock on the purchase's row.
  * @property {import('holdfast-sdk').Order} [order]
  * @property {{ code: string, sku?: string }[]} refusals
- * @property {Set<string>} confirmedSkus
  * @property {Map<string, { reason: string, paid: boolean }>} refunds By payment ID, at most 16.
  */
 

@@ -77,17 +77,29 @@ func apply(db *sql.DB, page client.FeedPage) error {
 	}
 	for _, e := range page.Events {
 		if err == nil && e.Type == "order.confirmed" {
-			var o client.OrderEventData
-			o, err = e.OrderData()
-			if err == nil && o.Qty > 0 {
-				_, err = tx.Exec(`insert into tickets values ($1, $2) on conflict do nothing`, o.Order, o.User)
-			}
+			err = issueTickets(tx, e)
 		}
 	}
 	if err != nil {
 		return err
 	}
 	return tx.Commit()
+}
+
+// issueTickets stores a ticket for each line of an order. A seat is a variant of the concert.
+func issueTickets(tx *sql.Tx, e client.Event) error {
+	o, err := e.OrderData()
+	if err != nil {
+		return err
+	}
+	for i, line := range o.Lines {
+		_, err := tx.Exec(`insert into tickets values ($1, $2, $3, $4) on conflict do nothing`,
+			o.Order, i, line.Variant, o.User)
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func receive(db *sql.DB, secret string) http.HandlerFunc {

@@ -38,13 +38,14 @@ func TestReceiverAppliesEachPageOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer db.Close()
-	if _, err := db.Exec(`create table tickets (order_id primary key, buyer); create table position as select 'start' as cursor`); err != nil {
+	if _, err := db.Exec(`create table tickets (order_id, line, seat, buyer, primary key (order_id, line));
+		create table position as select 'start' as cursor`); err != nil {
 		t.Fatal(err)
 	}
 	secret := "whsec_" + base64.StdEncoding.EncodeToString([]byte("right")) + "\n"
 	for _, c := range []struct {
 		from, to, order, secret string
-		status, tickets         int
+		status, orders          int
 	}{
 		{"a", "b", "1", "wrong", 400, 0}, {"a", "b", "1", "right", 200, 1},
 		{"a", "b", "other", "right", 200, 1}, // The cursors alone mark a repeated page.
@@ -53,8 +54,8 @@ func TestReceiverAppliesEachPageOnce(t *testing.T) {
 		{"c~1", "d", "3", "right", 200, 3},
 	} {
 		body := fmt.Sprintf(`{"type":"feed.page","data":{"cursor":%q,"next_cursor":%q,"events":[
-			{"type":"order.confirmed","data":{"order":%q,"qty":1}},
-			{"type":"order.confirmed","data":{"order":"removed line","qty":0}}]}}`, c.from, c.to, c.order)
+			{"type":"order.confirmed","data":{"order":%q,"qty":2,"lines":[{"variant":"F1"},{"variant":"F2"}]}},
+			{"type":"order.held","data":{"order":"unpaid","lines":[{"variant":"F3"}]}}]}}`, c.from, c.to, c.order)
 		signer, _ := webhooks.NewWebhookRaw([]byte(c.secret))
 		now := time.Now()
 		w := httptest.NewRecorder()
@@ -68,7 +69,7 @@ func TestReceiverAppliesEachPageOnce(t *testing.T) {
 			t.Errorf("%+v: the response reports the cursor %q", c, stored)
 		}
 		var tickets int
-		if err := db.QueryRow(`select count(*) from tickets`).Scan(&tickets); err != nil || w.Code != c.status || tickets != c.tickets {
+		if err := db.QueryRow(`select count(*) from tickets`).Scan(&tickets); err != nil || w.Code != c.status || tickets != 2*c.orders {
 			t.Errorf("%+v: status %d, %d tickets, %v", c, w.Code, tickets, err)
 		}
 	}

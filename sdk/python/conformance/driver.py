@@ -48,6 +48,7 @@ REQUESTS = {
     "fence": lambda h, c: (h.orders.fence, [c["sku"], c["key"]], {}),
     "availability": lambda h, c: (h.skus.availability, [c["sku"]], {}),
     "availabilities": lambda h, c: (h.skus.availabilities, [c["body"]["skus"]], {}),
+    "variant_availability": lambda h, c: (h.skus.variant_availability, [c["sku"]], {}),
     "join_queue": lambda h, c: (h.queues.join, [c["sku"], {"user": c["user"]}], {}),
     "queue_position": lambda h, c: (h.queues.position, [c["sku"], c["ticket"]], {}),
     "create_sku": lambda h, c: (h.skus.create, [c["sku"], c["body"]], {}),
@@ -55,9 +56,10 @@ REQUESTS = {
     "get_sku": lambda h, c: (h.skus.get, [c["sku"]], {}),
     "delete_sku": lambda h, c: (h.skus.delete, [c["sku"]], {"if_id": c.get("if_id")}),
     "upsert_skus": lambda h, c: (h.skus.upsert, [c["body"]["skus"]], {}),
+    "add_variants": lambda h, c: (h.skus.add_variants, [c["sku"], c["body"]], {}),
     "adjust": lambda h, c: (h.skus.adjust, [c["sku"], c["body"]], {"key": c["key"]}),
     "count": lambda h, c: (h.skus.count, [c["sku"], c["body"]], {}),
-    "shortfall": lambda h, c: (h.skus.shortfall, [c["sku"]], {}),
+    "shortfall": lambda h, c: (h.skus.shortfall, [c["sku"]], {"variant": c.get("variant")}),
     "get_draw": lambda h, c: (
         h.draws.get,
         [c["sku"]],
@@ -71,6 +73,7 @@ REQUESTS = {
 LISTS = {
     "list_orders": lambda h, c: (h.orders.list, [], {"sku": c["sku"], "user": c["user"]}),
     "list_refunds": lambda h, c: (h.payments.list_refunds, [], {}),
+    "list_variants": lambda h, c: (h.skus.list_variants, [c["sku"]], {"limit": c.get("limit")}),
     "list_skus": lambda h, c: (h.skus.list, [], {"prefix": c["prefix"]}),
 }
 

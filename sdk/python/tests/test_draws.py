@@ -17,7 +17,7 @@ def draw_of(seed_byte, scores, winners=()):
         result = "won" if score in winners else "entered"
         entry = {"id": f"h{i}", "qty": 1, "score": score, "wave": "", "result": result}
         draw["entries"].append(entry)
-        digest = hashlib.sha256(digest + f"h{i},1,{score},".encode()).digest()
+        digest = hashlib.sha256(digest + f"h{i},1,{score},,".encode()).digest()
     return {**draw, "digest": digest.hex(), "public_value": ""}
 
 

@@ -97,7 +97,7 @@ function drawChanged(): NotExecutedError {
  * only that the export agrees with itself. Compare `public_value` with its source yourself.
  *
  * @throws DrawVerificationError if the export is incomplete, if a hash differs, or if an entry that
- *   waits or has lost outranks a winner of its wave with at least its quantity.
+ *   waits or has lost outranks a winner of its wave and variant with at least its quantity.
  */
 export function verifyDraw(draw: Draw, options: { commitment?: string | undefined } = {}): DrawEntry[] {
   checkOptions(options, ['commitment']);
@@ -122,7 +122,9 @@ function rank(draw: Draw): DrawEntry[] {
   const { seed, entries, public_value } = checkExport(draw);
   let digest = sha256(seed);
   check(digest.toString('hex') === draw.commitment, 'The seed does not match the commitment.');
-  for (const { id, qty, score, wave } of entries) digest = sha256(digest, `${id},${qty},${score},${wave}`);
+  for (const { id, qty, score, wave, variant } of entries) {
+    digest = sha256(digest, `${id},${qty},${score},${wave},${variant ?? ''}`);
+  }
   check(
     digest.toString('hex') === draw.digest,
     'The entries do not match the digest, so some were added, removed, moved or changed.',
@@ -150,7 +152,7 @@ function checkExport(draw: Draw) {
   const seen = new Set<string>();
   for (const entry of entries) {
     const position = seen.size + 1;
-    check(isEntry(entry), `Entry ${position} lacks a valid id, qty, score, wave or result.`);
+    check(isEntry(entry), `Entry ${position} lacks a valid id, qty, score, wave, variant or result.`);
     const id = entry.id.toLowerCase(); // The server ignores the case of an ID.
     check(!seen.has(id), `Entry ${position} repeats the id ${entry.id}.`);
     seen.add(id);
@@ -158,24 +160,26 @@ function checkExport(draw: Draw) {
   return { seed: Buffer.from(seed, 'hex'), entries, public_value };
 }
 
-/** Rejects a comma in the ID, because different entries could then have one digest. */
+/** Rejects a comma in the ID or the wave, because different entries could then have one digest. */
 function isEntry(entry: DrawEntry): boolean {
-  const { id, qty, score, wave, result } = entry ?? {};
+  const { id, qty, score, wave, variant, result } = entry ?? {};
   const hasId = typeof id === 'string' && VISIBLE_ASCII.test(id) && !id.includes(',');
   const hasNumbers = Number.isSafeInteger(qty) && qty >= 1 && Number.isSafeInteger(score);
-  return hasId && hasNumbers && isText(wave) && RESULTS.includes(result);
+  const hasNames = isText(wave) && !wave.includes(',') && isText(variant ?? '');
+  return hasId && hasNumbers && hasNames && RESULTS.includes(result);
 }
 
 /**
  * Yields each entry that should have won before a winner, with that winner. Whenever the winner
- * fitted into the stock and into its wave's cap, the entry fitted too.
+ * fitted into its variant's stock and into its wave's cap, the entry fitted too.
  */
 function* passedOver(ranking: DrawEntry[]): Generator<[entry: DrawEntry, winner: DrawEntry]> {
-  const largest = new Map<string, DrawEntry>(); // among the winners with a worse rank, by wave
+  const largest = new Map<string, DrawEntry>(); // among the winners with a worse rank
   for (const entry of ranking.toReversed()) {
-    const winner = largest.get(entry.wave);
+    const rivals = `${entry.wave},${entry.variant ?? ''}`;
+    const winner = largest.get(rivals);
     const fits = winner !== undefined && entry.qty <= winner.qty;
-    if (entry.result === 'won' && !fits) largest.set(entry.wave, entry);
+    if (entry.result === 'won' && !fits) largest.set(rivals, entry);
     if (fits && (entry.result === 'entered' || entry.result === 'lost')) yield [entry, winner];
   }
 }

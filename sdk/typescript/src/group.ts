@@ -21,23 +21,28 @@ const MAX_GROUP = 256;
 const MAX_WAIT_MS = 100;
 /** Exceeds every valid text, and keeps a full group far below the size limit of a batch. */
 const MAX_TEXT_LENGTH = 512;
+const MAX_ANY_OF = 16;
 
-const TEXT_FIELDS = ['sku', 'user', 'client_ref', 'ticket', 'wave'];
+const TEXT_FIELDS = ['sku', 'variant', 'ref', 'user', 'client_ref', 'ticket', 'wave'];
 const NUMBER_FIELDS = ['qty', 'amount', 'hold_ttl_ms', 'score'];
 
 /** Reports whether an order is well-formed and not a cart, so that it cannot fail a whole batch. */
 export function fitsGroup(order: Record<string, unknown>): boolean {
   for (const name in order) {
     const value = order[name];
-    const fits = TEXT_FIELDS.includes(name)
-      ? isText(value) && value.length <= MAX_TEXT_LENGTH
-      : NUMBER_FIELDS.includes(name)
-        ? Number.isSafeInteger(value)
-        : name === 'waitlist' && typeof value === 'boolean';
-    if (!fits && value !== undefined) return false;
+    if (value !== undefined && !fitsField(name, value)) return false;
   }
   return order['sku'] !== undefined && order['user'] !== undefined;
 }
+
+function fitsField(name: string, value: unknown): boolean {
+  if (TEXT_FIELDS.includes(name)) return isShortText(value);
+  if (NUMBER_FIELDS.includes(name)) return Number.isSafeInteger(value);
+  if (name === 'any_of') return Array.isArray(value) && value.length <= MAX_ANY_OF && value.every(isShortText);
+  return name === 'waitlist' && typeof value === 'boolean';
+}
+
+const isShortText = (value: unknown) => isText(value) && value.length <= MAX_TEXT_LENGTH;
 
 /** The request that would place an order alone. */
 export type OrderRequest = Request & { sku: string; key: string; body: string };

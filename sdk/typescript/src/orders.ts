@@ -124,8 +124,8 @@ export class Orders {
 
   /**
    * Changes the lines or extends the deadline of an unpaid order. A refusal leaves it unchanged.
-   * With `lines`, `qty` or `amount`, pass the order's `revision`: the default is 1, not the current
-   * revision.
+   * With `lines`, `variant`, `qty` or `amount`, pass the order's `revision`: the default is 1, not
+   * the current revision.
    */
   async update(id: string, params: UpdateOrder, options: WriteOptions = {}): Promise<Order> {
     // If the order is two revisions ahead, an earlier attempt may have made the first of them.

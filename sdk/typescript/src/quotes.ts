@@ -147,8 +147,8 @@ function quoteRequest(cart: OrderWithQuote, excluded: string[]): QuoteRequest {
 
 function placement(cart: OrderWithQuote, quote: Quote, coordinator: string): PlaceOrder {
   const { codes, exclude, ...order } = cart;
-  const lines = quote.order_lines.map(({ sku, qty, amount, optional = false }) => {
-    const line = { sku, qty, amount, optional };
+  const lines = quote.order_lines.map(({ sku, variant, any_of, ref, qty, amount, optional = false }) => {
+    const line = { sku, ...(variant && { variant }), ...(any_of && { any_of }), ...(ref && { ref }), qty, amount, optional };
     const ticket = cart.lines.find((given) => given.sku === line.sku && given.ticket)?.ticket;
     return ticket ? { ...line, ticket } : line;
   });
@@ -169,16 +169,31 @@ function refusedPromotions({ coupons = [], lines }: Quote, { problem }: Refused,
 
 /** Returns the order of another call, if a quote for the same cart can have placed it. */
 function adopt(cart: OrderWithQuote, order: Order, key: string): PlaceResult {
-  const wanted = new Map<string, number>();
-  for (const { sku, qty } of cart.lines) wanted.set(sku, (wanted.get(sku) ?? 0) + (qty ?? 1));
   const sameBuyer = order.user === cart.user && (order.client_ref ?? '') === (cart.client_ref ?? '');
-  // A gift can add a unit to a line. All further lines are gifts and coupons, which are free.
-  const hasGoods = [...wanted].every(([sku, qty]) => order.lines.some((line) => line.sku === sku && line.qty >= qty));
-  const priced = order.lines.every((line) => (wanted.has(line.sku) ? line.amount !== undefined : line.amount === 0));
-  if (sameBuyer && hasGoods && priced) return resultOf(order, key, true);
+  if (sameBuyer && sameGoods(cart, order)) return resultOf(order, key, true);
   const detail = 'The key has placed an order for another cart. Use a new key for a new order.';
   const reused = refusal(key, 'idempotency_key_reused', 'Idempotency key reused', detail);
   return { ...reused, problem: { ...reused.problem, status: 422 } };
+}
+
+/**
+ * Allows for free gifts and coupons, and for a gift that adds a unit to a line. Any variant can be
+ * the pick for `any_of`, because an order does not show the groups.
+ */
+function sameGoods(cart: OrderWithQuote, order: Order): boolean {
+  const wanted = cart.lines.map(({ sku, variant, ref, qty }) => ({ sku, variant: variant ?? '', ref: ref ?? '', missing: qty ?? 1 }));
+  wanted.sort((a, b) => Number(!a.variant) - Number(!b.variant)); // Named variants go first.
+  for (const { sku, variant = '', ref = '', qty, amount } of order.lines) {
+    let surplus = qty;
+    for (const line of wanted) {
+      if (line.sku !== sku || line.ref !== ref || ![variant, ''].includes(line.variant)) continue;
+      const units = Math.min(surplus, line.missing);
+      surplus -= units;
+      line.missing -= units;
+    }
+    if (amount === undefined || (surplus === qty && amount > 0)) return false;
+  }
+  return wanted.every((line) => line.missing === 0);
 }
 
 function withTotal(result: PlaceResult & Quoted): QuotedResult {

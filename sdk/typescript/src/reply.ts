@@ -62,6 +62,7 @@ const DECIDED_CODES: ReadonlySet<string> = new Set<ErrorCode>([
   'ended',
   'frozen',
   'sku_not_found',
+  'variant_not_found',
   'order_not_found',
   'outcome_not_seen',
   'ticket_required',
@@ -76,7 +77,8 @@ export function isRefusal(problem: Problem | undefined): problem is Problem {
 
 export function describe({ problem, text }: Failure): string {
   if (!problem) return text ?? '';
-  const facts = [problem.sku, problem.field, problem.reason, problem.state, problem.bound, problem.differs?.join(', ')];
+  const { sku, variant, ref, field, reason, state, bound, differs } = problem;
+  const facts = [sku, variant && `variant ${variant}`, ref && `ref ${ref}`, field, reason, state, bound, differs?.join(', ')];
   const extra = facts.filter(Boolean).join(': ');
   return `${problem.code} (${problem.status}): ${problem.detail}${extra && ` (${extra})`}`;
 }

@@ -280,6 +280,34 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/skus/{sku}/availability/variants": {
+        parameters: {
+            query?: never;
+            header?: {
+                /** @description Time to wait for the outcome. */
+                "Request-Timeout-Ms"?: components["parameters"]["Request-Timeout-Ms"];
+                /** @description 1 to 128 visible ASCII characters. Any other value is replaced. */
+                "X-Request-Id"?: components["parameters"]["X-Request-Id"];
+                /** @description W3C Trace Context. */
+                traceparent?: components["parameters"]["traceparent"];
+            };
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * Get the available stock of all variants of a SKU
+         * @description For a size picker or a seat map. A node builds the response at most every 250 ms. The
+         *     waiting-room listener serves it for SKUs with the setting `public`, as for getAvailability.
+         */
+        get: operations["getVariantAvailability"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/availability:batch": {
         parameters: {
             query?: never;
@@ -491,6 +519,34 @@ export interface paths {
         head?: never;
         /** Change the settings for future orders */
         patch: operations["updateSku"];
+        trace?: never;
+    };
+    "/v1/skus/{sku}/variants": {
+        parameters: {
+            query?: never;
+            header?: {
+                /** @description Time to wait for the outcome. */
+                "Request-Timeout-Ms"?: components["parameters"]["Request-Timeout-Ms"];
+                /** @description 1 to 128 visible ASCII characters. Any other value is replaced. */
+                "X-Request-Id"?: components["parameters"]["X-Request-Id"];
+                /** @description W3C Trace Context. */
+                traceparent?: components["parameters"]["traceparent"];
+            };
+            path?: never;
+            cookie?: never;
+        };
+        /** List the variants of a SKU with their counters */
+        get: operations["listVariants"];
+        put?: never;
+        /**
+         * Add variants to a SKU that was created with variants
+         * @description An existing variant keeps its stock, so the call is safe to repeat.
+         */
+        post: operations["addVariants"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
         trace?: never;
     };
     "/v1/skus/{sku}/adjustments": {
@@ -1372,6 +1428,13 @@ export interface components {
     schemas: {
         SkuName: string;
         SkuPrefix: string;
+        /** @description A variant or a group of a SKU. Both share one name space. */
+        VariantName: string;
+        NullableVariantName: string | null;
+        /** @description Variants or groups from which the quantity is filled in turn, a group in the order of creation. The order gets one line per variant. Not with variant, in mode on_payment, or for an order that could become an entry. An order has at most one such line per SKU. */
+        AnyOf: components["schemas"]["VariantName"][];
+        /** @description The shop's label of a line. sku, variant and ref together identify the line. */
+        LineRef: string;
         Name: string;
         ClientRef: string;
         Reason: string;
@@ -1459,6 +1522,10 @@ export interface components {
         /** @description An order of one SKU. */
         PlaceSingleOrder: {
             sku: components["schemas"]["SkuName"];
+            /** @description A SKU with variants needs this or any_of. */
+            variant?: components["schemas"]["VariantName"];
+            any_of?: components["schemas"]["AnyOf"];
+            ref?: components["schemas"]["LineRef"];
             /** @description The buyer. */
             user: components["schemas"]["Name"];
             /** @description The default is 1. */
@@ -1475,9 +1542,9 @@ export interface components {
             /** @description A refusal for stock becomes an entry. The SKU needs closes_at. Idempotency does not compare this field. The default is false. */
             waitlist?: boolean;
         };
-        /** @description An order with lines, which is held whole or not at all. No line can be a SKU with ranks or waves. */
+        /** @description An order with lines, which is held whole or not at all. score, wave and waitlist need lines of one SKU, and are as in PlaceSingleOrder. */
         PlaceCart: {
-            /** @description Lines of the same SKU are added up, and either all or none of them have an amount. At least one line must not be optional. */
+            /** @description Lines with the same sku, variant and ref are added up, and must then have no amount. At least one line must not be optional. */
             lines: components["schemas"]["NewLine"][];
             /** @description The SKU of the required line that scopes the idempotency key. The default is the first required SKU in byte order. */
             coordinator?: components["schemas"]["SkuName"];
@@ -1485,9 +1552,16 @@ export interface components {
             user: components["schemas"]["Name"];
             client_ref?: components["schemas"]["ClientRef"];
             hold_ttl_ms?: components["schemas"]["HoldTtl"];
+            score?: components["schemas"]["Score"];
+            wave?: components["schemas"]["WaveName"];
+            waitlist?: boolean;
         };
         NewLine: {
             sku: components["schemas"]["SkuName"];
+            /** @description A SKU with variants needs this or any_of. */
+            variant?: components["schemas"]["VariantName"];
+            any_of?: components["schemas"]["AnyOf"];
+            ref?: components["schemas"]["LineRef"];
             /** @description The default is 1. */
             qty?: components["schemas"]["PositiveCount"];
             /** @description What the buyer pays for all units. */
@@ -1499,6 +1573,10 @@ export interface components {
         BatchItem: {
             key: components["schemas"]["IdempotencyKey"];
             sku: components["schemas"]["SkuName"];
+            /** @description A SKU with variants needs this or any_of. */
+            variant?: components["schemas"]["VariantName"];
+            any_of?: components["schemas"]["AnyOf"];
+            ref?: components["schemas"]["LineRef"];
             /** @description The buyer. */
             user: components["schemas"]["Name"];
             /** @description The default is 1. */
@@ -1536,17 +1614,19 @@ export interface components {
             /** @description Case and surrounding spaces are ignored. */
             answer?: string;
         };
-        /** @description lines cannot be combined with qty or amount. null leaves a field unchanged. */
+        /** @description lines cannot be combined with variant, qty or amount. null leaves a field unchanged. */
         UpdateOrder: {
             /** @description The later deadline wins. */
             expires_at?: components["schemas"]["TimeInput"];
             /**
              * Format: int64
-             * @description The revision that lines, qty or amount replaces. The default is 1.
+             * @description The revision that the change replaces. The default is 1.
              */
             revision?: number | null;
-            /** @description The complete new lines. A line that has an amount needs a new one if its quantity changes. An optional line that cannot rise keeps its quantity and its amount. */
+            /** @description The complete new lines. A line that has an amount needs a new one if its quantity changes. An optional line that cannot rise keeps its quantity and its amount. Name the variants that the order keeps, and use any_of only for new units. */
             lines?: components["schemas"]["NewLine"][] | null;
+            /** @description The new variant of an order with one line. */
+            variant?: components["schemas"]["NullableVariantName"];
             /**
              * Format: int64
              * @description The new quantity of an order with one line.
@@ -1569,21 +1649,25 @@ export interface components {
         CancelOrder: {
             reason?: components["schemas"]["Reason"];
         };
+        /** @description sku, variant and ref select one line; omit those that are not needed. Without all three, the whole order is returned. */
         ReturnOrder: {
-            /** @description A line. Defaults to all lines. */
             sku?: components["schemas"]["SkuName"];
+            variant?: components["schemas"]["VariantName"];
+            /** @description An empty text selects the line without a label. */
+            ref?: components["schemas"]["LineRef"];
             /**
              * Format: int64
-             * @description Defaults to all remaining units. With several lines, it needs sku.
+             * @description Defaults to all remaining units. With several lines, select one.
              */
             qty?: number;
             /** @description Put the units on sale again. The default is true. */
             restock?: boolean;
         };
-        /** @description Orders are accepted while opens_at <= time < closes_at. */
+        /** @description Has either stock or variants. Orders are accepted while opens_at <= time < closes_at. */
         CreateSku: {
             /** Format: int64 */
-            stock: number;
+            stock?: number;
+            variants?: components["schemas"]["NewVariants"];
             /** @description The default is hold. */
             mode?: components["schemas"]["Mode"];
             /**
@@ -1642,6 +1726,18 @@ export interface components {
              * @description Only with a shadow key. Deletes the SKU and all its orders this long after its creation. The default is 3600000.
              */
             shadow_ttl_ms?: number;
+        };
+        /** @description Each name occurs once. A SKU has at most 100,000 variants. */
+        NewVariants: components["schemas"]["NewVariant"][];
+        NewVariant: {
+            variant: components["schemas"]["VariantName"];
+            /** @description A name for any_of. It never changes. */
+            group?: components["schemas"]["VariantName"];
+            /** Format: int64 */
+            stock: number;
+        };
+        AddVariants: {
+            variants: components["schemas"]["NewVariants"];
         };
         /** @description Limits beyond which the SKU freezes itself. An empty object has no limits. */
         AutoFreeze: {
@@ -1734,6 +1830,8 @@ export interface components {
              * @description When the sender counted. At most 60 s in the future.
              */
             counted_at: string;
+            /** @description countSku requires it if the SKU has variants. Not allowed in upsertSkus. */
+            variant?: components["schemas"]["VariantName"];
         };
         UpsertSkus: {
             skus: components["schemas"]["SkuItem"][];
@@ -1743,11 +1841,13 @@ export interface components {
             sku: components["schemas"]["SkuName"];
             /**
              * Format: int64
-             * @description Required for a new SKU, and ignored for an existing SKU.
+             * @description Required for a new SKU without variants, and ignored for an existing SKU.
              */
             stock?: number;
             /** @description Applied to an existing SKU. A new SKU only stores it as its last count. */
             count?: components["schemas"]["CountSku"];
+            /** @description Replaces stock and count. Variants that are not listed stay as they are. */
+            variants?: components["schemas"]["UpsertVariant"][];
             /** @description Must match an existing SKU. */
             mode?: components["schemas"]["Mode"];
             /** @description Must match an existing SKU. */
@@ -1790,6 +1890,18 @@ export interface components {
              */
             shadow_ttl_ms?: number | null;
         };
+        UpsertVariant: {
+            variant: components["schemas"]["VariantName"];
+            /** @description Must match an existing variant. */
+            group?: components["schemas"]["VariantName"];
+            /**
+             * Format: int64
+             * @description Required for a new variant, and ignored for an existing variant.
+             */
+            stock?: number;
+            /** @description Applied to an existing variant. A new variant only stores it as its last count. */
+            count?: components["schemas"]["CountSku"];
+        };
         /** @description Distinguishes a SKU from earlier and later SKUs with its name. It never changes. */
         SkuId: string;
         DeletedSku: {
@@ -1804,6 +1916,8 @@ export interface components {
              */
             delta: number;
             reason: components["schemas"]["Reason"];
+            /** @description Required if the SKU has variants. */
+            variant?: components["schemas"]["VariantName"];
         };
         /** @description The reason is recorded in the audit log. */
         WithReason: {
@@ -1917,7 +2031,7 @@ export interface components {
             skus: number;
             /**
              * Format: int64
-             * @description The user's orders. A cart counts once for each of its SKUs.
+             * @description The user's orders.
              */
             orders: number;
             /**
@@ -1932,10 +2046,12 @@ export interface components {
             unpaid_orders: number;
         };
         EmptyObject: Record<string, never>;
-        /** @description Has sku, qty, amount and returned_qty only if it has exactly one line. */
+        /** @description Has sku, variant, ref, qty, amount and returned_qty only if it has exactly one line. */
         Order: {
             id: components["schemas"]["OrderId"];
             sku?: components["schemas"]["SkuName"];
+            variant?: components["schemas"]["VariantName"];
+            ref?: components["schemas"]["LineRef"];
             /** @description Empty if the user was erased. */
             user: string;
             qty?: components["schemas"]["Count"];
@@ -1951,15 +2067,10 @@ export interface components {
             updated_at: components["schemas"]["Time"];
             as_of_index: components["schemas"]["LogIndex"];
             revision: components["schemas"]["Revision"];
-            /** @description Sorted by SKU. */
+            /** @description Sorted by sku, variant and ref. */
             lines: components["schemas"]["Line"][];
             /** @description The optional lines that the placement or the latest change could not get. */
             dropped?: components["schemas"]["DroppedLine"][];
-            /**
-             * @description The order's id, if it has ever had several SKUs. If it differs from id, this is only the
-             *     row of one SKU, and all calls except getOrder need cart_id.
-             */
-            cart_id?: components["schemas"]["OrderId"];
             /** @description Only with the allocation score. */
             score?: components["schemas"]["Score"];
             wave?: components["schemas"]["WaveName"];
@@ -1974,6 +2085,8 @@ export interface components {
         };
         Line: {
             sku: components["schemas"]["SkuName"];
+            variant?: components["schemas"]["VariantName"];
+            ref?: components["schemas"]["LineRef"];
             qty: components["schemas"]["Count"];
             /** @description For all units, even after a return. */
             amount?: components["schemas"]["Amount"];
@@ -1981,6 +2094,8 @@ export interface components {
         };
         DroppedLine: {
             sku: components["schemas"]["SkuName"];
+            variant?: components["schemas"]["VariantName"];
+            ref?: components["schemas"]["LineRef"];
             /** @description Why the line was refused. */
             code: components["schemas"]["ProblemCode"];
         };
@@ -2055,7 +2170,7 @@ export interface components {
             cap: components["schemas"]["Count"];
             incentive: components["schemas"]["Incentive"];
         };
-        /** @description stock = available + held + sold. */
+        /** @description stock = available + held + sold. The counters of a SKU with variants are their sums. */
         Sku: components["schemas"]["SkuSettings"] & {
             sku: components["schemas"]["SkuName"];
             id: components["schemas"]["SkuId"];
@@ -2071,6 +2186,10 @@ export interface components {
             shortfall: components["schemas"]["Count"];
             /** @description A new count must be later. */
             counted_at: components["schemas"]["Time"];
+            /** @description Absent without variants. */
+            variant_count?: components["schemas"]["PositiveCount"];
+            /** @description Only from an adjustment, a count or an addition of exactly one variant. */
+            variant?: components["schemas"]["Variant"];
             /** @description Orders in the state entered. */
             entries: components["schemas"]["Count"];
             /** @description The SHA-256 of the draw's seed. Absent unless the SKU is ranked. */
@@ -2084,6 +2203,31 @@ export interface components {
             as_of_index: components["schemas"]["LogIndex"];
             /** @description Only a shadow SKU has it. */
             shadow_ttl_ms?: components["schemas"]["Count"];
+        };
+        /** @description Sku describes the counters. */
+        Variant: {
+            variant: components["schemas"]["VariantName"];
+            group?: components["schemas"]["VariantName"];
+            stock: components["schemas"]["Count"];
+            available: components["schemas"]["Count"];
+            held: components["schemas"]["Count"];
+            sold: components["schemas"]["Count"];
+            sold_total: components["schemas"]["Count"];
+            returned_total: components["schemas"]["Count"];
+            shortfall: components["schemas"]["Count"];
+            counted_at: components["schemas"]["Time"];
+            as_of_index: components["schemas"]["LogIndex"];
+        };
+        VariantPage: {
+            variants: components["schemas"]["Variant"][];
+            /** @description Absent on the last page. */
+            next_cursor?: string;
+        };
+        VariantAvailability: {
+            /** @description The available units by variant. Empty for a SKU without variants. */
+            variants: {
+                [key: string]: components["schemas"]["Count"];
+            };
         };
         Reopened: {
             reopened: string[];
@@ -2130,6 +2274,8 @@ export interface components {
             score: components["schemas"]["Score"];
             /** @description Empty without a wave. */
             wave: string;
+            /** @description Empty without variants. */
+            variant: string;
             result: components["schemas"]["EntryResult"];
         };
         /**
@@ -2150,6 +2296,8 @@ export interface components {
             sold: components["schemas"]["Count"];
             /** @description Orders in the state entered. */
             entries: components["schemas"]["Count"];
+            /** @description Absent without variants. */
+            variant_count?: components["schemas"]["PositiveCount"];
             opens_at?: components["schemas"]["Time"];
             closes_at?: components["schemas"]["Time"];
             server_time: components["schemas"]["Time"];
@@ -2257,14 +2405,14 @@ export interface components {
          * @description The cause of a problem. docs/reference/api.md has the next step for each code.
          * @enum {string}
          */
-        ProblemCode: "malformed_json" | "duplicate_field" | "unknown_field" | "missing_field" | "invalid_value" | "bad_path" | "idempotency_key_missing" | "idempotency_key_invalid" | "unauthenticated" | "forbidden" | "not_started" | "ended" | "route_not_found" | "sku_not_found" | "order_not_found" | "node_not_found" | "shard_not_found" | "change_not_found" | "outcome_not_seen" | "method_not_allowed" | "body_timeout" | "body_too_large" | "batch_too_large" | "unsupported_media_type" | "sold_out" | "sold_out_pending" | "insufficient_stock" | "limit_exceeded" | "fenced" | "order_expired" | "invalid_state" | "duplicate_payment" | "sku_exists" | "idempotency_key_reused" | "qty_above_max" | "frozen" | "internal" | "cursor_expired" | "cluster_restored" | "stale_count" | "sku_in_use" | "revision_mismatch" | "overloaded" | "no_leader" | "draining" | "deadline_exceeded" | "outcome_unknown" | "hold_above_max" | "identity_invalid" | "challenge_required" | "ticket_required" | "ticket_not_active" | "ticket_used" | "too_many_unpaid" | "rate_limited" | "payment_refused" | "payment_bought_order" | "too_many_refunds" | "diverted" | "degraded" | "entries_waiting" | "wave_sold_out" | "draw_expired" | "precondition_failed" | "sku_replaced" | "sku_id_required";
+        ProblemCode: "malformed_json" | "duplicate_field" | "unknown_field" | "missing_field" | "invalid_value" | "bad_path" | "idempotency_key_missing" | "idempotency_key_invalid" | "unauthenticated" | "forbidden" | "not_started" | "ended" | "route_not_found" | "sku_not_found" | "order_not_found" | "node_not_found" | "shard_not_found" | "change_not_found" | "outcome_not_seen" | "method_not_allowed" | "body_timeout" | "body_too_large" | "batch_too_large" | "unsupported_media_type" | "sold_out" | "sold_out_pending" | "insufficient_stock" | "limit_exceeded" | "fenced" | "order_expired" | "invalid_state" | "duplicate_payment" | "sku_exists" | "idempotency_key_reused" | "qty_above_max" | "frozen" | "internal" | "cursor_expired" | "cluster_restored" | "stale_count" | "sku_in_use" | "revision_mismatch" | "overloaded" | "no_leader" | "draining" | "deadline_exceeded" | "outcome_unknown" | "hold_above_max" | "identity_invalid" | "challenge_required" | "ticket_required" | "ticket_not_active" | "ticket_used" | "too_many_unpaid" | "rate_limited" | "payment_refused" | "payment_bought_order" | "too_many_refunds" | "diverted" | "degraded" | "entries_waiting" | "wave_sold_out" | "draw_expired" | "precondition_failed" | "sku_replaced" | "sku_id_required" | "variant_not_found";
         /** @enum {integer} */
         ProblemStatus: 307 | 400 | 401 | 403 | 404 | 405 | 408 | 409 | 410 | 412 | 413 | 415 | 422 | 423 | 429 | 500 | 503 | 504;
         /**
          * @description The state of the order, the cluster or the feed that forbids a call.
          * @enum {string}
          */
-        ConflictingState: "open" | "held" | "confirmed" | "cancelled" | "expired" | "returned" | "entered" | "lost" | "cart_line" | "not_created" | "already_created" | "other_cluster" | "node_exists" | "node_removed" | "node_leaving" | "duplicate_address" | "too_many_nodes" | "last_voter" | "quorum_loss" | "node_unreachable" | "shard_unreachable" | "change_in_progress" | "change_ended" | "stale_plan" | "level_too_low" | "not_voter" | "unreachable" | "standby_behind" | "fewer_voters" | "feed_disabled";
+        ConflictingState: "open" | "held" | "confirmed" | "cancelled" | "expired" | "returned" | "entered" | "lost" | "not_created" | "already_created" | "other_cluster" | "node_exists" | "node_removed" | "node_leaving" | "duplicate_address" | "too_many_nodes" | "last_voter" | "quorum_loss" | "node_unreachable" | "shard_unreachable" | "change_in_progress" | "change_ended" | "stale_plan" | "level_too_low" | "not_voter" | "unreachable" | "standby_behind" | "fewer_voters" | "feed_disabled";
         /** @description Branch on code. Each optional field names the codes that can have it. */
         Problem: {
             type: string;
@@ -2347,14 +2495,20 @@ export interface components {
             checks?: components["schemas"]["Check"][];
             /** @description Only from getReady. */
             checks_omitted?: components["schemas"]["Count"];
-            /** @description The first entry of refused that is not retryable, or else the first entry. */
+            /** @description The SKU of the line at fault. Of several, it is the first entry of refused that is not retryable, or else the first entry. */
             sku?: components["schemas"]["SkuName"];
-            /** @description Every required line that was found to fail, sorted by SKU. */
+            /** @description The variant at fault. */
+            variant?: components["schemas"]["VariantName"];
+            /** @description The label of the line at fault. */
+            ref?: components["schemas"]["LineRef"];
+            /** @description One required line of each SKU that was found to fail, sorted by SKU. */
             refused?: components["schemas"]["RefusedLine"][];
         };
         /** @description Has the optional fields of its code, like Problem. */
         RefusedLine: {
             sku: components["schemas"]["SkuName"];
+            variant?: components["schemas"]["VariantName"];
+            ref?: components["schemas"]["LineRef"];
             code: components["schemas"]["ProblemCode"];
             field?: string;
             reason?: string;
@@ -2601,6 +2755,8 @@ export interface components {
             closes_at: components["schemas"]["NullableTime"];
             /** @description Orders in the state entered. */
             entries: components["schemas"]["Count"];
+            /** @description Absent without variants. */
+            variant_count?: components["schemas"]["PositiveCount"];
             draw?: components["schemas"]["WatchDraw"];
             waves: components["schemas"]["WatchWave"][];
             /** @description Available, held and sold after each second; null while not tracked. */
@@ -2731,9 +2887,8 @@ export interface components {
             won?: boolean;
             wave?: string;
             incentive?: components["schemas"]["Count"];
-            /** @description The ID of the order, if order is one of its rows. */
-            cart_id?: string;
-            cart_rows?: components["schemas"]["Count"];
+            /** @description Absent if the event has one line of sku, without a variant or a ref. */
+            lines?: components["schemas"]["Line"][];
             revision?: components["schemas"]["Count"];
             /** @description The order belongs to a SKU that has been deleted. */
             sku_deleted?: boolean;
@@ -2831,7 +2986,7 @@ export interface components {
         QuoteRequest: {
             /** @description The buyer. */
             user: components["schemas"]["Name"];
-            /** @description Lines of the same SKU are added up, and need the same unit_price and shop. */
+            /** @description Lines with the same sku, variant, any_of and ref are added up, and need the same unit_price. All lines of a SKU need the same shop. */
             lines: components["schemas"]["QuoteRequestLine"][];
             /** @description The codes that the buyer has entered. */
             codes?: components["schemas"]["PromotionLabel"][];
@@ -2840,6 +2995,10 @@ export interface components {
         };
         QuoteRequestLine: {
             sku: components["schemas"]["SkuName"];
+            /** @description A SKU with variants needs this or any_of. */
+            variant?: components["schemas"]["VariantName"];
+            any_of?: components["schemas"]["AnyOf"];
+            ref?: components["schemas"]["LineRef"];
             /**
              * Format: int64
              * @description The default is 1.
@@ -2868,6 +3027,9 @@ export interface components {
         };
         QuoteLine: {
             sku: components["schemas"]["SkuName"];
+            variant?: components["schemas"]["VariantName"];
+            any_of?: components["schemas"]["AnyOf"];
+            ref?: components["schemas"]["LineRef"];
             qty: components["schemas"]["PositiveCount"];
             /** @description What the buyer pays for all units. */
             amount: components["schemas"]["Amount"];
@@ -2878,7 +3040,7 @@ export interface components {
             amount: components["schemas"]["Amount"];
         };
         /**
-         * @description unavailable means that the coupon or gift is unknown, not open or unreachable.
+         * @description unavailable means that the coupon or gift is unknown, not open or unreachable, or has variants.
          * @enum {string}
          */
         SkipReason: "outranked" | "below_minimum" | "not_started" | "ended" | "not_in_rollout" | "excluded" | "unavailable";
@@ -2894,6 +3056,9 @@ export interface components {
         };
         QuoteOrderLine: {
             sku: components["schemas"]["SkuName"];
+            variant?: components["schemas"]["VariantName"];
+            any_of?: components["schemas"]["AnyOf"];
+            ref?: components["schemas"]["LineRef"];
             qty: components["schemas"]["PositiveCount"];
             amount: components["schemas"]["Amount"];
             /** @description Set for a gift. */
@@ -2921,7 +3086,7 @@ export interface components {
          *     would get the same page forever. If your decoder rejects unknown variants, request only the
          *     `types` that you handle.
          */
-        FeedEvent: components["schemas"]["OrderHeldEvent"] | components["schemas"]["OrderOpenedEvent"] | components["schemas"]["OrderConfirmedEvent"] | components["schemas"]["OrderChangedEvent"] | components["schemas"]["OrderCancelledEvent"] | components["schemas"]["OrderExpiredEvent"] | components["schemas"]["OrderReturnedEvent"] | components["schemas"]["OrderEnteredEvent"] | components["schemas"]["OrderLostEvent"] | components["schemas"]["PaymentRecordedEvent"] | components["schemas"]["PaymentRefundDueEvent"] | components["schemas"]["PaymentRefundedEvent"] | components["schemas"]["StockDepletedEvent"] | components["schemas"]["StockReplenishedEvent"] | components["schemas"]["StockReleasedEvent"] | components["schemas"]["SkuCreatedEvent"] | components["schemas"]["SkuUpdatedEvent"] | components["schemas"]["SkuAdjustedEvent"] | components["schemas"]["SkuCountedEvent"] | components["schemas"]["SkuFrozenEvent"] | components["schemas"]["SkuUnfrozenEvent"] | components["schemas"]["SkuDeletedEvent"] | components["schemas"]["SkuDrawnEvent"] | components["schemas"]["WaveOpenedEvent"];
+        FeedEvent: components["schemas"]["OrderHeldEvent"] | components["schemas"]["OrderOpenedEvent"] | components["schemas"]["OrderConfirmedEvent"] | components["schemas"]["OrderChangedEvent"] | components["schemas"]["OrderCancelledEvent"] | components["schemas"]["OrderExpiredEvent"] | components["schemas"]["OrderReturnedEvent"] | components["schemas"]["OrderEnteredEvent"] | components["schemas"]["OrderLostEvent"] | components["schemas"]["PaymentRecordedEvent"] | components["schemas"]["PaymentRefundDueEvent"] | components["schemas"]["PaymentRefundedEvent"] | components["schemas"]["StockDepletedEvent"] | components["schemas"]["StockReplenishedEvent"] | components["schemas"]["StockChangedEvent"] | components["schemas"]["SkuCreatedEvent"] | components["schemas"]["SkuUpdatedEvent"] | components["schemas"]["SkuAdjustedEvent"] | components["schemas"]["SkuCountedEvent"] | components["schemas"]["SkuFrozenEvent"] | components["schemas"]["SkuUnfrozenEvent"] | components["schemas"]["SkuDeletedEvent"] | components["schemas"]["SkuDrawnEvent"] | components["schemas"]["WaveOpenedEvent"];
         /** @description The fields that events of all types have, besides type and data. */
         EventBase: {
             /** @description Issuer, shard, log index, SKU number and position. It differs between clusters. */
@@ -2980,7 +3145,7 @@ export interface components {
              */
             type: "order.confirmed";
         };
-        /** @description An unpaid order got another deadline, quantity, amount or revision. */
+        /** @description An unpaid order got another deadline or other lines. */
         OrderChangedEvent: components["schemas"]["EventBase"] & {
             /** @constant */
             type: "order.changed";
@@ -2992,7 +3157,7 @@ export interface components {
              */
             type: "order.changed";
         };
-        /** @description An unpaid order or an entry was cancelled, or a change removed this row of a cart. */
+        /** @description An unpaid order or an entry was cancelled. */
         OrderCancelledEvent: components["schemas"]["EventBase"] & {
             /** @constant */
             type: "order.cancelled";
@@ -3112,23 +3277,23 @@ export interface components {
              */
             type: "stock.replenished";
         };
-        /** @description Units that were reserved for a cart are free, because it or its change failed. */
-        StockReleasedEvent: components["schemas"]["EventBase"] & {
+        /** @description An order of several SKUs moved units of this SKU, and no order event has these counters. */
+        StockChangedEvent: components["schemas"]["EventBase"] & {
             /** @constant */
-            type: "stock.released";
-            data: components["schemas"]["StockReleasedData"];
+            type: "stock.changed";
+            data: components["schemas"]["StockChangedData"];
         } & {
             /**
              * @description discriminator enum property added by openapi-typescript
              * @enum {string}
              */
-            type: "stock.released";
+            type: "stock.changed";
         };
         /** @description A SKU was created. */
         SkuCreatedEvent: components["schemas"]["EventBase"] & {
             /** @constant */
             type: "sku.created";
-            data: components["schemas"]["SkuSettings"];
+            data: components["schemas"]["SkuCreatedData"];
         } & {
             /**
              * @description discriminator enum property added by openapi-typescript
@@ -3136,7 +3301,7 @@ export interface components {
              */
             type: "sku.created";
         };
-        /** @description The settings of a SKU changed. */
+        /** @description The settings of a SKU changed, or it got further variants. */
         SkuUpdatedEvent: components["schemas"]["EventBase"] & {
             /** @constant */
             type: "sku.updated";
@@ -3232,22 +3397,47 @@ export interface components {
              */
             type: "wave.opened";
         };
-        /** @description The fields of the order events that a cart can have. It has one row per SKU. */
+        EventLine: {
+            sku: components["schemas"]["SkuName"];
+            variant?: components["schemas"]["VariantName"];
+            ref?: components["schemas"]["LineRef"];
+            /** @description In order.returned, the units of this return. */
+            qty: components["schemas"]["Count"];
+            /** @description For all units of the line. */
+            amount?: components["schemas"]["Amount"];
+            /** @description Only in order.returned. Present with amount. */
+            refund_amount?: components["schemas"]["Amount"];
+        };
+        /** @description All lines of the order. In order.returned, only the returned lines. */
+        EventLines: components["schemas"]["EventLine"][];
+        EventVariant: {
+            variant: components["schemas"]["VariantName"];
+            group?: components["schemas"]["VariantName"];
+            stock: components["schemas"]["Count"];
+            available: components["schemas"]["Count"];
+            held: components["schemas"]["Count"];
+            sold: components["schemas"]["Count"];
+            /** @description Absent without a shortfall. */
+            shortfall?: components["schemas"]["PositiveCount"];
+        };
+        /** @description The new counters of the variants of the event's sku that it has moved or created. */
+        EventVariants: components["schemas"]["EventVariant"][];
+        /**
+         * Format: int64
+         * @description The sum over the event's lines.
+         */
+        LineSum: number;
+        /** @description The fields of the order events, except those of entries. */
         OrderData: {
-            /** @description The ID of the order or of its row. */
             order: components["schemas"]["OrderId"];
             /** @description Absent if the user was erased. */
             user?: components["schemas"]["Name"];
             client_ref?: components["schemas"]["ClientRef"];
-            /** @description The units of the row. In order.returned, the units of this return. */
-            qty: components["schemas"]["Count"];
-            /** @description For all units of the row. */
-            amount?: components["schemas"]["Amount"];
-            /** @description The order's ID. Absent if the order has only ever had one SKU. */
-            cart_id?: components["schemas"]["OrderId"];
-            /** @description The order's current number of rows, including the coordinator. */
-            cart_rows: components["schemas"]["PositiveCount"];
+            qty: components["schemas"]["LineSum"];
+            amount?: components["schemas"]["LineSum"];
             revision: components["schemas"]["Revision"];
+            lines: components["schemas"]["EventLines"];
+            variants?: components["schemas"]["EventVariants"];
         };
         UnpaidOrderData: components["schemas"]["OrderData"] & {
             expires_at: components["schemas"]["Time"];
@@ -3258,7 +3448,7 @@ export interface components {
             /** @description Present with wave. */
             incentive?: components["schemas"]["Incentive"];
         };
-        /** @description An entry is never part of a cart. */
+        /** @description An entry has one line. */
         EntryData: {
             order: components["schemas"]["OrderId"];
             /** @description Absent if the user was erased. */
@@ -3266,6 +3456,7 @@ export interface components {
             client_ref?: components["schemas"]["ClientRef"];
             qty: components["schemas"]["Count"];
             amount?: components["schemas"]["Amount"];
+            lines: components["schemas"]["EventLines"];
         };
         EnteredOrderData: components["schemas"]["EntryData"] & {
             /** @description 0 without a score. */
@@ -3284,14 +3475,14 @@ export interface components {
             incentive?: components["schemas"]["Incentive"];
         };
         FreedOrderData: components["schemas"]["OrderData"] & {
-            /** @description Units that became available. */
+            /** @description Units of the event's sku that became available. */
             restocked: components["schemas"]["Count"];
         };
         ReturnedOrderData: components["schemas"]["OrderData"] & {
-            /** @description Units that became available. */
+            /** @description Units of the event's sku that became available. */
             restocked: components["schemas"]["Count"];
             /** @description What to pay back for the units of this event. Present with amount. */
-            refund_amount?: components["schemas"]["Amount"];
+            refund_amount?: components["schemas"]["LineSum"];
         };
         PaymentData: {
             order: components["schemas"]["OrderId"];
@@ -3305,12 +3496,20 @@ export interface components {
             /** @description The key name that the refund belongs to. Absent without API keys. */
             owner?: string;
         };
-        StockReleasedData: {
-            qty: components["schemas"]["Count"];
+        StockChangedData: {
+            /** @description It does not exist if its placement was refused. */
+            order: components["schemas"]["OrderId"];
+            /** @description Units that became available. */
+            restocked: components["schemas"]["Count"];
+            variants?: components["schemas"]["EventVariants"];
+        };
+        SkuCreatedData: components["schemas"]["SkuSettings"] & {
+            variants?: components["schemas"]["EventVariants"];
         };
         SkuUpdatedData: components["schemas"]["SkuSettings"] & {
-            /** @description The settings that changed, or commitment after a restore. */
+            /** @description The settings that changed, or variants, or commitment after a restore. */
             changed: string[];
+            variants?: components["schemas"]["EventVariants"];
         };
         SkuAdjustedData: {
             /**
@@ -3319,6 +3518,8 @@ export interface components {
              */
             delta: number;
             reason?: components["schemas"]["Reason"];
+            variant?: components["schemas"]["VariantName"];
+            variants?: components["schemas"]["EventVariants"];
         };
         SkuCountedData: {
             /**
@@ -3327,6 +3528,8 @@ export interface components {
              */
             delta: number;
             shortfall: components["schemas"]["Count"];
+            variant?: components["schemas"]["VariantName"];
+            variants?: components["schemas"]["EventVariants"];
         };
         SkuDrawnData: {
             seed: components["schemas"]["Hash"];
@@ -4378,6 +4581,51 @@ export interface operations {
             default: components["responses"]["Problem"];
         };
     };
+    getVariantAvailability: {
+        parameters: {
+            query?: never;
+            header?: {
+                /** @description Time to wait for the outcome. */
+                "Request-Timeout-Ms"?: components["parameters"]["Request-Timeout-Ms"];
+                /** @description 1 to 128 visible ASCII characters. Any other value is replaced. */
+                "X-Request-Id"?: components["parameters"]["X-Request-Id"];
+                /** @description W3C Trace Context. */
+                traceparent?: components["parameters"]["traceparent"];
+                /** @description ETags of cached responses. */
+                "If-None-Match"?: components["parameters"]["If-None-Match"];
+            };
+            path: {
+                /** @description SKU name, percent-encoded. */
+                sku: components["parameters"]["sku"];
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The available units. They may be slightly stale. */
+            200: {
+                headers: {
+                    "X-Request-Id": components["headers"]["X-Request-Id"];
+                    "Holdfast-Shadow": components["headers"]["Holdfast-Shadow"];
+                    ETag: components["headers"]["ETag"];
+                    [name: string]: unknown;
+                };
+                content: {
+                    /**
+                     * @example {
+                     *       "variants": {
+                     *         "41": 3,
+                     *         "42": 0
+                     *       }
+                     *     }
+                     */
+                    "application/json": components["schemas"]["VariantAvailability"];
+                };
+            };
+            304: components["responses"]["NotModified"];
+            default: components["responses"]["Problem"];
+        };
+    };
     getAvailabilities: {
         parameters: {
             query?: never;
@@ -4941,6 +5189,85 @@ export interface operations {
             default: components["responses"]["Problem"];
         };
     };
+    listVariants: {
+        parameters: {
+            query?: {
+                /** @description Page size. */
+                limit?: components["parameters"]["limit"];
+                /** @description The next_cursor of the previous page. */
+                cursor?: components["parameters"]["cursor"];
+            };
+            header?: {
+                /** @description Time to wait for the outcome. */
+                "Request-Timeout-Ms"?: components["parameters"]["Request-Timeout-Ms"];
+                /** @description 1 to 128 visible ASCII characters. Any other value is replaced. */
+                "X-Request-Id"?: components["parameters"]["X-Request-Id"];
+                /** @description W3C Trace Context. */
+                traceparent?: components["parameters"]["traceparent"];
+            };
+            path: {
+                /** @description SKU name, percent-encoded. */
+                sku: components["parameters"]["sku"];
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description One page, in the order of creation. */
+            200: {
+                headers: {
+                    "X-Request-Id": components["headers"]["X-Request-Id"];
+                    "Holdfast-Shadow": components["headers"]["Holdfast-Shadow"];
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["VariantPage"];
+                };
+            };
+            default: components["responses"]["Problem"];
+        };
+    };
+    addVariants: {
+        parameters: {
+            query?: {
+                /** @description The id of the SKU that the call is meant for. Another SKU with the name gets sku_replaced. */
+                if_id?: components["parameters"]["if_id"];
+            };
+            header?: {
+                /** @description Time to wait for the outcome. */
+                "Request-Timeout-Ms"?: components["parameters"]["Request-Timeout-Ms"];
+                /** @description 1 to 128 visible ASCII characters. Any other value is replaced. */
+                "X-Request-Id"?: components["parameters"]["X-Request-Id"];
+                /** @description W3C Trace Context. */
+                traceparent?: components["parameters"]["traceparent"];
+            };
+            path: {
+                /** @description SKU name, percent-encoded. */
+                sku: components["parameters"]["sku"];
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                /**
+                 * @example {
+                 *       "variants": [
+                 *         {
+                 *           "variant": "43",
+                 *           "stock": 20,
+                 *           "group": "large"
+                 *         }
+                 *       ]
+                 *     }
+                 */
+                "application/json": components["schemas"]["AddVariants"];
+            };
+        };
+        responses: {
+            200: components["responses"]["Sku"];
+            default: components["responses"]["Problem"];
+        };
+    };
     adjustSku: {
         parameters: {
             query?: {
@@ -5067,7 +5394,10 @@ export interface operations {
     };
     getShortfall: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description Required if the SKU has variants. */
+                variant?: components["schemas"]["VariantName"];
+            };
             header?: {
                 /** @description Time to wait for the outcome. */
                 "Request-Timeout-Ms"?: components["parameters"]["Request-Timeout-Ms"];
@@ -6137,11 +6467,11 @@ export interface operations {
                 limit?: number;
                 /** @description How long to wait if there are no events. Request-Timeout-Ms does not count it. */
                 wait_ms?: number;
-                /** @description Only the events of this SKU. */
+                /** @description Only the events of this SKU, and of the orders with a line of it. */
                 sku?: components["schemas"]["SkuName"];
                 /** @description Prefixes of event types, separated by commas. */
                 types?: string;
-                /** @description Only the last event of each SKU in the page. */
+                /** @description Only the last event of each SKU and of each variant in the page. */
                 latest?: boolean;
             };
             header?: {

@@ -3,6 +3,7 @@ import { json, keyOf, query, skuPath } from './input.js';
 import { isProblem, itemFailure, type Failure, type Reply } from './reply.js';
 import type { Call, Retrier } from './retry.js';
 import type {
+  AddVariants,
   AdjustSku,
   Availability,
   AvailabilityResult,
@@ -19,6 +20,8 @@ import type {
   SkuItem,
   SkuResult,
   UpdateSku,
+  Variant,
+  VariantAvailability,
   WithReason,
   WriteOptions,
 } from './types.js';
@@ -44,6 +47,12 @@ export class Skus {
     return (await this.#retrier.read<{ results: AvailabilityResult[] }>(call, options)).results;
   }
 
+  /** Returns the available units of every variant, for a size picker or a seat map. It may lag. */
+  async variantAvailability(sku: string, options: CallOptions = {}): Promise<VariantAvailability> {
+    const path = `${skuPath(sku)}/availability/variants`;
+    return this.#retrier.read({ method: 'GET', path, expect: 'variants' }, options);
+  }
+
   /** Creates a SKU, or returns it if it was created with the same values. */
   async create(sku: string, params: CreateSku, options: WriteOptions = {}): Promise<Sku> {
     return this.#retrier.write(skuCall('PUT', sku), params, options);
@@ -60,6 +69,17 @@ export class Skus {
     options: CallOptions = {},
   ): AsyncGenerator<Sku, void> {
     return this.#retrier.list({ admin: true, method: 'GET', path: '/v1/skus', expect: 'skus' }, params, options);
+  }
+
+  /** Adds up to 1,000 variants. An existing variant keeps its stock, so it is safe to repeat. */
+  async addVariants(sku: string, params: AddVariants & IfId, options: WriteOptions = {}): Promise<Sku> {
+    const { if_id, ...body } = params;
+    return this.#retrier.write(skuCall('POST', sku, `/variants${query({ if_id })}`), body, options);
+  }
+
+  /** Iterates over variants in the order of their creation. `limit` is the size of a page. */
+  listVariants(sku: string, params: { limit?: number } = {}, options: CallOptions = {}): AsyncGenerator<Variant, void> {
+    return this.#retrier.list({ ...skuCall('GET', sku, '/variants'), expect: 'variants' }, params, options);
   }
 
   /** Changes the settings for future orders. To change the stock, use `adjust` or `count`. */
@@ -84,8 +104,8 @@ export class Skus {
   }
 
   /** Returns the units that the last count did not cover, and the held orders that cover them. */
-  async shortfall(sku: string, options: CallOptions = {}): Promise<Shortfall> {
-    return this.#retrier.read({ ...skuCall('GET', sku, '/shortfall'), expect: 'shortfall' }, options);
+  async shortfall(sku: string, params: { variant?: string } = {}, options: CallOptions = {}): Promise<Shortfall> {
+    return this.#retrier.read({ ...skuCall('GET', sku, `/shortfall${query(params)}`), expect: 'shortfall' }, options);
   }
 
   /** Pauses the sale. */

@@ -6,6 +6,7 @@ import type { components } from './schema.js';
 /** All schemas of the API's contract, by name. */
 export type Schemas = components['schemas'];
 
+export type AddVariants = Schemas['AddVariants'];
 export type AdjustSku = Schemas['AdjustSku'];
 export type Availability = Schemas['Availability'];
 export type AvailabilityResult = Schemas['AvailabilityResult'];
@@ -20,9 +21,11 @@ export type Erasure = Schemas['Erasure'];
 export type Draw = Schemas['Draw'];
 export type DrawEntry = Schemas['DrawEntry'];
 export type DueRefund = Schemas['DueRefund'];
+export type EventLine = Schemas['EventLine'];
 export type Line = Schemas['Line'];
 export type MarkRefunded = Schemas['MarkRefunded'];
 export type NewLine = Schemas['NewLine'];
+export type NewVariant = Schemas['NewVariant'];
 export type NewWave = Schemas['NewWave'];
 export type Order = Schemas['Order'];
 export type OrderState = Schemas['OrderState'];
@@ -44,6 +47,8 @@ export type SkuResult = Schemas['SkuResult'];
 export type SubmitDraw = Schemas['SubmitDraw'];
 export type UpdateOrder = Schemas['UpdateOrder'];
 export type UpdateSku = Schemas['UpdateSku'];
+export type Variant = Schemas['Variant'];
+export type VariantAvailability = Schemas['VariantAvailability'];
 export type Version = Schemas['Version'];
 export type Wave = Schemas['Wave'];
 export type WithReason = Schemas['WithReason'];

@@ -20,6 +20,8 @@ export async function onlyCompiled(holdfast: Holdfast, signal: AbortSignal): Pro
   // @ts-expect-error There is no such code.
   'soldout' satisfies ProblemCode;
 
+  await holdfast.skus.create('gig', { variants: [{ variant: 'F12', stock: 1, group: 'stalls' }] });
+  await holdfast.orders.place({ sku: 'gig', any_of: ['stalls'], ref: 'adult', user: 'ada' });
   await holdfast.orders.place({ sku: 'lamp', user: 'ada', score: 3, wave: 'near', waitlist: true });
   verifyDraw(await holdfast.draws.export('lamp'), { commitment: 'ab' })[0]?.id satisfies string | undefined;
 
@@ -27,6 +29,7 @@ export async function onlyCompiled(holdfast: Holdfast, signal: AbortSignal): Pro
     for (const event of page.events) {
       event.version satisfies bigint;
       if (event.type === 'sku.adjusted') event.data.delta satisfies number;
+      if (event.type === 'order.confirmed') event.data.lines[0]?.variant satisfies string | undefined;
       // @ts-expect-error An event of an order has no delta.
       if (event.type === 'order.held') event.data.delta;
     }

@@ -11,7 +11,7 @@ function drawOf(seedByte, scores, won = () => false) {
   const seed = Buffer.alloc(32, seedByte);
   const commitment = createHash('sha256').update(seed).digest();
   const entries = scores.map((score, i) => ({ id: `h${i}`, qty: 1, score, wave: '', result: won(score) ? 'won' : 'entered' }));
-  const digest = entries.reduce((d, e) => createHash('sha256').update(d).update(`${e.id},1,${e.score},`).digest(), commitment);
+  const digest = entries.reduce((d, e) => createHash('sha256').update(d).update(`${e.id},1,${e.score},,`).digest(), commitment);
   return {
     state: 'drawn',
     commitment: commitment.toString('hex'),

@@ -43,8 +43,8 @@ export class HoldfastHold extends VendureEntity {
 }
 
 /**
- * A sale in Holdfast that Vendure's stock takes into account. The sum of a variant's rows is the
- * `sold_seen` of its counts. Rows are only added, so concurrent payments share no counter.
+ * A sale in Holdfast that Vendure's stock takes into account. The sum of a variant's rows with one
+ * SKU is the `sold_seen` of its counts. Rows are only added, so payments share no counter.
  */
 @Entity()
 @Index(['variantId', 'holdfastId'], { unique: true })
@@ -55,6 +55,10 @@ export class HoldfastSale extends VendureEntity {
 
   @EntityId()
   variantId!: ID;
+
+  /** The variant's SKU at the sale, which depends on its field `sharedLimit`. */
+  @Column('varchar')
+  sku!: string;
 
   @Column('varchar')
   holdfastId!: string;
@@ -81,6 +85,7 @@ declare module '@vendure/core/dist/entity/custom-entity-fields' {
   interface CustomProductVariantFields {
     limitedSale?: boolean | null;
     limitPerCustomer?: number | null;
+    sharedLimit?: boolean | null;
     waitingRoom?: boolean | null;
   }
   interface CustomOrderLineFields {
@@ -104,6 +109,13 @@ export const VARIANT_FIELDS: CustomFieldConfig[] = [
     min: 0,
     label: english('Limit per customer'),
     description: english('The most units that one customer can buy in a limited sale. Empty means no limit.'),
+  },
+  {
+    name: 'sharedLimit',
+    type: 'boolean',
+    defaultValue: false,
+    label: english('Share the limit'),
+    description: english("One limit and one waiting room cover all of the product's variants that have this field, such as its sizes."),
   },
   {
     name: 'waitingRoom',

@@ -1,12 +1,12 @@
 import { createHash } from 'node:crypto';
 import { Injectable } from '@nestjs/common';
-import { EventBus, IllegalOperationError, Order, TransactionalConnection, VendureEvent, type ID, type RequestContext } from '@vendure/core';
+import { EventBus, IllegalOperationError, Order, TransactionalConnection, VendureEvent, type ID, type OrderLine, type RequestContext } from '@vendure/core';
 import { RefusedError, type NewLine, type Order as HoldfastOrder, type Problem } from 'holdfast-sdk';
 import { HoldfastHold, HoldfastSale } from './entities.js';
 import { message } from './messages.js';
-import { Link } from './options.js';
+import { Link, type Item } from './options.js';
 
-/** Quantities by SKU. All of them are positive. */
+/** Quantities by `keyOf`. All of them are positive. */
 export type Units = Map<string, number>;
 
 /** Either an order in Holdfast that has the wanted units, or the reason why there is none. */
@@ -82,13 +82,14 @@ export class Holds {
   /** Returns the order's limited lines, with one line per variant. */
   limitedLines(order: Order): NewLine[] {
     const lines = new Map<string, NewLine>();
+    const tickets = new Map<string, string>(); // by SKU
     for (const { productVariant, quantity, customFields } of order.lines) {
       if (!productVariant.customFields.limitedSale || quantity === 0) continue;
-      const sku = this.link.sku(productVariant.id);
-      const earlier = lines.get(sku);
-      lines.set(sku, { sku, qty: (earlier?.qty ?? 0) + quantity, ticket: customFields.queueTicket || earlier?.ticket });
+      const item = this.link.item(productVariant);
+      lines.set(keyOf(item), { ...item, qty: (lines.get(keyOf(item))?.qty ?? 0) + quantity });
+      if (customFields.queueTicket) tickets.set(item.sku, customFields.queueTicket);
     }
-    return [...lines.values()];
+    return [...lines.values()].map((line) => ({ ...line, ticket: tickets.get(line.sku) }));
   }
 
   /** Returns nothing for an order that has left Holdfast's memory. */
@@ -156,30 +157,32 @@ export class Holds {
       current = cancelled ?? (await this.read(current.id));
     }
     if (current?.state === 'confirmed' || current?.state === 'returned') {
-      await this.returnExcess(current, new Map());
+      await this.returnExcess(current, []);
       // Vendure never allocated these units. Without the booking, every count would subtract them.
       await this.book(ctx, current.id, current.lines);
-      const variantIds = current.lines.flatMap(({ sku }) => this.link.strip(sku) ?? []);
+      const variantIds = current.lines.flatMap((line) => this.link.variantId(line) ?? []);
       await this.events.publish(new UnitsReturnedEvent(ctx, variantIds));
     }
   }
 
   /** Returns the sold units beyond `kept`. Vendure restocks them, and the next count follows. */
-  async returnExcess(current: HoldfastOrder, kept: Units): Promise<void> {
-    for (const { sku, qty, returned_qty = 0 } of current.lines) {
-      const excess = qty - returned_qty - (kept.get(sku) ?? 0);
+  async returnExcess(current: HoldfastOrder, kept: readonly OrderLine[]): Promise<void> {
+    for (const { sku, variant, qty, returned_qty = 0 } of current.lines) {
+      // Only the ID is compared, because the custom fields may have changed since the sale.
+      const lines = kept.filter((line) => String(line.productVariantId) === this.link.variantId({ sku, variant }));
+      const excess = qty - returned_qty - lines.reduce((sum, line) => sum + line.quantity, 0);
       if (excess <= 0) continue;
       // The key names the state that the return starts from, so a delayed attempt cannot add to it.
-      const key = `return-${current.id}-${sku}-${returned_qty}`;
-      await this.link.client.orders.return(current.id, { sku, qty: excess, restock: false }, { key });
+      const key = `return-${current.id}-${keyOf({ sku, variant })}-${returned_qty}`;
+      await this.link.client.orders.return(current.id, { sku, variant, qty: excess, restock: false }, { key });
     }
   }
 
   /** Records that Vendure's stock takes this sale into account. A repetition changes nothing. */
   async book(ctx: RequestContext, holdfastId: string, lines: readonly NewLine[]): Promise<void> {
-    const rows = lines.flatMap(({ sku, qty = 1 }) => {
-      const variantId = this.link.strip(sku);
-      return variantId ? [{ variantId, holdfastId, qty }] : [];
+    const rows = lines.flatMap(({ sku, variant, qty = 1 }) => {
+      const variantId = this.link.variantId({ sku, variant });
+      return variantId ? [{ variantId, sku, holdfastId, qty }] : [];
     });
     if (rows.length === 0) return;
     const sales = this.connection.getRepository(ctx, HoldfastSale);
@@ -192,11 +195,15 @@ export function isLive(current: HoldfastOrder | undefined): current is HoldfastO
   return current?.state === 'held' || current?.state === 'confirmed';
 }
 
-/** Adds up the lines of each SKU, without their returned units. */
-export function unitsOf(lines: readonly { sku: string; qty?: number; returned_qty?: number }[]): Units {
+export function keyOf({ sku, variant }: Item): string {
+  return variant ? `${sku}/${variant}` : sku;
+}
+
+/** Adds up the lines of each item, without their returned units. */
+export function unitsOf(lines: readonly (Item & { qty?: number; returned_qty?: number })[]): Units {
   const units: Units = new Map();
-  for (const { sku, qty = 1, returned_qty = 0 } of lines) {
-    if (qty > returned_qty) units.set(sku, (units.get(sku) ?? 0) + qty - returned_qty);
+  for (const { qty = 1, returned_qty = 0, ...item } of lines) {
+    if (qty > returned_qty) units.set(keyOf(item), (units.get(keyOf(item)) ?? 0) + qty - returned_qty);
   }
   return units;
 }

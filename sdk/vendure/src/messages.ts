@@ -14,6 +14,7 @@ const MESSAGES: Record<string, string> = {
   too_many_unpaid: '{name} is in another unpaid order of yours.',
   not_started: '{name} is not on sale yet.',
   sku_not_found: '{name} is not on sale yet.',
+  variant_not_found: '{name} is not on sale yet.',
   ended: '{name} is no longer on sale.',
   frozen: '{name} is not on sale at the moment.',
   ticket_required: '{name} is sold through the waiting room.',

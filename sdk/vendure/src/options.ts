@@ -1,4 +1,4 @@
-import type { Customer, ID, ProductVariant } from '@vendure/core';
+import type { Customer, ProductVariant } from '@vendure/core';
 import { Holdfast, type HoldfastOptions, type UpdateSku } from 'holdfast-sdk';
 
 /** The context of the plugin's log messages. */
@@ -22,6 +22,9 @@ export interface HoldfastPluginOptions extends Omit<HoldfastOptions, 'grouping'>
   /** Returns further settings of a variant's SKU. An omitted setting keeps its value in Holdfast. */
   skuSettings?: ((variant: ProductVariant) => SkuSettings) | undefined;
 }
+
+/** What has the stock of a Vendure variant in Holdfast: a SKU, or a variant of its product's SKU. */
+export type Item = { sku: string; variant?: string };
 
 /** The checked options, the client, and the names that Vendure's records have in Holdfast. */
 export class Link {
@@ -47,9 +50,16 @@ export class Link {
     this.skuSettings = skuSettings;
   }
 
-  /** Uses the variant's ID, because its field `sku` can be edited and need not be unique. */
-  sku(variantId: ID): string {
-    return `${this.prefix}${variantId}`;
+  /** Uses IDs, because a variant's field `sku` can be edited and need not be unique. */
+  item({ id, productId, customFields }: ProductVariant): Item {
+    if (!customFields.sharedLimit) return { sku: `${this.prefix}${id}` };
+    return { sku: `${this.prefix}product-${productId}`, variant: String(id) };
+  }
+
+  /** Reverses `item`. It returns nothing for a SKU of another shop. */
+  variantId({ sku, variant }: Item): string | undefined {
+    const name = this.strip(sku);
+    return name && (variant ?? name);
   }
 
   /** Vendure keeps one customer per email address, also for guests. Holdfast gets only the ID. */
@@ -61,7 +71,7 @@ export class Link {
     return `${this.prefix}${orderCode}`;
   }
 
-  /** Reverses `sku` or `clientRef`. A name without the prefix belongs to another shop. */
+  /** Reverses `clientRef`. A name without the prefix belongs to another shop. */
   strip(name: string | undefined): string | undefined {
     return name?.startsWith(this.prefix) ? name.slice(this.prefix.length) : undefined;
   }

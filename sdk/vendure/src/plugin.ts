@@ -59,6 +59,7 @@ class WaitingRoomResolver {
   constructor(
     private readonly customers: CustomerService,
     private readonly variants: ProductVariantService,
+    private readonly stock: Stock,
     private readonly link: Link,
   ) {}
 
@@ -69,9 +70,9 @@ class WaitingRoomResolver {
     const customer = ctx.activeUserId && (await this.customers.findOneByUserId(ctx, ctx.activeUserId));
     if (!customer) throw new ForbiddenError();
     const variant = await this.variants.findOne(ctx, args.productVariantId);
-    if (!variant?.customFields.limitedSale || !variant.customFields.waitingRoom) return null;
+    if (!variant?.customFields.limitedSale || !(await this.stock.settings(variant)).queue) return null;
     if (!this.link.identityKey) throw new InternalServerError('The waiting room needs the option identityKey of HoldfastPlugin.');
-    const sku = this.link.sku(variant.id);
+    const { sku } = this.link.item(variant);
     return { sku, identityToken: await signIdentityToken({ user: this.link.user(customer), sku }, this.link.identityKey) };
   }
 }

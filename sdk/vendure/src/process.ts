@@ -8,11 +8,11 @@ import {
   type OrderTransitionData,
   type RequestContext,
 } from '@vendure/core';
-import { HoldfastError, type Problem } from 'holdfast-sdk';
+import { HoldfastError } from 'holdfast-sdk';
 import type { HoldfastHold } from './entities.js';
 import { Holds } from './holds.js';
 import { message } from './messages.js';
-import { Link, LOG } from './options.js';
+import { Link, LOG, type Item } from './options.js';
 import { backstop } from './reconciler.js';
 
 const PAID_STATES: readonly OrderState[] = ['PaymentAuthorized', 'PaymentSettled'];
@@ -70,7 +70,7 @@ export class HoldfastOrderProcess implements OrderProcess<OrderState> {
     const user = order.customer?.user;
     const hasAccount = user && (user.verified || ctx.activeUserId);
     if (!this.link.allowGuests && !hasAccount) {
-      return this.explain(ctx, order, this.holds.limitedLines(order).map(({ sku }) => ({ sku, code: 'account_required' })));
+      return this.explain(ctx, order, this.holds.limitedLines(order).map(({ sku, variant }) => ({ sku, variant, code: 'account_required' })));
     }
     const acquired = await this.holds.acquire(ctx, order, await this.holds.read(hold?.holdfastId));
     if (acquired.problem) return this.explain(ctx, order, acquired.problem.refused ?? [acquired.problem]);
@@ -85,11 +85,13 @@ export class HoldfastOrderProcess implements OrderProcess<OrderState> {
     this.bought.add(order);
   }
 
-  private explain(ctx: RequestContext, order: Order, refusals: readonly { sku?: Problem['sku']; code: string }[]): string {
+  private explain(ctx: RequestContext, order: Order, refusals: readonly (Partial<Item> & { code: string })[]): string {
     const explainOne = (refusal: (typeof refusals)[number]) => {
       // The refusal of an order with one line may have no SKU.
       const sku = refusal.sku ?? this.holds.limitedLines(order)[0]?.sku;
-      const variant = order.lines.find((line) => this.link.sku(line.productVariant.id) === sku)?.productVariant;
+      // A refusal for a shared limit names no variant, so it gets the first of them.
+      const matches = (item: Item) => item.sku === sku && (!refusal.variant || item.variant === refusal.variant);
+      const variant = order.lines.find((line) => matches(this.link.item(line.productVariant)))?.productVariant;
       return message(ctx, refusal.code, { ...refusal, name: variant?.name ?? sku });
     };
     return refusals.map(explainOne).join(' ');

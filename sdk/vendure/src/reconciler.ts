@@ -16,7 +16,7 @@ import {
 import { HoldfastError, type Order as HoldfastOrder } from 'holdfast-sdk';
 import { IsNull } from 'typeorm';
 import { HoldfastHold } from './entities.js';
-import { Holds, ignore, isLive, sameUnits, unitsOf } from './holds.js';
+import { Holds, ignore, isLive, keyOf, sameUnits, unitsOf } from './holds.js';
 import { Link, LOG } from './options.js';
 
 /** The pause after a failure. */
@@ -138,10 +138,12 @@ export class Reconciler {
     const current = await this.holds.read(hold.holdfastId);
     if (isLive(current)) {
       // A cart gives up the units that it no longer has. It gets more only at its next checkout.
-      const kept = unitsOf(current.lines.map(({ sku, qty }) => ({ sku, qty: Math.min(qty, wanted.get(sku) ?? 0) })));
+      const lines = current.lines
+        .map(({ sku, variant, qty }) => ({ sku, variant, qty: Math.min(qty, wanted.get(keyOf({ sku, variant })) ?? 0) }))
+        .filter(({ qty }) => qty > 0);
+      const kept = unitsOf(lines);
       const dueAt = backstop(current);
       if (current.state === 'held' && kept.size > 0 && !sameUnits(kept, unitsOf(current.lines))) {
-        const lines = [...kept].map(([sku, qty]) => ({ sku, qty }));
         await this.link.client.orders.update(current.id, { revision: current.revision, lines });
       }
       if (kept.size > 0 && dueAt > Date.now()) {
@@ -171,8 +173,7 @@ export class Reconciler {
   private async reconcileSold(order: Order, hold: HoldfastHold): Promise<void> {
     const current = await this.holds.read(hold.holdfastId);
     // Variants that are no longer limited count too, because their units are still sold.
-    const lines = order.lines.map((line) => ({ sku: this.link.sku(line.productVariantId), qty: line.quantity }));
-    if (current) await this.holds.returnExcess(current, unitsOf(order.state === 'Cancelled' ? [] : lines));
+    if (current) await this.holds.returnExcess(current, order.state === 'Cancelled' ? [] : order.lines);
   }
 
   private async reconcileRefund(ctx: RequestContext, order: Order, hold: HoldfastHold): Promise<void> {

@@ -18,7 +18,7 @@ import type { SkuItem } from 'holdfast-sdk';
 import { In, IsNull } from 'typeorm';
 import { HoldfastSale } from './entities.js';
 import { Holds } from './holds.js';
-import { Link, LOG } from './options.js';
+import { Link, LOG, type Item } from './options.js';
 
 /** Is below the batch limit of Holdfast, and below the parameter limit of SQLite. */
 const VARIANTS_PER_BATCH = 500;
@@ -62,68 +62,111 @@ export class Stock {
     return failed;
   }
 
+  /** Returns the settings of a variant's SKU. Among variants that share it, the strictest apply. */
+  async settings(variant: ProductVariant): Promise<SkuItem> {
+    const where = { ...LIMITED, productId: variant.productId, customFields: { limitedSale: true, sharedLimit: true } };
+    const variants = this.connection.rawConnection.getRepository(ProductVariant);
+    const sharing = variant.customFields.sharedLimit ? await variants.find({ where, order: { id: 'ASC' } }) : [];
+    const fields = [variant, ...sharing].map(({ customFields }) => customFields);
+    const limits = fields.flatMap(({ limitPerCustomer }) => limitPerCustomer || []);
+    const queue = fields.some(({ waitingRoom }) => waitingRoom);
+    return {
+      max_qty: Number.MAX_SAFE_INTEGER,
+      ...this.link.skuSettings?.(sharing[0] ?? variant),
+      sku: this.link.item(variant).sku,
+      mode: 'hold',
+      limit_per_user: limits.length > 0 ? Math.min(...limits) : Number(queue),
+      queue,
+    };
+  }
+
   private async sendBatch(ids: ID[]): Promise<ID[]> {
-    const ctx = RequestContext.empty();
     const countedAt = new Date().toISOString();
     const variants = await this.connection.rawConnection.getRepository(ProductVariant).findBy({ ...LIMITED, id: In(ids) });
     if (variants.length === 0) return [];
-    const counts = await this.count(variants.map(({ id }) => id));
-    const global = await this.globalSettings.getSettings(ctx);
-    const items = variants.map((variant) => this.item(variant, global, counts.get(String(variant.id))!, countedAt));
+    const items = await this.items(variants, countedAt);
     const results = await this.link.client.skus.upsert(items);
 
-    const failed: ID[] = [];
+    const failed = new Set<string>();
     for (const [i, result] of results.entries()) {
-      const { sku, count } = items[i]!;
+      const item = items[i]!;
       if ('problem' in result) {
-        failed.push(variants[i]!.id);
+        failed.add(item.sku);
         const { code, field, reason, detail } = result.problem;
         const cause = field ? `${field} ${reason}` : detail;
-        if (code !== 'stale_count') Logger.warn(`Holdfast has refused the count of ${sku}; retrying. ${code}: ${cause}`, LOG);
-      } else if (result.result === 'created' && count?.sold_seen) {
-        // The SKU was deleted, or the cluster is new. The booked sales belong to the old SKU.
-        await this.holds.book(ctx, `reset-${randomUUID()}`, [{ sku, qty: -count.sold_seen }]);
+        if (code !== 'stale_count') Logger.warn(`Holdfast has refused the count of ${item.sku}; retrying. ${code}: ${cause}`, LOG);
+      } else if (result.result === 'created') {
+        await this.resetSales(item);
       }
     }
-    return failed;
+    return variants.filter((variant) => failed.has(this.link.item(variant).sku)).map(({ id }) => id);
+  }
+
+  /** Returns one item for each SKU of the variants. */
+  private async items(variants: ProductVariant[], countedAt: string): Promise<SkuItem[]> {
+    const counts = await this.count(variants);
+    const global = await this.globalSettings.getSettings(RequestContext.empty());
+    const items = new Map<string, SkuItem>();
+    for (const variant of variants) {
+      const { sku, variant: name } = this.link.item(variant);
+      const { unallocated, seen } = counts.get(String(variant.id))!;
+      const stock = onHand(variant, global, unallocated);
+      const units = { stock, count: { on_hand: stock, sold_seen: seen, counted_at: countedAt } };
+      const item = items.get(sku) ?? (await this.settings(variant));
+      items.set(sku, name ? { ...item, variants: [...(item.variants ?? []), { variant: name, ...units }] } : { ...item, ...units });
+    }
+    return [...items.values()];
+  }
+
+  /** Offsets the sales that were booked before a SKU was created. They belong to a deleted SKU. */
+  private async resetSales({ sku, count, variants }: SkuItem): Promise<void> {
+    const sold = new Map<string | undefined, number>();
+    if (variants) {
+      // This covers the variants that a later count adds to the SKU.
+      const sales = this.connection.rawConnection.getRepository(HoldfastSale).createQueryBuilder('s');
+      const sums = sales.select('s.variantId', 'id').addSelect('SUM(s.qty)', 'qty').where({ sku }).groupBy('s.variantId');
+      for (const { id, qty } of await sums.getRawMany<{ id: ID; qty: unknown }>()) sold.set(String(id), Number(qty));
+    }
+    // The others are on sale already, so the table may include sales of the new SKU.
+    for (const counted of variants ?? [{ variant: undefined, count }]) sold.set(counted.variant, counted.count?.sold_seen ?? 0);
+    const lines = [...sold].filter(([, qty]) => qty !== 0).map(([variant, qty]) => ({ sku, variant, qty: -qty }));
+    await this.holds.book(RequestContext.empty(), `reset-${randomUUID()}`, lines);
   }
 
   /** Reads both numbers in one statement, so that no payment can commit between them. */
-  private async count(ids: ID[]): Promise<Map<string, Count>> {
+  private async count(variants: ProductVariant[]): Promise<Map<string, Count>> {
     const rows = await this.connection.rawConnection
       .getRepository(ProductVariant)
       .createQueryBuilder('v')
+      .leftJoin(HoldfastSale, 's', 's.variantId = v.id')
       .select('v.id', 'id')
       .addSelect(
         (sum) => sum.select('SUM(l.stockOnHand - l.stockAllocated)').from(StockLevel, 'l').where('l.productVariantId = v.id'),
         'unallocated',
       )
-      .addSelect((sum) => sum.select('SUM(s.qty)').from(HoldfastSale, 's').where('s.variantId = v.id'), 'seen')
-      .whereInIds(ids)
-      .getRawMany<{ id: ID; unallocated: unknown; seen: unknown }>();
-    return new Map(rows.map((row) => [String(row.id), { unallocated: Number(row.unallocated), seen: Number(row.seen) }]));
-  }
-
-  private item(variant: ProductVariant, global: GlobalSettings, count: Count, countedAt: string): SkuItem {
-    const { limitPerCustomer, waitingRoom } = variant.customFields;
-    const threshold = variant.useGlobalOutOfStockThreshold ? global.outOfStockThreshold : variant.outOfStockThreshold;
-    let onHand = Math.max(0, count.unallocated - threshold);
-    if (!tracksInventory(variant, global)) {
-      // Sales would not lower the stock, so each count would put the sold units on sale again.
-      Logger.error(`The limited variant ${variant.sku} is not on sale, because it does not track inventory.`, LOG);
-      onHand = 0;
+      .addSelect('s.sku', 'sku')
+      .addSelect('SUM(s.qty)', 'seen')
+      .whereInIds(variants.map(({ id }) => id))
+      .groupBy('v.id')
+      .addGroupBy('s.sku')
+      .getRawMany<{ id: ID; unallocated: unknown; sku: string | null; seen: unknown }>();
+    const skus = new Map(variants.map((variant) => [String(variant.id), this.link.item(variant).sku]));
+    const counts = new Map(rows.map((row) => [String(row.id), { unallocated: Number(row.unallocated), seen: 0 }]));
+    for (const { id, sku, seen } of rows) {
+      if (sku === skus.get(String(id))) counts.get(String(id))!.seen = Number(seen);
     }
-    return {
-      max_qty: Number.MAX_SAFE_INTEGER,
-      ...this.link.skuSettings?.(variant),
-      sku: this.link.sku(variant.id),
-      mode: 'hold',
-      limit_per_user: limitPerCustomer || (waitingRoom ? 1 : 0),
-      queue: Boolean(waitingRoom),
-      stock: onHand,
-      count: { on_hand: onHand, sold_seen: count.seen, counted_at: countedAt },
-    };
+    return counts;
   }
+}
+
+function onHand(variant: ProductVariant, global: GlobalSettings, unallocated: number): number {
+  if (!tracksInventory(variant, global)) {
+    // Sales would not lower the stock, so each count would put the sold units on sale again.
+    Logger.error(`The limited variant ${variant.sku} is not on sale, because it does not track inventory.`, LOG);
+    return 0;
+  }
+  const threshold = variant.useGlobalOutOfStockThreshold ? global.outOfStockThreshold : variant.outOfStockThreshold;
+  return Math.max(0, unallocated - threshold);
 }
 
 type Movement = Parameters<StockLocationStrategy['forAllocation']>;
@@ -199,8 +242,8 @@ export class LockingStockLocationStrategy implements StockLocationStrategy {
 /** Passes Holdfast's availability to the shop's strategy, because Vendure's stock includes holds. */
 export class HoldfastStockDisplayStrategy implements StockDisplayStrategy {
   private link!: Link;
-  /** Has at most one entry per limited variant. */
-  private readonly cache = new Map<string, { until: number; available: Promise<number> }>();
+  /** Has at most one entry per SKU. Its units are by variant, or else under "". */
+  private readonly cache = new Map<string, { until: number; units: Promise<Record<string, number>> }>();
 
   constructor(private readonly inner: StockDisplayStrategy) {}
 
@@ -214,19 +257,22 @@ export class HoldfastStockDisplayStrategy implements StockDisplayStrategy {
   }
 
   async getStockLevel(ctx: RequestContext, variant: ProductVariant, saleable: number): Promise<string> {
-    const available = variant.customFields.limitedSale ? await this.available(this.link.sku(variant.id)) : Infinity;
+    const available = variant.customFields.limitedSale ? await this.available(this.link.item(variant)) : Infinity;
     return this.inner.getStockLevel(ctx, variant, Math.min(saleable, available));
   }
 
   /** Returns Infinity after a failure, so that a product page falls back to Vendure's number. */
-  private available(sku: string): Promise<number> {
-    const cached = this.cache.get(sku);
-    if (cached && performance.now() < cached.until) return cached.available;
-    const available = this.link.client.skus.availability(sku, { timeoutMs: DISPLAY_MS }).then(
-      (availability) => availability.available,
-      () => Infinity,
-    );
-    this.cache.set(sku, { until: performance.now() + DISPLAY_MS, available });
-    return available;
+  private async available({ sku, variant }: Item): Promise<number> {
+    let cached = this.cache.get(sku);
+    if (!cached || performance.now() >= cached.until) {
+      const { skus } = this.link.client;
+      const options = { timeoutMs: DISPLAY_MS };
+      const units = variant
+        ? skus.variantAvailability(sku, options).then(({ variants }) => variants)
+        : skus.availability(sku, options).then(({ available }) => ({ '': available }));
+      cached = { until: performance.now() + DISPLAY_MS, units: units.catch(() => ({})) };
+      this.cache.set(sku, cached);
+    }
+    return (await cached.units)[variant ?? ''] ?? Infinity;
   }
 }

@@ -128,8 +128,7 @@ export class Tasks {
   }
 
   private async handle({ type, data }: FeedEvent): Promise<void> {
-    // Each SKU of a cart has events. The first SKU's row has the ID of the whole order.
-    if (!('cart_rows' in data) || (data.cart_id ?? data.order) !== data.order) return;
+    if (!('lines' in data)) return;
     const code = this.link.strip(data.client_ref);
     if (!code) return;
     const orders = this.connection.rawConnection.getRepository(Order);

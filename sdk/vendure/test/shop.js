@@ -139,6 +139,28 @@ class Shop {
     return variant;
   }
 
+  /** Creates a product whose sizes share a SKU. Only the first size has `customFields`. */
+  async sizes(name, sizes, stockOnHand, customFields) {
+    const slug = `product-${++this.#names}`;
+    const english = (text) => [{ languageCode: 'en', name: text }];
+    const create = (type, input, fields) => this.admin.call(`mutation ($input: Create${type}Input!) { create${type}(input: $input) { ${fields} } }`, { input });
+    const product = await create('Product', { translations: [{ languageCode: 'en', name, slug, description: '' }] }, 'id');
+    const options = sizes.map((code) => ({ code, translations: english(code) }));
+    const group = await create('ProductOptionGroup', { code: slug, translations: english('Size'), options }, 'id options { id code }');
+    await this.admin.call(`mutation { addOptionGroupToProduct(productId: "${product.id}", optionGroupId: "${group.id}") { id } }`);
+    const sku = product.id.replace('T_', 'vendure-product-');
+    const variants = [];
+    for (const size of sizes) {
+      const optionIds = [group.options.find(({ code }) => code === size).id];
+      const input = { productId: product.id, optionIds, sku: `${slug}-${size}`, price: 1000, stockOnHand, translations: english(`${name} ${size}`) };
+      input.customFields = { limitedSale: true, sharedLimit: true, ...(variants.length === 0 && customFields) };
+      const [{ id }] = await this.admin.call('mutation ($input: CreateProductVariantInput!) { createProductVariants(input: [$input]) { id } }', { input });
+      variants.push({ id, slug, rawId: Number(id.slice('T_'.length)), sku });
+    }
+    await eventually(async () => assert.equal((await holdfast.skus.get(sku)).variant_count, sizes.length));
+    return variants;
+  }
+
   update(variant, changes) {
     const input = { id: variant.id, ...changes };
     return this.admin.call('mutation ($input: UpdateProductVariantInput!) { updateProductVariants(input: [$input]) { id } }', { input });
@@ -188,7 +210,8 @@ class Shop {
   }
 
   async displayedStock(variant) {
-    return Number((await this.visitor().call(`{ product(slug: "${variant.slug}") { variants { stockLevel } } }`)).variants[0].stockLevel);
+    const { variants } = await this.visitor().call(`{ product(slug: "${variant.slug}") { variants { id stockLevel } } }`);
+    return Number(variants.find(({ id }) => id === variant.id).stockLevel);
   }
 }
 

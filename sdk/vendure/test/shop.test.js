@@ -33,7 +33,11 @@ async function paidOrders(buyers) {
 }
 
 async function counters(variant) {
-  const { available, held, sold, shortfall = 0 } = await holdfast.skus.get(variant.sku);
+  let found = await holdfast.skus.get(variant.sku);
+  for await (const size of found.variant_count ? holdfast.skus.listVariants(variant.sku) : []) {
+    if (size.variant === String(variant.rawId)) found = size;
+  }
+  const { available, held, sold, shortfall = 0 } = found;
   return { available, held, sold, shortfall };
 }
 
@@ -540,6 +544,57 @@ describe('Vendure', () => {
     await stockIs(lamp, 3, 0, 1);
     assert.equal((await holdfast.skus.get(lamp.sku)).max_unpaid, 50);
     await assert.rejects(shop.update(lamp, { trackInventory: 'FALSE' }), /Track inventory/);
+  });
+
+  it('shares a limit across sizes, and holds, displays and returns each size', async () => {
+    const [small, large] = await shop.sizes('Shoe', ['41', '42'], 2, { limitPerCustomer: 3 });
+    const ada = await shop.cart([[small, 2], [large, 2]]);
+    assert.match(await ada.checkOut(), /^Shoe 4. is limited to 3 /);
+    await ada.adjust(1);
+    await ada.hold();
+    await stockIs(small, 1, 1, 0);
+    await stockIs(large, 0, 2, 0);
+    await eventually(async () => assert.deepEqual([await shop.displayedStock(small), await shop.displayedStock(large)], [1, 0]));
+    assert.match(await (await shop.cart([small, large])).checkOut(), /^Shoe 42 is reserved /);
+
+    await ada.goTo('AddingItems');
+    await ada.adjust(0);
+    await stockIs(small, 2, 0, 0);
+    await ada.add(small);
+    await ada.buy();
+    await stockIs(large, 0, 0, 2);
+    const { id } = (await shop.order(ada, 'lines { id quantity }')).lines.find(({ quantity }) => quantity === 2);
+    await mutate(`cancelOrder(input: { orderId: "${ada.orderId}", lines: [{ orderLineId: "${id}", quantity: 1 }] })`);
+    await stockIs(large, 1, 0, 1);
+    await stockIs(small, 1, 0, 1);
+  });
+
+  it('keeps the stock of sizes that leave their SKU and return, also if it was deleted', async () => {
+    const [small, large] = await shop.sizes('Shoe', ['41', '42'], 5);
+    const share = (sharedLimit) => shop.update(small, { customFields: { sharedLimit } });
+    const alone = { ...small, sku: `vendure-${small.rawId}` };
+    await (await shop.cart([small, large])).buy();
+    await share(false);
+    await stockIs(alone, 4, 0, 0);
+    await (await shop.cart([[small, 2]])).buy();
+    await share(true);
+    await stockIs(small, 2, 0, 1);
+
+    await share(false);
+    await stockIs(alone, 2, 0, 2);
+    await holdfast.skus.freeze(large.sku);
+    await holdfast.skus.delete(large.sku);
+    await shop.update(large, { price: 900 });
+    await stockIs(large, 4, 0, 0);
+    await share(true);
+    await stockIs(small, 2, 0, 0);
+  });
+
+  it('has one waiting room for all sizes', async () => {
+    const [, large] = await shop.sizes('Shoe', ['41', '42'], 1, { waitingRoom: true });
+    const ada = await shop.signedInCustomer();
+    assert.equal((await ada.call(`{ waitingRoomPass(productVariantId: "${large.id}") { sku } }`)).sku, large.sku);
+    assert.match(await (await shop.cart([large])).checkOut(), /\(ticket_required\)$/);
   });
 
   it('limits a guest across sessions, and can refuse guests', async (t) => {

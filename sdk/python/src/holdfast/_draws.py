@@ -126,7 +126,7 @@ def verify_draw(draw: Draw, *, commitment: str | None = None) -> list[DrawEntry]
 
     Raises:
         DrawVerificationError: The export is incomplete, a hash differs, or an entry that waits or
-            has lost outranks a winner of its wave with at least its quantity.
+            has lost outranks a winner of its wave and variant with at least its quantity.
     """
     if commitment is not None and not isinstance(commitment, str):
         raise InvalidArgumentError("commitment must be a str of hex digits.")
@@ -149,7 +149,8 @@ def _rank(draw: Draw) -> list[DrawEntry]:
     digest = _sha256(seed)
     _check(digest.hex() == draw.get("commitment"), "The seed does not match the commitment.")
     for e in draw["entries"]:
-        digest = _sha256(digest + f"{e['id']},{e['qty']},{e['score']},{e['wave']}".encode())
+        text = f"{e['id']},{e['qty']},{e['score']},{e['wave']},{e.get('variant') or ''}"
+        digest = _sha256(digest + text.encode())
     _check(
         digest.hex() == draw.get("digest"),
         "The entries do not match the digest, so some were added, removed, moved or changed.",
@@ -181,34 +182,40 @@ def _check_export(draw: Any) -> None:
     )
     seen: set[str] = set()
     for position, entry in enumerate(draw["entries"], 1):
-        _check(_is_entry(entry), f"Entry {position} lacks a valid id, qty, score, wave or result.")
+        _check(
+            _is_entry(entry),
+            f"Entry {position} lacks a valid id, qty, score, wave, variant or result.",
+        )
         order_id = entry["id"].lower()  # The server ignores the case of an ID.
         _check(order_id not in seen, f"Entry {position} repeats the id {entry['id']}.")
         seen.add(order_id)
 
 
 def _is_entry(entry: Any) -> bool:
-    """Rejects a comma in the ID, because different entries could then have one digest."""
+    """Rejects a comma in the ID or the wave, because different entries could have one digest."""
     if not isinstance(entry, Mapping):
         return False
     order_id, qty = entry.get("id"), entry.get("qty")
     has_id = is_text(order_id) and bool(VISIBLE_ASCII.fullmatch(order_id)) and "," not in order_id
     has_numbers = type(qty) is int and qty >= 1 and type(entry.get("score")) is int
     has_result = entry.get("result") in ("entered", "won", "lost", "cancelled")
-    return has_id and has_numbers and is_text(entry.get("wave")) and has_result
+    has_wave = is_text(entry.get("wave")) and "," not in entry["wave"]
+    has_variant = entry.get("variant") is None or is_text(entry["variant"])
+    return has_id and has_numbers and has_wave and has_variant and has_result
 
 
 def _passed_over(ranking: list[DrawEntry]) -> Iterator[tuple[DrawEntry, DrawEntry]]:
     """Yields each entry that should have won before a winner, with that winner.
 
-    Whenever the winner fitted into the stock and into its wave's cap, the entry fitted too.
+    Whenever the winner fitted into its variant's stock and its wave's cap, the entry fitted too.
     """
-    largest: dict[str, DrawEntry] = {}  # among the winners with a worse rank, by wave
+    largest: dict[tuple[str, str], DrawEntry] = {}  # among the winners with a worse rank
     for entry in reversed(ranking):
-        winner = largest.get(entry["wave"])
+        rivals = entry["wave"], entry.get("variant") or ""
+        winner = largest.get(rivals)
         if winner is None or entry["qty"] > winner["qty"]:
             if entry["result"] == "won":
-                largest[entry["wave"]] = entry
+                largest[rivals] = entry
         elif entry["result"] in ("entered", "lost"):
             yield entry, winner
 

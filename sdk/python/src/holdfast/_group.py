@@ -30,6 +30,7 @@ MAX_GROUP = 256
 MAX_WAIT = 0.1
 # Exceeds every valid text, and keeps a full group far below the size limit of a batch.
 _MAX_TEXT = 512
+_MAX_ANY_OF = 16
 
 BATCH_REQUEST = Request("POST", "/v1/orders:batch", ("results",))
 
@@ -37,8 +38,10 @@ BATCH_REQUEST = Request("POST", "/v1/orders:batch", ("results",))
 def fits_batch(order: Mapping[str, object]) -> bool:
     """Reports whether an order is well-formed and not a cart, so it cannot fail a whole batch."""
     for name, value in order.items():
-        if name in ("sku", "user", "client_ref", "ticket", "wave"):
-            fits = isinstance(value, str) and len(value) <= _MAX_TEXT
+        if name in ("sku", "variant", "ref", "user", "client_ref", "ticket", "wave"):
+            fits = _is_short_text(value)
+        elif name == "any_of" and isinstance(value, (list, tuple)):
+            fits = len(value) <= _MAX_ANY_OF and all(map(_is_short_text, value))
         elif name in ("qty", "amount", "hold_ttl_ms", "score"):
             fits = type(value) is int and abs(value) < 2**53  # The exact type excludes bool.
         else:
@@ -46,6 +49,10 @@ def fits_batch(order: Mapping[str, object]) -> bool:
         if not fits:
             return False
     return "sku" in order and "user" in order
+
+
+def _is_short_text(value: object) -> bool:
+    return isinstance(value, str) and len(value) <= _MAX_TEXT
 
 
 def batch_item(order: Request) -> bytes:

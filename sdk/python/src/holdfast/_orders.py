@@ -120,8 +120,8 @@ class AsyncOrders:
     ) -> Order:
         """Changes the lines or extends the deadline of an unpaid order.
 
-        With `lines`, `qty` or `amount`, pass the order's `revision`. The default is 1, not the
-        current one.
+        With `lines`, `variant`, `qty` or `amount`, pass the order's `revision`. The default is 1,
+        not the current one.
         """
         call = Call(Request("PATCH", order_path(order_id), ORDER_FIELDS, encode(params)), retry)
         revision = params.get("revision") or 1
@@ -276,9 +276,10 @@ def _item_request(index: int, item: Mapping[str, Any]) -> Request:
     try:
         if not fits_batch(params):
             raise InvalidArgumentError(
-                "An order of a batch has key, sku and user, and optionally client_ref, ticket "
-                "and wave, as short strings. It may have qty, amount, hold_ttl_ms and score as "
-                "integers, and waitlist as a bool."
+                "An order of a batch has key, sku and user, and optionally variant, ref, "
+                "client_ref, ticket and wave, as short strings. It may have qty, amount, "
+                "hold_ttl_ms and score as integers, any_of as a list of up to 16 short strings, "
+                "and waitlist as a bool."
             )
         return _order_request(params, check_key(key))
     except InvalidArgumentError as error:

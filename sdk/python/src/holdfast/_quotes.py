@@ -27,7 +27,7 @@ from ._sender import Request
 from .types import Order, PlaceOrder, Quote, QuoteRequest, QuoteRequestLine
 
 _KEY_SUFFIXES = ("", "~2", "~3", "~4")
-_LINE_FIELDS = ("sku", "qty", "amount", "optional")
+_LINE_FIELDS = ("sku", "variant", "any_of", "ref", "qty", "amount", "optional")
 
 
 class LineWithPrice(QuoteRequestLine):
@@ -233,20 +233,34 @@ def _refused_promotions(quote: Quote, result: Refused, in_doubt: bool) -> list[s
 
 def _adopt(cart: OrderWithQuote, order: Order, key: str) -> PlaceResult:
     """Returns the order of another call, if a quote for the same cart can have placed it."""
-    wanted: Counter[str] = Counter()
-    for line in cart["lines"]:
-        wanted[line["sku"]] += line.get("qty") or 1
     same_ref = order.get("client_ref", "") == (cart.get("client_ref") or "")
-    # A gift can add a unit to a line. All further lines are gifts and coupons, which are free.
-    lines = order["lines"]
-    has_goods = not wanted - Counter({ln["sku"]: ln["qty"] for ln in lines})
-    priced = all("amount" in ln and (ln["sku"] in wanted or ln["amount"] == 0) for ln in lines)
-    if order["user"] == cart["user"] and same_ref and has_goods and priced:
+    if order["user"] == cart["user"] and same_ref and _same_goods(cart, order):
         return result_of(order, key, replayed=True)
     detail = "The key has placed an order for another cart. Use a new key for a new order."
     problem = derived_problem("idempotency_key_reused", "Idempotency key reused", detail)
     problem["status"] = 422
     return Refused(problem["code"], problem, key)
+
+
+def _same_goods(cart: OrderWithQuote, order: Order) -> bool:
+    """Allows for free gifts and coupons, and for a gift that adds a unit to a line.
+
+    Any variant can be the pick for `any_of`, because an order does not show the groups.
+    """
+    missing: Counter[tuple[str, str, str]] = Counter()
+    for wanted in cart["lines"]:
+        identity = wanted["sku"], wanted.get("variant") or "", wanted.get("ref") or ""
+        missing[identity] += wanted.get("qty") or 1
+    for line in order["lines"]:
+        surplus = line["qty"]
+        for variant in (line.get("variant", ""), ""):
+            identity = line["sku"], variant, line.get("ref", "")
+            units = min(surplus, missing[identity])
+            surplus -= units
+            missing[identity] -= units
+        if "amount" not in line or (surplus == line["qty"] and line["amount"] > 0):
+            return False
+    return missing.total() == 0
 
 
 def _quoted(result: PlaceResult, quote: Quote | None, excluded: list[str]) -> QuotedResult:

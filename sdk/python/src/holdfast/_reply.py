@@ -13,6 +13,7 @@ _DECIDED_CODES: frozenset[ErrorCode] = frozenset(
         "ended",
         "frozen",
         "sku_not_found",
+        "variant_not_found",
         "order_not_found",
         "outcome_not_seen",
         "ticket_required",
@@ -94,7 +95,7 @@ def is_problem(value: object) -> TypeGuard[Problem]:
 
 def problem_failure(problem: Problem, retry_after: float) -> Failure:
     code, status = problem["code"], problem["status"]
-    names = ("sku", "field", "reason", "state", "bound", "differs")
+    names = ("sku", "variant", "ref", "field", "reason", "state", "bound", "differs")
     facts = "; ".join(f"{name}: {value}" for name, value in problem.items() if name in names)
     return Failure(
         code,

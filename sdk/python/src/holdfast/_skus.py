@@ -11,6 +11,7 @@ from ._reply import Failure, Reply, Success
 from ._retry import Batch, Call, Retrier
 from ._sender import Request
 from .types import (
+    AddVariants,
     AdjustSku,
     Availability,
     AvailabilityResult,
@@ -23,6 +24,8 @@ from .types import (
     SkuItem,
     SkuResult,
     UpdateSku,
+    Variant,
+    VariantAvailability,
     WithReason,
 )
 
@@ -48,6 +51,13 @@ class AsyncSkus:
         request = Request("POST", "/v1/availability:batch", ("results",), encode({"skus": [*skus]}))
         return [*(await self._retrier.read(request, timeout))["results"]]
 
+    async def variant_availability(
+        self, sku: str, *, timeout: float | None = None
+    ) -> VariantAvailability:
+        """Returns each variant's available units, for a size picker or a seat map. It may lag."""
+        request = Request("GET", sku_path(sku) + "/availability/variants", ("variants",))
+        return cast(VariantAvailability, await self._retrier.read(request, timeout))
+
     async def create(
         self, sku: str, params: CreateSku, *, retry: bool = False, timeout: float | None = None
     ) -> Sku:
@@ -72,6 +82,26 @@ class AsyncSkus:
         return self._retrier.items(
             Request("GET", "/v1/skus", ("skus",), admin=True), params, timeout
         )
+
+    async def add_variants(
+        self,
+        sku: str,
+        params: AddVariants,
+        *,
+        if_id: str | None = None,
+        retry: bool = False,
+        timeout: float | None = None,
+    ) -> Sku:
+        """Adds up to 1,000 variants. An existing one keeps its stock, so it is safe to repeat."""
+        request = _request("POST", sku, "/variants" + query({"if_id": if_id}), params)
+        return await self._write(request, retry, timeout)
+
+    def list_variants(
+        self, sku: str, *, limit: int | None = None, timeout: float | None = None
+    ) -> AsyncIterator[Variant]:
+        """Iterates over variants in the order of their creation. `limit` is the size of a page."""
+        request = Request("GET", sku_path(sku) + "/variants", ("variants",), admin=True)
+        return self._retrier.items(request, {"limit": limit}, timeout)
 
     async def update(
         self,
@@ -111,9 +141,12 @@ class AsyncSkus:
         call.next_step = "Read the SKU, or count again."
         return cast(Sku, (await self._retrier.succeed(call, timeout)).body)
 
-    async def shortfall(self, sku: str, *, timeout: float | None = None) -> Shortfall:
+    async def shortfall(
+        self, sku: str, *, variant: str | None = None, timeout: float | None = None
+    ) -> Shortfall:
         """Returns the units that the last count did not cover, and the orders that cover them."""
-        request = Request("GET", sku_path(sku) + "/shortfall", ("shortfall",), admin=True)
+        path = sku_path(sku) + "/shortfall" + query({"variant": variant})
+        request = Request("GET", path, ("shortfall",), admin=True)
         return cast(Shortfall, await self._retrier.read(request, timeout))
 
     async def freeze(
@@ -216,9 +249,12 @@ class Skus(Blocking):
 
     availability = blocking(AsyncSkus.availability)
     availabilities = blocking(AsyncSkus.availabilities)
+    variant_availability = blocking(AsyncSkus.variant_availability)
     create = blocking(AsyncSkus.create)
     get = blocking(AsyncSkus.get)
     list = blocking_iterator(AsyncSkus.list)
+    add_variants = blocking(AsyncSkus.add_variants)
+    list_variants = blocking_iterator(AsyncSkus.list_variants)
     update = blocking(AsyncSkus.update)
     adjust = blocking(AsyncSkus.adjust)
     count = blocking(AsyncSkus.count)

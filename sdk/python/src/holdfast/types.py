@@ -15,6 +15,10 @@ class PlaceSingleOrder(TypedDict):
     """An order of one SKU."""
 
     sku: str
+    variant: NotRequired[str]
+    """A SKU with variants needs this or any_of."""
+    any_of: NotRequired[list[str]]
+    ref: NotRequired[str]
     user: str
     """The buyer."""
     qty: NotRequired[int]
@@ -35,6 +39,10 @@ class PlaceSingleOrder(TypedDict):
 
 class NewLine(TypedDict):
     sku: str
+    variant: NotRequired[str]
+    """A SKU with variants needs this or any_of."""
+    any_of: NotRequired[list[str]]
+    ref: NotRequired[str]
     qty: NotRequired[int]
     """The default is 1."""
     amount: NotRequired[int]
@@ -45,11 +53,11 @@ class NewLine(TypedDict):
 
 
 class PlaceCart(TypedDict):
-    """An order with lines, which is held whole or not at all. No line can be a SKU with ranks or
-    waves."""
+    """An order with lines, which is held whole or not at all. score, wave and waitlist need lines
+    of one SKU, and are as in PlaceSingleOrder."""
 
     lines: list[NewLine]
-    """Lines of the same SKU are added up, and either all or none of them have an amount. At least
+    """Lines with the same sku, variant and ref are added up, and must then have no amount. At least
     one line must not be optional."""
     coordinator: NotRequired[str]
     """The SKU of the required line that scopes the idempotency key. The default is the first
@@ -58,6 +66,9 @@ class PlaceCart(TypedDict):
     """The buyer."""
     client_ref: NotRequired[str]
     hold_ttl_ms: NotRequired[int]
+    score: NotRequired[int]
+    wave: NotRequired[str]
+    waitlist: NotRequired[bool]
 
 
 PlaceOrder: TypeAlias = PlaceSingleOrder | PlaceCart
@@ -74,6 +85,8 @@ Mode: TypeAlias = Literal["hold", "on_order", "on_payment"]
 
 class Line(TypedDict):
     sku: str
+    variant: NotRequired[str]
+    ref: NotRequired[str]
     qty: int
     amount: NotRequired[int]
     """For all units, even after a return."""
@@ -94,22 +107,26 @@ ProblemCode: TypeAlias = (
     "challenge_required", "ticket_required", "ticket_not_active", "ticket_used", "too_many_unpaid",
     "rate_limited", "payment_refused", "payment_bought_order", "too_many_refunds", "diverted",
     "degraded", "entries_waiting", "wave_sold_out", "draw_expired", "precondition_failed",
-    "sku_replaced", "sku_id_required"]
+    "sku_replaced", "sku_id_required", "variant_not_found"]
 )
 """The cause of a problem. docs/reference/api.md has the next step for each code."""
 
 
 class DroppedLine(TypedDict):
     sku: str
+    variant: NotRequired[str]
+    ref: NotRequired[str]
     code: ProblemCode
     """Why the line was refused."""
 
 
 class Order(TypedDict):
-    """Has sku, qty, amount and returned_qty only if it has exactly one line."""
+    """Has sku, variant, ref, qty, amount and returned_qty only if it has exactly one line."""
 
     id: str
     sku: NotRequired[str]
+    variant: NotRequired[str]
+    ref: NotRequired[str]
     user: str
     """Empty if the user was erased."""
     qty: NotRequired[int]
@@ -126,12 +143,9 @@ class Order(TypedDict):
     as_of_index: int
     revision: int
     lines: list[Line]
-    """Sorted by SKU."""
+    """Sorted by sku, variant and ref."""
     dropped: NotRequired[list[DroppedLine]]
     """The optional lines that the placement or the latest change could not get."""
-    cart_id: NotRequired[str]
-    """The order's id, if it has ever had several SKUs. If it differs from id, this is only the row
-    of one SKU, and all calls except getOrder need cart_id."""
     score: NotRequired[int]
     """Only with the allocation score."""
     wave: NotRequired[str]
@@ -148,7 +162,7 @@ class Order(TypedDict):
 
 ConflictingState: TypeAlias = (
     Literal["open", "held", "confirmed", "cancelled", "expired", "returned", "entered", "lost",
-    "cart_line", "not_created", "already_created", "other_cluster", "node_exists", "node_removed",
+    "not_created", "already_created", "other_cluster", "node_exists", "node_removed",
     "node_leaving", "duplicate_address", "too_many_nodes", "last_voter", "quorum_loss",
     "node_unreachable", "shard_unreachable", "change_in_progress", "change_ended", "stale_plan",
     "level_too_low", "not_voter", "unreachable", "standby_behind", "fewer_voters", "feed_disabled"]
@@ -172,6 +186,8 @@ class RefusedLine(TypedDict):
     """Has the optional fields of its code, like Problem."""
 
     sku: str
+    variant: NotRequired[str]
+    ref: NotRequired[str]
     code: ProblemCode
     field: NotRequired[str]
     reason: NotRequired[str]
@@ -271,9 +287,14 @@ class Problem(TypedDict):
     checks_omitted: NotRequired[int]
     """Only from getReady."""
     sku: NotRequired[str]
-    """The first entry of refused that is not retryable, or else the first entry."""
+    """The SKU of the line at fault. Of several, it is the first entry of refused that is not
+    retryable, or else the first entry."""
+    variant: NotRequired[str]
+    """The variant at fault."""
+    ref: NotRequired[str]
+    """The label of the line at fault."""
     refused: NotRequired[list[RefusedLine]]
-    """Every required line that was found to fail, sorted by SKU."""
+    """One required line of each SKU that was found to fail, sorted by SKU."""
 
 
 class OrderPage(TypedDict):
@@ -285,6 +306,10 @@ class OrderPage(TypedDict):
 class BatchItem(TypedDict):
     key: str
     sku: str
+    variant: NotRequired[str]
+    """A SKU with variants needs this or any_of."""
+    any_of: NotRequired[list[str]]
+    ref: NotRequired[str]
     user: str
     """The buyer."""
     qty: NotRequired[int]
@@ -336,15 +361,18 @@ class BatchResults(TypedDict):
 
 
 class UpdateOrder(TypedDict):
-    """lines cannot be combined with qty or amount. null leaves a field unchanged."""
+    """lines cannot be combined with variant, qty or amount. null leaves a field unchanged."""
 
     expires_at: NotRequired[datetime | str | None]
     """The later deadline wins."""
     revision: NotRequired[int | None]
-    """The revision that lines, qty or amount replaces. The default is 1."""
+    """The revision that the change replaces. The default is 1."""
     lines: NotRequired[list[NewLine] | None]
     """The complete new lines. A line that has an amount needs a new one if its quantity changes. An
-    optional line that cannot rise keeps its quantity and its amount."""
+    optional line that cannot rise keeps its quantity and its amount. Name the variants that the
+    order keeps, and use any_of only for new units."""
+    variant: NotRequired[str | None]
+    """The new variant of an order with one line."""
     qty: NotRequired[int | None]
     """The new quantity of an order with one line."""
     amount: NotRequired[int | None]
@@ -408,10 +436,15 @@ class CancelOrder(TypedDict):
 
 
 class ReturnOrder(TypedDict):
+    """sku, variant and ref select one line; omit those that are not needed. Without all three, the
+    whole order is returned."""
+
     sku: NotRequired[str]
-    """A line. Defaults to all lines."""
+    variant: NotRequired[str]
+    ref: NotRequired[str]
+    """An empty text selects the line without a label."""
     qty: NotRequired[int]
-    """Defaults to all remaining units. With several lines, it needs sku."""
+    """Defaults to all remaining units. With several lines, select one."""
     restock: NotRequired[bool]
     """Put the units on sale again. The default is true."""
 
@@ -454,10 +487,17 @@ class Availability(TypedDict):
     sold: int
     entries: int
     """Orders in the state entered."""
+    variant_count: NotRequired[int]
+    """Absent without variants."""
     opens_at: NotRequired[str]
     closes_at: NotRequired[str]
     server_time: str
     as_of_index: int
+
+
+class VariantAvailability(TypedDict):
+    variants: dict[str, int]
+    """The available units by variant. Empty for a SKU without variants."""
 
 
 class SkuNames(TypedDict):
@@ -479,6 +519,10 @@ class AvailabilityResults(TypedDict):
 
 class QuoteRequestLine(TypedDict):
     sku: str
+    variant: NotRequired[str]
+    """A SKU with variants needs this or any_of."""
+    any_of: NotRequired[list[str]]
+    ref: NotRequired[str]
     qty: NotRequired[int]
     """The default is 1."""
     unit_price: int
@@ -489,7 +533,8 @@ class QuoteRequest(TypedDict):
     user: str
     """The buyer."""
     lines: list[QuoteRequestLine]
-    """Lines of the same SKU are added up, and need the same unit_price and shop."""
+    """Lines with the same sku, variant, any_of and ref are added up, and need the same unit_price.
+    All lines of a SKU need the same shop."""
     codes: NotRequired[list[str]]
     """The codes that the buyer has entered."""
     exclude: NotRequired[list[str]]
@@ -503,6 +548,9 @@ class QuoteDiscount(TypedDict):
 
 class QuoteLine(TypedDict):
     sku: str
+    variant: NotRequired[str]
+    any_of: NotRequired[list[str]]
+    ref: NotRequired[str]
     qty: int
     amount: int
     """What the buyer pays for all units."""
@@ -513,7 +561,8 @@ SkipReason: TypeAlias = (
     Literal["outranked", "below_minimum", "not_started", "ended", "not_in_rollout", "excluded",
     "unavailable"]
 )
-"""unavailable means that the coupon or gift is unknown, not open or unreachable."""
+"""unavailable means that the coupon or gift is unknown, not open or unreachable, or has
+variants."""
 
 
 class SkippedPromotion(TypedDict):
@@ -530,6 +579,9 @@ class QuoteCoupon(TypedDict):
 
 class QuoteOrderLine(TypedDict):
     sku: str
+    variant: NotRequired[str]
+    any_of: NotRequired[list[str]]
+    ref: NotRequired[str]
     qty: int
     amount: int
     optional: NotRequired[bool]
@@ -644,8 +696,24 @@ class SkuSettings(TypedDict):
     auto_freeze: AutoFreeze
 
 
+class Variant(TypedDict):
+    """Sku describes the counters."""
+
+    variant: str
+    group: NotRequired[str]
+    stock: int
+    available: int
+    held: int
+    sold: int
+    sold_total: int
+    returned_total: int
+    shortfall: int
+    counted_at: str
+    as_of_index: int
+
+
 class Sku(SkuSettings):
-    """stock = available + held + sold."""
+    """stock = available + held + sold. The counters of a SKU with variants are their sums."""
 
     sku: str
     id: str
@@ -661,6 +729,10 @@ class Sku(SkuSettings):
     """Units that the last count did not cover."""
     counted_at: str
     """A new count must be later."""
+    variant_count: NotRequired[int]
+    """Absent without variants."""
+    variant: NotRequired[Variant]
+    """Only from an adjustment, a count or an addition of exactly one variant."""
     entries: int
     """Orders in the state entered."""
     commitment: NotRequired[str]
@@ -692,6 +764,18 @@ class CountSku(TypedDict):
     until counted_at, and gets stale_count if there was a later one."""
     counted_at: datetime | str
     """When the sender counted. At most 60 s in the future."""
+    variant: NotRequired[str]
+    """countSku requires it if the SKU has variants. Not allowed in upsertSkus."""
+
+
+class UpsertVariant(TypedDict):
+    variant: str
+    group: NotRequired[str]
+    """Must match an existing variant."""
+    stock: NotRequired[int]
+    """Required for a new variant, and ignored for an existing variant."""
+    count: NotRequired[CountSku]
+    """Applied to an existing variant. A new variant only stores it as its last count."""
 
 
 class NewWave(TypedDict):
@@ -713,9 +797,11 @@ class SkuItem(TypedDict):
 
     sku: str
     stock: NotRequired[int]
-    """Required for a new SKU, and ignored for an existing SKU."""
+    """Required for a new SKU without variants, and ignored for an existing SKU."""
     count: NotRequired[CountSku]
     """Applied to an existing SKU. A new SKU only stores it as its last count."""
+    variants: NotRequired[list[UpsertVariant]]
+    """Replaces stock and count. Variants that are not listed stay as they are."""
     mode: NotRequired[Mode]
     """Must match an existing SKU."""
     allocation: NotRequired[Allocation]
@@ -769,10 +855,18 @@ class SkuResults(TypedDict):
     results: list[SkuResult]
 
 
-class CreateSku(TypedDict):
-    """Orders are accepted while opens_at <= time < closes_at."""
-
+class NewVariant(TypedDict):
+    variant: str
+    group: NotRequired[str]
+    """A name for any_of. It never changes."""
     stock: int
+
+
+class CreateSku(TypedDict):
+    """Has either stock or variants. Orders are accepted while opens_at <= time < closes_at."""
+
+    stock: NotRequired[int]
+    variants: NotRequired[list[NewVariant]]
     mode: NotRequired[Mode]
     """The default is hold."""
     hold_ttl_ms: NotRequired[int]
@@ -854,10 +948,22 @@ class DeletedSku(TypedDict):
     deleted_at: str
 
 
+class AddVariants(TypedDict):
+    variants: list[NewVariant]
+
+
+class VariantPage(TypedDict):
+    variants: list[Variant]
+    next_cursor: NotRequired[str]
+    """Absent on the last page."""
+
+
 class AdjustSku(TypedDict):
     delta: int
     """Units to add. A negative value removes available units."""
     reason: str
+    variant: NotRequired[str]
+    """Required if the SKU has variants."""
 
 
 class Shortfall(TypedDict):
@@ -882,6 +988,8 @@ class DrawEntry(TypedDict):
     """0 without a score."""
     wave: str
     """Empty without a wave."""
+    variant: str
+    """Empty without variants."""
     result: EntryResult
 
 
@@ -923,7 +1031,7 @@ class Erasure(TypedDict):
     skus: int
     """The SKUs that had the name."""
     orders: int
-    """The user's orders. A cart counts once for each of its SKUs."""
+    """The user's orders."""
     cancelled_entries: int
     """The orders that were entries and can no longer win."""
     unpaid_orders: int
@@ -953,23 +1061,41 @@ class EventBase(TypedDict):
     stock: Balances
 
 
+class EventLine(TypedDict):
+    sku: str
+    variant: NotRequired[str]
+    ref: NotRequired[str]
+    qty: int
+    """In order.returned, the units of this return."""
+    amount: NotRequired[int]
+    """For all units of the line."""
+    refund_amount: NotRequired[int]
+    """Only in order.returned. Present with amount."""
+
+
+class EventVariant(TypedDict):
+    variant: str
+    group: NotRequired[str]
+    stock: int
+    available: int
+    held: int
+    sold: int
+    shortfall: NotRequired[int]
+    """Absent without a shortfall."""
+
+
 class OrderData(TypedDict):
-    """The fields of the order events that a cart can have. It has one row per SKU."""
+    """The fields of the order events, except those of entries."""
 
     order: str
-    """The ID of the order or of its row."""
     user: NotRequired[str]
     """Absent if the user was erased."""
     client_ref: NotRequired[str]
     qty: int
-    """The units of the row. In order.returned, the units of this return."""
     amount: NotRequired[int]
-    """For all units of the row."""
-    cart_id: NotRequired[str]
-    """The order's ID. Absent if the order has only ever had one SKU."""
-    cart_rows: int
-    """The order's current number of rows, including the coordinator."""
     revision: int
+    lines: list[EventLine]
+    variants: NotRequired[list[EventVariant]]
 
 
 class HeldOrderData(OrderData):
@@ -1015,7 +1141,7 @@ class OrderConfirmedEvent(EventBase):
 
 
 class OrderChangedEvent(EventBase):
-    """An unpaid order got another deadline, quantity, amount or revision."""
+    """An unpaid order got another deadline or other lines."""
 
     type: Literal["order.changed"]
     data: UnpaidOrderData
@@ -1023,11 +1149,11 @@ class OrderChangedEvent(EventBase):
 
 class FreedOrderData(OrderData):
     restocked: int
-    """Units that became available."""
+    """Units of the event's sku that became available."""
 
 
 class OrderCancelledEvent(EventBase):
-    """An unpaid order or an entry was cancelled, or a change removed this row of a cart."""
+    """An unpaid order or an entry was cancelled."""
 
     type: Literal["order.cancelled"]
     data: FreedOrderData
@@ -1042,7 +1168,7 @@ class OrderExpiredEvent(EventBase):
 
 class ReturnedOrderData(OrderData):
     restocked: int
-    """Units that became available."""
+    """Units of the event's sku that became available."""
     refund_amount: NotRequired[int]
     """What to pay back for the units of this event. Present with amount."""
 
@@ -1055,7 +1181,7 @@ class OrderReturnedEvent(EventBase):
 
 
 class EntryData(TypedDict):
-    """An entry is never part of a cart."""
+    """An entry has one line."""
 
     order: str
     user: NotRequired[str]
@@ -1063,6 +1189,7 @@ class EntryData(TypedDict):
     client_ref: NotRequired[str]
     qty: int
     amount: NotRequired[int]
+    lines: list[EventLine]
 
 
 class EnteredOrderData(EntryData):
@@ -1140,31 +1267,40 @@ class StockReplenishedEvent(EventBase):
     data: EmptyObject
 
 
-class StockReleasedData(TypedDict):
-    qty: int
+class StockChangedData(TypedDict):
+    order: str
+    """It does not exist if its placement was refused."""
+    restocked: int
+    """Units that became available."""
+    variants: NotRequired[list[EventVariant]]
 
 
-class StockReleasedEvent(EventBase):
-    """Units that were reserved for a cart are free, because it or its change failed."""
+class StockChangedEvent(EventBase):
+    """An order of several SKUs moved units of this SKU, and no order event has these counters."""
 
-    type: Literal["stock.released"]
-    data: StockReleasedData
+    type: Literal["stock.changed"]
+    data: StockChangedData
+
+
+class SkuCreatedData(SkuSettings):
+    variants: NotRequired[list[EventVariant]]
 
 
 class SkuCreatedEvent(EventBase):
     """A SKU was created."""
 
     type: Literal["sku.created"]
-    data: SkuSettings
+    data: SkuCreatedData
 
 
 class SkuUpdatedData(SkuSettings):
     changed: list[str]
-    """The settings that changed, or commitment after a restore."""
+    """The settings that changed, or variants, or commitment after a restore."""
+    variants: NotRequired[list[EventVariant]]
 
 
 class SkuUpdatedEvent(EventBase):
-    """The settings of a SKU changed."""
+    """The settings of a SKU changed, or it got further variants."""
 
     type: Literal["sku.updated"]
     data: SkuUpdatedData
@@ -1174,6 +1310,8 @@ class SkuAdjustedData(TypedDict):
     delta: int
     """Negative if units were removed."""
     reason: NotRequired[str]
+    variant: NotRequired[str]
+    variants: NotRequired[list[EventVariant]]
 
 
 class SkuAdjustedEvent(EventBase):
@@ -1187,6 +1325,8 @@ class SkuCountedData(TypedDict):
     delta: int
     """The change of the stock."""
     shortfall: int
+    variant: NotRequired[str]
+    variants: NotRequired[list[EventVariant]]
 
 
 class SkuCountedEvent(EventBase):
@@ -1253,7 +1393,7 @@ FeedEvent: TypeAlias = (
     OrderHeldEvent | OrderOpenedEvent | OrderConfirmedEvent | OrderChangedEvent |
     OrderCancelledEvent | OrderExpiredEvent | OrderReturnedEvent | OrderEnteredEvent |
     OrderLostEvent | PaymentRecordedEvent | PaymentRefundDueEvent | PaymentRefundedEvent |
-    StockDepletedEvent | StockReplenishedEvent | StockReleasedEvent | SkuCreatedEvent |
+    StockDepletedEvent | StockReplenishedEvent | StockChangedEvent | SkuCreatedEvent |
     SkuUpdatedEvent | SkuAdjustedEvent | SkuCountedEvent | SkuFrozenEvent | SkuUnfrozenEvent |
     SkuDeletedEvent | SkuDrawnEvent | WaveOpenedEvent
 )
