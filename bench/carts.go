@@ -105,8 +105,13 @@ func (s *cartScenario) otherLine(c *clientState, lines []sale.Line) sale.Line {
 }
 
 // finish also waits for the last decisions to reach their participants, whose units are held until
-// then.
+// then. An order can expire at a SKU without units of it, so only the shard's position in the
+// database shows that the order is stored.
 func (s *cartScenario) finish(ctx context.Context, _ *Result) error {
 	s.awaitExpiry(ctx)
+	if nodes, ok := s.target.(*adapter.Processes); ok && nodes.About().Sink != "none" {
+		_, err := nodes.CatchUp(ctx)
+		return err
+	}
 	return nil
 }

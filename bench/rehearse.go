@@ -60,7 +60,7 @@ type rehearser struct {
 	*Rehearsal
 	result *Result
 	target *adapter.Shadow
-	clones []client.SKUSpec
+	clones []client.SKUSpec // Stock is also set with Variants, as their sum
 	total  *load.Report
 }
 
@@ -125,8 +125,16 @@ func (h *rehearser) readSKUs(ctx context.Context) error {
 		} else if err != nil {
 			return fmt.Errorf("read the real SKU %s: %w", s.SKU, err)
 		}
+		var variants []client.Variant
+		if twin.VariantCount > 0 {
+			variants, err = h.target.Real.AllVariants(ctx, s.SKU)
+		}
+		if err != nil {
+			return fmt.Errorf("read the variants of the real SKU %s: %w", s.SKU, err)
+		}
+		units := *cmp.Or(h.cfg.Stock, s.Stock, &twin.Stock)
 		h.clones = append(h.clones, client.SKUSpec{
-			SKU: s.SKU, Stock: *cmp.Or(h.cfg.Stock, s.Stock, &twin.Stock),
+			SKU: s.SKU, Stock: units, Variants: cloneVariants(variants, units),
 			Mode: twin.Mode, LimitPerUser: twin.LimitPerUser, MaxQty: twin.MaxQty, Hot: twin.Hot,
 			HoldTTLMS:   min(max(1, int64(float64(twin.HoldTTLMS)/h.cfg.Speed)), stock.MaxHoldTTLMS),
 			ShadowTTLMS: max(h.cfg.planned()+h.cfg.Grace, time.Second).Round(time.Millisecond).Milliseconds(),
@@ -219,8 +227,8 @@ func (h *rehearser) withClones(ctx context.Context, use func() error) error {
 // createClones returns the clones that may exist, also after an error.
 func (h *rehearser) createClones(ctx context.Context) (created []string, _ error) {
 	for _, spec := range h.clones {
-		err := h.target.Clone(ctx, spec)
-		if err == nil || client.IsUnknown(err) {
+		mayExist, err := h.target.Clone(ctx, spec)
+		if mayExist {
 			created = append(created, spec.SKU)
 		}
 		if err != nil {

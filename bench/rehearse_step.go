@@ -30,6 +30,7 @@ type rehearsalStep struct {
 	*workload
 	shadow *adapter.Shadow
 	clones []client.SKUSpec
+	shares []variantShares // by clone
 	plan   *loadPlan
 	rate   float64 // the mean of a replay
 	queued chan sale.Update
@@ -62,8 +63,10 @@ func newRehearsalStep(cfg *RehearsalConfig, t *adapter.Shadow, clones []client.S
 	for i, c := range clones {
 		s.skus[i] = c.SKU
 		s.units[0].available += c.Stock
+		s.shares = append(s.shares, sharesOf(c.Variants))
 		s.log.AddSKUs(sale.SKU{
 			Name: c.SKU, Stock: c.Stock, LimitPerUser: c.LimitPerUser, Mode: c.Mode, HoldTTL: time.Duration(c.HoldTTLMS) * time.Millisecond,
+			Variants: specsOfClones(c.Variants),
 		})
 	}
 	return s
@@ -126,6 +129,7 @@ func (s *rehearsalStep) call(ctx context.Context, client int, r *load.CallResult
 	demand := &s.plan.skus[r.Arrival.SKU]
 	for i := range orders {
 		orders[i].SKU = demand.SKU
+		s.shares[r.Arrival.SKU].choose(&orders[i], s.clones[r.Arrival.SKU].Variants, &s.clients[client].random)
 	}
 	s.target.Place(ctx, orders, replies)
 	s.log.PlacedBatch(orders, replies)

@@ -10,6 +10,7 @@ import (
 
 	"holdfast/api/monitor/watch"
 	"holdfast/bench/recording"
+	"holdfast/client"
 )
 
 func TestRehearsalScheduleIsExact(t *testing.T) {
@@ -83,6 +84,27 @@ func TestRehearsalVerdict(t *testing.T) {
 		}
 		if v := r.RehearsalVerdict(); v.Kind != c.kind || !strings.Contains(fmt.Sprint(v), c.text) {
 			t.Errorf("verdict %v, want %s with %q", v, c.kind, c.text)
+		}
+	}
+}
+
+func TestClonesKeepTheProportionsOfVariants(t *testing.T) {
+	for name, c := range map[string]struct{ twins, want []int64 }{
+		"the real stock": {[]int64{1, 0, 3}, []int64{1, 0, 3}},
+		"a remainder":    {[]int64{1, 0, 3}, []int64{2, 0, 8}},
+		"no real stock":  {[]int64{0, 0}, []int64{2, 3}},
+		"no overflow":    {[]int64{1 << 40, 1 << 41}, []int64{1 << 50, 1 << 51}},
+	} {
+		var twins []client.Variant
+		var units int64
+		for i, n := range c.twins {
+			twins = append(twins, client.Variant{Stock: n})
+			units += c.want[i]
+		}
+		for i, clone := range cloneVariants(twins, units) {
+			if clone.Stock != c.want[i] {
+				t.Errorf("%s: variant %d has %d units, want %d", name, i, clone.Stock, c.want[i])
+			}
 		}
 	}
 }

@@ -168,7 +168,7 @@ func TestRedisPassesTheAuditOfCartsAndLifecycle(t *testing.T) {
 	}
 }
 
-// partialTarget stores one line of one cart in another state than its order.
+// partialTarget stores one cart without its first line.
 type partialTarget struct{ *adapter.Processes }
 
 func (p partialTarget) Sources(ctx context.Context, skus []string) []sale.Source {
@@ -176,8 +176,8 @@ func (p partialTarget) Sources(ctx context.Context, skus []string) []sale.Source
 	read, falsified := sources[1].Orders, false
 	sources[1].Orders = func(visit func(sale.Record)) error {
 		return read(func(r sale.Record) {
-			if !falsified && r.ID != r.Cart && r.State != "cancelled" {
-				r.State, falsified = "held", true
+			if !falsified && len(r.Lines) > 1 {
+				r.Lines, falsified = r.Lines[1:], true
 			}
 			visit(r)
 		})
@@ -203,7 +203,7 @@ func TestCartsPassTheAuditUnlessAnOrderIsPartial(t *testing.T) {
 	v, err := adapter.Audit(t.Context(), partialTarget{cluster}, w.log, w.allSKUs())
 	var r Result
 	r.addVerdict(&v)
-	if err != nil || r.Audit.Partial != 1 || !errors.Is(r.Err(), ErrAudit) {
+	if err != nil || r.Audit.Lost != 1 || !errors.Is(r.Err(), ErrAudit) {
 		t.Errorf("%+v, %v", v, err)
 	}
 }

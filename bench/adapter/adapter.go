@@ -21,6 +21,7 @@ import (
 
 	"holdfast/bench/load"
 	"holdfast/bench/sale"
+	"holdfast/stock"
 	"holdfast/storage"
 )
 
@@ -113,6 +114,12 @@ func Audit(ctx context.Context, t Target, log *sale.Log, skus []string) (sale.Ve
 	if err != nil {
 		return sale.Verdict{}, fmt.Errorf("read counters: %w", err)
 	}
+	if api, ok := t.(interface{ API() *HTTP }); ok {
+		sources[0].Variants, err = api.API().variantCounters(ctx, log.WithVariants(skus))
+	}
+	if err != nil {
+		return sale.Verdict{}, fmt.Errorf("read variants: %w", err)
+	}
 	return log.Check(sources...)
 }
 
@@ -197,7 +204,7 @@ type position struct {
 }
 
 // readSink waits until a SQLite file or a shared database has reached the positions of the given
-// SKUs, and then visits their orders.
+// SKUs, and then visits the orders in their partitions.
 func readSink(ctx context.Context, sink string, skus map[string]position, visit func(sale.Record)) (err error) {
 	if err := waitForSink(ctx, sink, skus); err != nil {
 		return err
@@ -207,11 +214,15 @@ func readSink(ctx context.Context, sink string, skus map[string]position, visit 
 		return err
 	}
 	defer func() { err = errors.Join(err, db.Close()) }()
+	var wanted [stock.Partitions]bool
+	for sku := range skus {
+		wanted[stock.PartitionOf(sku)] = true
+	}
 	for row, err := range db.Orders(ctx) {
 		if err != nil {
 			return err
 		}
-		if _, wanted := skus[row.SKU]; wanted {
+		if id, _ := stock.ParseOrderID(row.ID); wanted[id.Partition] {
 			visit(RecordOfRow(row))
 		}
 	}
@@ -220,10 +231,11 @@ func readSink(ctx context.Context, sink string, skus map[string]position, visit 
 
 // RecordOfRow converts a row of a sink.
 func RecordOfRow(r storage.OrderRow) sale.Record {
-	return sale.Record{
-		ID: r.ID, Key: r.Key, SKU: r.SKU, User: r.User, Qty: r.Qty, Returned: r.ReturnedQty, State: r.State,
-		Cart: r.CartID, Rows: r.CartRows, Revision: r.Revision,
+	lines := make([]sale.Line, len(r.Lines))
+	for i, line := range r.Lines {
+		lines[i] = sale.Line{SKU: line.SKU, Variant: line.Variant, Ref: line.Ref, Qty: line.Qty, Returned: line.ReturnedQty}
 	}
+	return sale.Record{ID: r.ID, Key: r.Key, User: r.User, State: r.State, Revision: r.Revision}.WithLines(lines)
 }
 
 // waitForSink fails only if the sink makes no progress for AdminTimeout.

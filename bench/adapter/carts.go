@@ -63,7 +63,9 @@ func update(ctx context.Context, c *client.Client, u sale.Update) sale.Reply {
 func requestLines(lines []sale.Line) []client.NewLine {
 	requested := make([]client.NewLine, len(lines))
 	for i, line := range lines {
-		requested[i] = client.NewLine{SKU: line.SKU, Qty: line.Qty, Optional: line.Optional}
+		requested[i] = client.NewLine{
+			SKU: line.SKU, Variant: line.Variant, AnyOf: splitNames(line.AnyOf), Ref: line.Ref, Qty: line.Qty, Optional: line.Optional,
+		}
 	}
 	return requested
 }
@@ -71,7 +73,7 @@ func requestLines(lines []sale.Line) []client.NewLine {
 // LinesOfOrder converts the lines of an order of the API.
 func LinesOfOrder(o client.Order) (lines []sale.Line) {
 	for _, line := range o.Lines {
-		lines = append(lines, sale.Line{SKU: line.SKU, Qty: line.Qty})
+		lines = append(lines, sale.Line{SKU: line.SKU, Variant: line.Variant, Ref: line.Ref, Qty: line.Qty, Returned: line.ReturnedQty})
 	}
 	return lines
 }

@@ -153,6 +153,10 @@ func (t *HTTP) Close() error {
 
 // Create implements Target. An identical SKU without orders counts as newly created.
 func (t *HTTP) Create(ctx context.Context, skus []sale.SKU) error {
+	hasVariants := func(s sale.SKU) bool { return len(s.Variants) > 0 }
+	if slices.ContainsFunc(skus, hasVariants) {
+		return t.createEach(ctx, skus)
+	}
 	for chunk := range slices.Chunk(skus, client.MaxBatchSKUs) {
 		// A batch would change the settings of an existing SKU, so a dry run finds the new names.
 		unused, taken, err := t.upsert(ctx, chunk, true)
@@ -199,13 +203,23 @@ func (t *HTTP) upsert(ctx context.Context, skus []sale.SKU, dryRun bool) (create
 func (t *HTTP) createEach(ctx context.Context, skus []sale.SKU) error {
 	return Parallel(ctx, len(skus), func(ctx context.Context, i int) error {
 		s := &skus[i]
-		created, err := t.retrying.CreateSKU(ctx, client.SKUSpec{
+		spec := client.SKUSpec{
 			SKU: s.Name, Stock: s.Stock, Mode: "hold", HoldTTLMS: s.HoldTTL.Milliseconds(),
 			LimitPerUser: s.LimitPerUser, MaxQty: maxQty, Hot: s.Hot,
-		})
+		}
+		var variants []client.NewVariant
+		for _, v := range s.Variants {
+			spec.Stock = 0
+			variants = append(variants, client.NewVariant{Variant: v.Name, Group: v.Group, Stock: v.Stock})
+		}
+		spec.Variants = variants[:min(len(variants), client.MaxVariantsPerRequest)]
+		created, err := t.retrying.CreateSKU(ctx, spec)
 		hasOrders := err == nil && created.Available != created.Stock
 		if client.CodeOf(err) == "sku_exists" || hasOrders {
 			return fmt.Errorf("%s: %w", s.Name, errSKUExists)
+		}
+		if rest := variants[len(spec.Variants):]; err == nil && len(rest) > 0 {
+			_, err = t.retrying.AddVariants(ctx, s.Name, rest)
 		}
 		return err
 	})
@@ -223,15 +237,27 @@ func (t *HTTP) Place(ctx context.Context, orders []sale.Order, replies []sale.Re
 
 func (t *HTTP) placeViaClient(ctx context.Context, orders []sale.Order, replies []sale.Reply) {
 	if o := &orders[0]; len(orders) == 1 {
-		placed, err := t.orders.PlaceOrder(ctx, o.Key, client.NewOrder{SKU: o.SKU, User: o.User, Qty: o.Qty})
+		placed, err := t.orders.PlaceOrder(ctx, o.Key, requestOf(o))
 		replies[0] = ReplyOfCall(placed.ID, err)
 		return
 	}
 	items := make([]client.BatchItem, len(orders))
 	for i, o := range orders {
-		items[i] = client.BatchItem{Key: o.Key, NewOrder: client.NewOrder{SKU: o.SKU, User: o.User, Qty: o.Qty}}
+		items[i] = client.BatchItem{Key: o.Key, NewOrder: requestOf(&o)}
 	}
 	PlaceItems(ctx, t.orders, items, replies)
+}
+
+func requestOf(o *sale.Order) client.NewOrder {
+	return client.NewOrder{SKU: o.SKU, Variant: o.Variant, AnyOf: splitNames(o.AnyOf), User: o.User, Qty: o.Qty}
+}
+
+// splitNames returns the names of sale.Line.AnyOf.
+func splitNames(anyOf string) []string {
+	if anyOf == "" {
+		return nil
+	}
+	return strings.Split(anyOf, ",")
 }
 
 // PlaceItems sends one batch through a client, and writes a reply for each item.
@@ -354,6 +380,17 @@ func (t *HTTP) Counters(ctx context.Context, sku string) (sale.Counters, error) 
 	return sale.Counters{Stock: s.Stock, Available: s.Available, Held: s.Held, Sold: s.Sold}, err
 }
 
+func (t *HTTP) variantCounters(ctx context.Context, skus []string) (map[sale.Item]sale.Counters, error) {
+	bySKU, err := readEach(ctx, skus, t.retrying.AllVariants)
+	counters := make(map[sale.Item]sale.Counters)
+	for sku, variants := range bySKU {
+		for _, v := range variants {
+			counters[sale.Item{SKU: sku, Variant: v.Variant}] = sale.Counters{Stock: v.Stock, Available: v.Available, Held: v.Held, Sold: v.Sold}
+		}
+	}
+	return counters, err
+}
+
 // Sources implements Target.
 func (t *HTTP) Sources(ctx context.Context, skus []string) []sale.Source {
 	api := sale.Source{Name: "API", MaxLookups: t.maxLookups, Lookup: func(wanted func(string) bool, visit func(sale.Record)) error {
@@ -396,8 +433,13 @@ func (t *HTTP) readSinks(ctx context.Context, positions map[string]position, vis
 		}
 		bySink[sink][sku] = p
 	}
+	visitOwn := func(r sale.Record) { // Other sales may use the same partitions.
+		if _, own := positions[r.AllLines()[0].SKU]; own {
+			visit(r)
+		}
+	}
 	for sink, share := range bySink {
-		if err := readSink(ctx, sink, share, visit); err != nil {
+		if err := readSink(ctx, sink, share, visitOwn); err != nil {
 			return err
 		}
 	}
@@ -405,7 +447,7 @@ func (t *HTTP) readSinks(ctx context.Context, positions map[string]position, vis
 }
 
 // lookUpOrders reads orders by ID, because the API cannot list them. A SKU numbers its orders
-// without gaps, so all IDs follow from the highest acknowledged ID. Orders above that ID were
+// in sequence, so all IDs follow from the highest acknowledged ID. Orders above that ID were
 // never acknowledged. They are visited for the first probed SKUs; the counters reveal the others.
 func (t *HTTP) lookUpOrders(
 	ctx context.Context, skus []string, probed int, wanted func(string) bool, visit func(sale.Record),
@@ -447,8 +489,5 @@ func (t *HTTP) lookUpOrders(
 
 // RecordOfOrder converts an order of the API, which does not expose keys.
 func RecordOfOrder(o client.Order) sale.Record {
-	return sale.Record{
-		ID: o.ID, SKU: o.SKU, User: o.User, Qty: o.Qty, Returned: o.ReturnedQty, State: o.State,
-		Cart: o.CartID, Revision: o.Revision,
-	}
+	return sale.Record{ID: o.ID, User: o.User, State: o.State, Revision: o.Revision}.WithLines(LinesOfOrder(o))
 }

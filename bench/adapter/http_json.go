@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"strconv"
+	"strings"
 	"unicode/utf8"
 
 	"holdfast/bench/sale"
@@ -29,6 +30,16 @@ func appendOrders(b []byte, orders []sale.Order) []byte {
 
 func appendFields(b []byte, o *sale.Order) []byte {
 	b = appendString(append(b, `"sku":`...), o.SKU)
+	if o.Variant != "" {
+		b = appendString(append(b, `,"variant":`...), o.Variant)
+	}
+	if o.AnyOf != "" {
+		b = append(b, `,"any_of":[`...)
+		for name := range strings.SplitSeq(o.AnyOf, ",") {
+			b = append(appendString(b, name), ',')
+		}
+		b[len(b)-1] = ']'
+	}
 	b = appendString(append(b, `,"user":`...), o.User)
 	return strconv.AppendInt(append(b, `,"qty":`...), o.Qty, 10)
 }

@@ -114,20 +114,34 @@ func (t *Shadow) confirmed(ctx context.Context, addrs []string, opts Options, re
 
 // Clone creates a shadow SKU. Unlike the client, it fails if an equal SKU exists, because that
 // belongs to a rehearsal that started at the same moment. A retry cannot detect that.
-func (t *Shadow) Clone(ctx context.Context, spec client.SKUSpec) error {
+//
+// spec can have any number of Variants, which then replace its Stock.
+func (t *Shadow) Clone(ctx context.Context, spec client.SKUSpec) (mayExist bool, _ error) {
 	c, transport, err := observedClient(t.Admin, t.opts)
 	if err != nil {
-		return err
+		return false, err
+	}
+	n := min(len(spec.Variants), client.MaxVariantsPerRequest)
+	later := spec.Variants[n:]
+	if n > 0 {
+		spec.Variants = spec.Variants[:n]
+		spec.Stock = 0
 	}
 	clone, err := c.CreateSKU(ctx, spec)
 	if transport.status == http.StatusOK {
-		return errors.New("another rehearsal has just created it; wait until that ends")
+		return false, errors.New("another rehearsal has just created it; wait until that ends")
 	}
 	if err != nil {
 		clone, err = t.retrying.CreateSKU(ctx, spec)
 	}
 	t.CloneIDs[spec.SKU] = clone.ID
-	return err
+	if err != nil {
+		return client.IsUnknown(err), err
+	}
+	if len(later) > 0 {
+		_, err = t.retrying.IfID(clone.ID).AddVariants(ctx, spec.SKU, later)
+	}
+	return true, err
 }
 
 // LimitLookups sets about how many orders the next Audit reads.

@@ -133,7 +133,7 @@ func Record(ctx context.Context, c *client.Client, skus []string, period time.Du
 		return nil, nil, err
 	}
 	r := newSaleRecorder(skus, end-int64(period/time.Second), end)
-	q := client.FeedQuery{Cursor: client.FeedStart, Types: []string{"order"}}
+	q := client.FeedQuery{Cursor: client.FeedStart, Types: []string{"order", "stock.changed"}}
 	if len(skus) == 1 {
 		q.SKU = skus[0]
 	}
@@ -162,17 +162,25 @@ type saleRecorder struct {
 	wanted    []string // empty means all
 	from, end int64
 	skus      map[string]*recordedDemand
-	unsettled map[string]*recordedDemand // by order ID; nil for an order outside the period
+	unsettled map[string][]*recordedDemand // by order ID; empty for an order outside the period
+	levels    map[string]firstLevel        // by SKU
+}
+
+// firstLevel is a SKU's stock after its first order in the period. For all but one SKU of a cart,
+// it comes from stock.changed, which may precede or follow the order's event.
+type firstLevel struct {
+	client.Balances
+	order string
 }
 
 type recordedDemand struct {
-	arrivals                       []int64
-	stock, placed, paid, cancelled int64
-	takenBefore                    int64 // units that were held or sold before the first placement
+	arrivals                []int64
+	placed, paid, cancelled int64
+	taken                   map[string]int64 // units of the orders that may be firstLevel.order
 }
 
 func newSaleRecorder(skus []string, from, end int64) *saleRecorder {
-	return &saleRecorder{skus, from, end, make(map[string]*recordedDemand), make(map[string]*recordedDemand)}
+	return &saleRecorder{skus, from, end, make(map[string]*recordedDemand), make(map[string][]*recordedDemand), make(map[string]firstLevel)}
 }
 
 func (r *saleRecorder) add(e client.Event) error {
@@ -180,27 +188,24 @@ func (r *saleRecorder) add(e client.Event) error {
 	if err != nil {
 		return err
 	}
-	if len(r.wanted) > 0 && !slices.Contains(r.wanted, e.SKU) {
-		return nil
-	}
-	d, known := r.unsettled[data.Order]
+	demands, known := r.unsettled[data.Order]
 	switch e.Type {
-	case "order.opened", "order.entered":
-		r.unsettled[data.Order] = r.place(e, 0)
-	case "order.held":
+	case "stock.changed":
+		r.noteLevel(e, data.Order)
+	case "order.opened", "order.entered", "order.held":
 		if !known { // Otherwise an entry has won.
-			r.unsettled[data.Order] = r.place(e, data.Qty)
+			r.unsettled[data.Order] = r.place(e, &data)
 		}
 	case "order.confirmed":
 		if !known && data.PaymentID == "" { // mode on_order
-			d = r.place(e, data.Qty)
+			demands = r.place(e, &data)
 		}
-		if d != nil {
+		for _, d := range demands {
 			d.paid++
 		}
 		delete(r.unsettled, data.Order)
 	case "order.cancelled":
-		if d != nil {
+		for _, d := range demands {
 			d.cancelled++
 		}
 		delete(r.unsettled, data.Order)
@@ -213,22 +218,50 @@ func (r *saleRecorder) add(e client.Event) error {
 	return nil
 }
 
-// place counts a new order that took the given units. It returns nil outside the period.
-func (r *saleRecorder) place(e client.Event, taken int64) *recordedDemand {
-	second := e.Timestamp.Unix()
-	if second < r.from || second >= r.end {
-		return nil
+func (r *saleRecorder) selects(sku string, at time.Time) bool {
+	return at.Unix() >= r.from && at.Unix() < r.end && (len(r.wanted) == 0 || slices.Contains(r.wanted, sku))
+}
+
+func (r *saleRecorder) noteLevel(e client.Event, order string) {
+	if _, known := r.levels[e.SKU]; !known && r.selects(e.SKU, e.Timestamp) {
+		r.levels[e.SKU] = firstLevel{e.Stock, order}
 	}
-	d := r.skus[e.SKU]
-	if d == nil {
-		d = &recordedDemand{
-			arrivals: make([]int64, r.end-r.from), stock: e.Stock.Available + taken, takenBefore: e.Stock.Held + e.Stock.Sold - taken,
+}
+
+// place counts a new order as one arrival at each of its selected SKUs, and returns those.
+func (r *saleRecorder) place(e client.Event, data *client.OrderEventData) (demands []*recordedDemand) {
+	r.noteLevel(e, data.Order)
+	takesUnits := e.Type == "order.held" || e.Type == "order.confirmed"
+	for _, line := range data.Lines {
+		if !r.selects(line.SKU, e.Timestamp) {
+			continue
 		}
-		r.skus[e.SKU] = d
+		d := r.skus[line.SKU]
+		if d == nil {
+			d = &recordedDemand{arrivals: make([]int64, r.end-r.from), taken: make(map[string]int64)}
+			r.skus[line.SKU] = d
+		}
+		if level, known := r.levels[line.SKU]; takesUnits && (!known || level.order == data.Order) {
+			d.taken[data.Order] += line.Qty
+		}
+		if !slices.Contains(demands, d) {
+			d.arrivals[e.Timestamp.Unix()-r.from]++
+			d.placed++
+			demands = append(demands, d)
+		}
 	}
-	d.arrivals[second-r.from]++
-	d.placed++
-	return d
+	return demands
+}
+
+// before returns a SKU's available units before its first order, and its held and sold units.
+// available is nil if the feed does not have the SKU's counters yet.
+func (r *saleRecorder) before(sku string) (available *int64, taken int64) {
+	level, known := r.levels[sku]
+	if !known {
+		return nil, 0
+	}
+	first := r.skus[sku].taken[level.order]
+	return new(level.Available + first), level.Held + level.Sold - first
 }
 
 // busy returns the range of the arrivals without the idle seconds at both ends.
@@ -251,11 +284,11 @@ func (r *saleRecorder) warnings(traffic *watch.Seconds) (list []string) {
 			"the real sale may have had more arrivals", time.Unix(traffic.From, 0).UTC().Format(time.RFC3339)))
 	}
 	for _, name := range r.wanted {
-		if d := r.skus[name]; d == nil {
+		if r.skus[name] == nil {
 			list = append(list, name+" had no orders in this period, and is left out")
-		} else if d.takenBefore > 0 {
+		} else if _, taken := r.before(name); taken > 0 {
 			list = append(list, fmt.Sprintf("%d units of %s were taken before the first recorded order; "+
-				"if they belong to this sale, raise --since", d.takenBefore, name))
+				"if they belong to this sale, raise --since", taken, name))
 		}
 	}
 	return list
@@ -270,7 +303,8 @@ func (r *saleRecorder) recording(traffic *watch.Seconds) *Sale {
 		d := r.skus[name]
 		paid := math.Round(100 * float64(d.paid) / float64(d.placed))
 		cancelled := math.Round(100 * float64(d.cancelled) / float64(d.placed))
-		all.SKUs = append(all.SKUs, SKU{name, &d.stock, d.arrivals[first:end], paid, min(cancelled, 100-paid)})
+		available, _ := r.before(name)
+		all.SKUs = append(all.SKUs, SKU{name, available, d.arrivals[first:end], paid, min(cancelled, 100-paid)})
 	}
 	return &all
 }

@@ -14,7 +14,7 @@ import (
 func TestEventsAndRefusalsBecomeArrivals(t *testing.T) {
 	r := newSaleRecorder(nil, 100, 110)
 	add := func(second int64, sku, event, order, more string) {
-		data := fmt.Appendf(nil, `{"order":%q,"qty":1%s}`, order, more)
+		data := fmt.Appendf(nil, `{"order":%q,"lines":[{"sku":%q,"qty":1}]%s}`, order, sku, more)
 		e := client.Event{Type: "order." + event, Timestamp: time.Unix(second, 0), SKU: sku, Stock: client.Balances{Available: 4}, Data: data}
 		if err := r.add(e); err != nil {
 			t.Fatal(err)
@@ -38,5 +38,23 @@ func TestEventsAndRefusalsBecomeArrivals(t *testing.T) {
 	}
 	if want := []string{"cap 5 [2 0 0 67] 50 50", "mug 5 [0 1 0 33] 100 0"}; !slices.Equal(got, want) {
 		t.Errorf("recorded %q, want %q", got, want)
+	}
+}
+
+func TestCartArrivesOnceAtEachSKU(t *testing.T) {
+	const lines = `[{"sku":"cap","qty":1},{"sku":"gig","variant":"A1","qty":1},{"sku":"gig","variant":"A2","qty":1}]`
+	held := client.Event{Type: "order.held", SKU: "cap", Data: []byte(`{"order":"h1","lines":` + lines + `}`)}
+	moved := client.Event{Type: "stock.changed", SKU: "gig", Stock: client.Balances{Available: 7, Held: 2}, Data: []byte(`{"order":"h1"}`)}
+	for _, events := range [][]client.Event{{held, moved}, {moved, held}} {
+		r := newSaleRecorder([]string{"gig"}, 100, 101)
+		for _, e := range events {
+			e.Timestamp = time.Unix(100, 0)
+			if err := r.add(e); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if got := r.recording(new(watch.Seconds)).SKUs; len(got) != 1 || *got[0].Stock != 9 || got[0].Orders() != 1 {
+			t.Errorf("%s first: %+v", events[0].Type, got)
+		}
 	}
 }

@@ -1,5 +1,5 @@
 // This file logs the replies about carts. Here, a cart is any order that has a list of lines or was
-// changed. cartcheck.go compares carts with the rows of a source.
+// changed. cartcheck.go compares carts with the orders of a source.
 
 package sale
 
@@ -10,10 +10,12 @@ import (
 	"holdfast/stock"
 )
 
-// Line is one SKU of a request or of a reply.
+// Line is a line of a request, a reply or a Record.
 type Line struct {
-	SKU string
-	Qty int64
+	SKU, Variant, Ref string
+	// AnyOf replaces Variant in a request. It has variants or groups, separated by commas.
+	AnyOf         string
+	Qty, Returned int64
 	// Optional allows the order to have fewer units than requested.
 	Optional bool
 }
@@ -23,13 +25,13 @@ func LinesOf(o *stock.Order) (lines []Line) {
 	if o == nil {
 		return nil
 	}
-	for _, p := range o.Parts() {
-		lines = append(lines, Line{SKU: p.SKU, Qty: p.Qty})
+	for _, line := range o.Lines() {
+		lines = append(lines, Line{SKU: line.SKU, Variant: line.Variant, Ref: line.Ref, Qty: line.Qty, Returned: line.Returned})
 	}
 	return lines
 }
 
-// Cart is a request for several lines. Each SKU must occur in only one line.
+// Cart is a request for several lines. They must differ in their SKU, variant or ref.
 type Cart struct {
 	Key, User string
 	Lines     []Line
@@ -132,8 +134,8 @@ func (l *Log) addContents(k *cartLog, revision int64, requested []Line, status S
 	if status != Accepted {
 		return false
 	}
-	got = slices.SortedFunc(slices.Values(got), func(a, b Line) int { return cmp.Compare(a.SKU, b.SKU) })
-	if !fulfils(got, requested) {
+	got = canonical(got)
+	if !l.fulfils(got, requested) {
 		l.contradict("key %s: revision %d has the lines %v, but %v were requested", k.order.Key, revision, got, requested)
 	}
 	for _, c := range k.contents {
@@ -149,21 +151,34 @@ func (l *Log) addContents(k *cartLog, revision int64, requested []Line, status S
 	return true
 }
 
-// fulfils reports whether a reply has all required lines, and nothing beyond the request.
-func fulfils(got, requested []Line) bool {
-	rest := make(map[string]int64)
-	for _, line := range got {
-		rest[line.SKU] += line.Qty
+// canonical returns the lines sorted, and without their returns.
+func canonical(lines []Line) []Line {
+	lines = slices.SortedFunc(slices.Values(lines), func(a, b Line) int {
+		return cmp.Or(cmp.Compare(a.SKU, b.SKU), cmp.Compare(a.Variant, b.Variant), cmp.Compare(a.Ref, b.Ref))
+	})
+	for i := range lines {
+		lines[i].Returned = 0
 	}
-	for _, line := range requested {
-		qty := rest[line.SKU]
-		tooFew := qty < line.Qty && !line.Optional
-		if qty > line.Qty || tooFew {
+	return lines
+}
+
+// fulfils reports whether an order has all required lines, and nothing beyond the request.
+func (l *Log) fulfils(got, requested []Line) bool {
+	rest := slices.Clone(got)
+	namedFirst := slices.SortedFunc(slices.Values(requested), func(a, b Line) int { return cmp.Compare(a.AnyOf, b.AnyOf) })
+	for _, want := range namedFirst {
+		for i := range rest {
+			if l.serves(&rest[i], &want) {
+				units := min(rest[i].Qty, want.Qty)
+				rest[i].Qty -= units
+				want.Qty -= units
+			}
+		}
+		if want.Qty > 0 && !want.Optional {
 			return false
 		}
-		delete(rest, line.SKU)
 	}
-	return len(rest) == 0
+	return !slices.ContainsFunc(rest, func(line Line) bool { return line.Qty != 0 })
 }
 
 func (l *Log) acceptCart(k *cartLog, o Order, id string) {
@@ -209,16 +224,13 @@ func (l *Log) turnIntoCart(o Order, id string) bool {
 		s.moved[s.initialState()] += o.Qty
 		delete(l.updates, hash(id))
 	}
-	k.contents = append(k.contents, contents{1, []Line{{SKU: o.SKU, Qty: o.Qty}}, true})
+	k.contents = append(k.contents, contents{1, []Line{o.line()}, true})
 	l.acceptCart(k, o, id)
 	return true
 }
 
 // updateCart is Updated for a cart.
 func (l *Log) updateCart(k *cartLog, u Update, status Status) (first bool) {
-	if slices.ContainsFunc(k.contents, func(c contents) bool { return c.replied && len(partsOf(c.lines)) > 1 }) {
-		u.mayBeLate = false
-	}
 	before := k.updateLog
 	after, possible := l.follow(before, u, status)
 	if !possible {

@@ -12,14 +12,17 @@ import (
 // Source is one copy of the sale's state. All fields except Name are optional.
 type Source struct {
 	Name string
-	// Covers selects the SKUs whose orders the source must hold. The default is all SKUs.
+	// Covers selects the SKUs whose orders the source must hold. The default is all SKUs. A cart
+	// belongs to the SKU of its Cart.Order.
 	Covers func(sku string) bool
 	// Counters holds the counters to check, by SKU.
 	Counters map[string]Counters
+	// Variants holds the counters of variants to check.
+	Variants map[Item]Counters
 	// Orders visits every order. Calls of visit must not overlap.
 	Orders func(visit func(Record)) error
 	// Lookup replaces Orders for a source that is too slow to list. It visits at least the orders
-	// with a wanted ID. Of a cart, only the record with the order's ID is compared.
+	// with a wanted ID.
 	Lookup func(wanted func(id string) bool, visit func(Record)) error
 	// MaxLookups roughly limits the number of wanted IDs. The default is 50,000.
 	MaxLookups int
@@ -52,7 +55,8 @@ type Violations struct {
 	Duplicated int64 `json:"duplicated"`
 	// LimitBroken counts units above the per-user limit.
 	LimitBroken int64 `json:"limit_broken"`
-	// Partial counts orders whose rows disagree, for example one line sold and another released.
+	// Partial counts the SKUs and variants whose counters differ from the lines of the orders, for
+	// example because one SKU has released the units of a sold order.
 	Partial int64 `json:"partial"`
 }
 
@@ -69,7 +73,7 @@ func (v Violations) String() string {
 type Summary struct {
 	Orders     int64
 	Carts      int64            // orders with lines or changes
-	Partial    int64            // carts whose rows disagree
+	Partial    int64            // see Violations.Partial
 	Missing    int64            // acknowledged, but absent
 	Different  int64            // present, but inconsistent with the replies
 	Unexpected int64            // present, but never acknowledged
@@ -280,6 +284,7 @@ func (c *checker) checkLimits(source string, users map[skuUser]int64) (most int6
 func (c *checker) checkCounters(src Source) {
 	var lost, surplus int64
 	for i, s := range c.skus {
+		c.checkVariants(&src, s)
 		n, ok := src.Counters[s.Name]
 		if !ok {
 			continue
@@ -323,13 +328,18 @@ func (c *checker) checkCounters(src Source) {
 	v.Duplicated = max(v.Duplicated, surplus)
 }
 
+// mayHaveReleased reports whether units of a SKU may have become available again. A change or an
+// aborted transaction releases units without ending an order.
+func (c *checker) mayHaveReleased(s *skuLog) bool {
+	_, most := c.bounds(s, released)
+	return most > 0 || c.totals[s.index].released || s.inCarts
+}
+
 // wronglyRefused returns the available units that a refused order should have received.
 func (c *checker) wronglyRefused(s *skuLog, available int64) int64 {
-	switch _, mayBeReleased := c.bounds(s, released); {
-	case mayBeReleased > 0 || c.totals[s.index].released:
-		return 0 // the units may have been released after the refusal
-	case s.inCarts:
-		return 0 // a change or an aborted transaction releases units without ending an order
+	switch {
+	case c.mayHaveReleased(s):
+		return 0 // perhaps after the refusal
 	case s.soldOut.Load():
 		return available
 	case s.minRefusedQty > 0:
@@ -348,14 +358,16 @@ type scan struct {
 	orders, active []int64 // by SKU index
 	users          map[skuUser]int64
 	unloggedKeys   map[orderKey]bool
-	cartRows       map[string][]Record // by the order's ID
+	seenCarts      map[string]bool   // by ID
+	taken          map[Item]Counters // only for variants, and for SKUs in carts
 }
 
 func (c *checker) checkOrders(src Source) (_ Summary, err error) {
 	s := &scan{
 		checker: c, src: src, sum: Summary{Units: make(map[string]int64)}, lookupBits: c.bits,
 		seen: make([]bool, len(c.receipts)), orders: make([]int64, len(c.skus)), active: make([]int64, len(c.skus)),
-		users: make(map[skuUser]int64), unloggedKeys: make(map[orderKey]bool), cartRows: make(map[string][]Record),
+		users: make(map[skuUser]int64), unloggedKeys: make(map[orderKey]bool),
+		seenCarts: make(map[string]bool), taken: make(map[Item]Counters),
 	}
 	switch {
 	case src.Orders != nil:
@@ -373,7 +385,7 @@ func (c *checker) checkOrders(src Source) (_ Summary, err error) {
 	}
 	if err == nil {
 		checked := s.findMissing()
-		checked += s.checkCarts()
+		checked += s.findMissingCarts()
 		c.verdict.Checked = max(c.verdict.Checked, checked)
 		s.checkRefunds()
 		s.checkTotals()
@@ -385,9 +397,14 @@ func (c *checker) checkOrders(src Source) (_ Summary, err error) {
 func (s *scan) covers(sku string) bool { return s.src.Covers == nil || s.src.Covers(sku) }
 
 func (s *scan) visit(r Record) {
-	if s.isCartRow(&r) {
-		s.visitCart(r)
+	if s.isCart(&r) {
+		s.visitCart(&r)
 		return
+	}
+	line := r.AllLines()[0]
+	line.Ref = "" // A single order is logged without it.
+	if r.Lines != nil {
+		r = r.WithLines([]Line{line})
 	}
 	if !s.covers(r.SKU) {
 		return
@@ -396,16 +413,14 @@ func (s *scan) visit(r Record) {
 	s.sum.Units[r.State] += r.Qty
 	if sku := s.byName[r.SKU]; sku != nil {
 		s.orders[sku.index]++
-		s.countUnits(sku, &r)
+		s.countUnits(&r, &line)
 	}
 	s.checkPayment(&r)
 	switch i, logged := s.byID[hash(r.ID)]; {
 	case !logged:
-		s.checkUnlogged(&r)
+		s.checkUnlogged(&r, orderKey{r.SKU, r.Key})
 	case s.seen[i]:
-		s.sum.Duplicates++
-		s.sum.Unexpected++
-		s.findings.add("%s: order %s (key %s) exists twice", s.src.Name, r.ID, r.Key)
+		s.reportTwice(&r)
 	default:
 		s.seen[i] = true
 		if e := &s.receipts[i]; !s.matches(e, &r) {
@@ -416,28 +431,45 @@ func (s *scan) visit(r Record) {
 	}
 }
 
-func (s *scan) countUnits(sku *skuLog, r *Record) {
+func (s *scan) reportTwice(r *Record) {
+	s.sum.Duplicates++
+	s.sum.Unexpected++
+	s.findings.add("%s: order %s (key %s) exists twice", s.src.Name, r.ID, r.Key)
+}
+
+func (s *scan) countUnits(r *Record, line *Line) {
+	sku := s.byName[line.SKU]
 	state := parseState(r.State)
-	if state&active != 0 {
-		s.active[sku.index] += r.Qty - r.Returned
-		if user := hash(r.User); sampled(user, s.bits) {
-			s.users[skuUser{sku.index, user}] += r.Qty - r.Returned
-		}
+	if sku == nil {
+		return
 	}
-	if state&released != 0 || r.Returned > 0 {
+	if state&released != 0 || line.Returned > 0 {
 		s.totals[sku.index].released = true
+	}
+	if state&active == 0 {
+		return
+	}
+	units := line.Qty - line.Returned
+	s.active[sku.index] += units
+	if user := hash(r.User); sampled(user, s.bits) {
+		s.users[skuUser{sku.index, user}] += units
+	}
+	if sku.inCarts {
+		s.take(Item{SKU: line.SKU}, state, units)
+	}
+	if line.Variant != "" {
+		s.take(Item{line.SKU, line.Variant}, state, units)
 	}
 }
 
 // checkUnlogged checks an order that the log lacks. Each unresolved key explains one such order.
-func (s *scan) checkUnlogged(r *Record) {
+func (s *scan) checkUnlogged(r *Record, key orderKey) {
 	if !sampled(hash(r.ID), s.bits) {
 		return
 	}
 	if r.Key == "" && s.verdict.Unresolved > 0 {
 		return
 	}
-	key := orderKey{r.SKU, r.Key}
 	k, sent := s.keys[key]
 	duplicate := k.Status == Accepted || s.unloggedKeys[key]
 	s.unloggedKeys[key] = r.Key != ""
@@ -464,6 +496,7 @@ func (s *scan) matches(e *receipt, r *Record) bool {
 	erased := r.User == "" && s.erased[e.user]
 	sameUser := hash(r.User) == e.user || erased
 	return r.SKU == sku.Name && sameUser && r.Qty == e.qty && r.Revision <= 1 && state&s.statesOf(e) != 0 &&
+		(e.variant == 0 || hash(r.Variant) == e.variant) &&
 		(r.Key == "" || uint32(hash(r.Key)) == e.key) &&
 		(sku.Mutable || r.Returned == wantReturned) &&
 		(!s.src.Payments || hash(r.Payment) == wantPayment)
@@ -500,6 +533,7 @@ func (s *scan) checkTotals() {
 	for i, sku := range s.skus {
 		t := &s.totals[i]
 		want := sku.orders.Load()
+		s.checkLines(sku)
 		if !sku.Mutable {
 			t.oversold = max(t.oversold, s.active[i]-sku.Stock)
 		}

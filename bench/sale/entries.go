@@ -23,9 +23,10 @@ type replayedSKU struct {
 	// frozenAt is the last freeze or change of closes_at. extendedTo is the end of the entries
 	// after a freeze has moved it.
 	frozenAt, extendedTo stock.Time
-	// now is the time of the current event. available and held are the balances before it.
-	now             stock.Time
-	available, held int64
+	// now is the time of the current event.
+	now stock.Time
+	// variants has only the variant "" if the SKU has none.
+	variants map[string]*replayedVariant
 
 	waves  map[string]*replayedWave // has only the wave "" if the SKU has none
 	orders map[stock.OrderID]*replayedOrder
@@ -35,6 +36,48 @@ type replayedSKU struct {
 	inDraw  int
 	classes []*class
 	wanted  int64 // units of the waiting entries
+}
+
+// replayedVariant has the balances before and after the current event.
+type replayedVariant struct {
+	name          string
+	before, after units
+	wanted        int64 // units of the waiting entries
+}
+
+type units struct{ available, held int64 }
+
+func (s *replayedSKU) variant(name string) *replayedVariant {
+	if s.variants[name] == nil {
+		s.variants[name] = &replayedVariant{name: name}
+	}
+	return s.variants[name]
+}
+
+// readBalances returns the variants whose balances the event has.
+func (s *replayedSKU) readBalances(e *stock.Event) (moved []*replayedVariant) {
+	for _, counters := range e.Variants {
+		v := s.variant(counters.Name)
+		v.after = units{counters.Available, counters.Held}
+		moved = append(moved, v)
+	}
+	if v := s.variants[""]; v != nil {
+		v.after = units{e.Available, e.Held}
+		moved = append(moved, v)
+	}
+	return moved
+}
+
+// unitsOf adds up the event's lines of this SKU.
+func (s *replayedSKU) unitsOf(e *stock.Event) (byVariant map[*replayedVariant]int64, sum int64) {
+	byVariant = make(map[*replayedVariant]int64)
+	for _, line := range e.Lines {
+		if line.SKU == s.name {
+			byVariant[s.variant(line.Variant)] += line.Qty
+			sum += line.Qty
+		}
+	}
+	return byVariant, sum
 }
 
 type replayedWave struct {
@@ -48,18 +91,21 @@ func (w *replayedWave) fits(qty int64) bool { return w.Cap == 0 || qty <= w.Cap-
 type replayedOrder struct {
 	id      stock.OrderID
 	wave    *replayedWave
-	qty     int64 // as placed
-	taken   int64 // held or sold units
-	rank    int   // lower is better
+	variant *replayedVariant           // of an entry
+	qty     int64                      // as placed
+	taken   int64                      // held or sold units
+	has     map[*replayedVariant]int64 // the same by variant, without returns
+	rank    int                        // lower is better
 	score   int32
 	waiting bool
 	ended   stock.EventType // the cancellation or loss of an entry that has not won, or 0
 }
 
-// class has the entries with one wave and quantity, so either all of them fit or none. They are
+// class has the entries with one wave, variant and quantity, so all of them fit or none. They are
 // sorted by rank. Ended entries leave when they reach either end of the slice.
 type class struct {
 	wave    *replayedWave
+	variant *replayedVariant
 	qty     int64
 	entries []*replayedOrder
 }
@@ -79,6 +125,10 @@ func newReplayedSKU(r *Replay, created *stock.Event) *replayedSKU {
 	s := &replayedSKU{
 		replay: r, name: created.SKU, spec: *created.Spec, drawAt: created.Spec.DrawAt,
 		waves: make(map[string]*replayedWave), orders: make(map[stock.OrderID]*replayedOrder),
+		variants: make(map[string]*replayedVariant),
+	}
+	if len(created.Variants) == 0 {
+		s.variant("")
 	}
 	for _, w := range s.spec.Waves.List() {
 		s.waves[w.Name] = &replayedWave{Wave: w}
@@ -96,6 +146,7 @@ func (s *replayedSKU) violate(format string, args ...any) {
 
 func (s *replayedSKU) apply(e *stock.Event) {
 	s.now = e.Time
+	moved := s.readBalances(e)
 	switch o := s.orders[e.Order]; e.Type {
 	case stock.EventEntered:
 		s.enter(o, e)
@@ -122,8 +173,9 @@ func (s *replayedSKU) apply(e *stock.Event) {
 			s.violate("the SKU was deleted while entries waited")
 		}
 	}
-	s.available = e.Available
-	s.held = e.Held
+	for _, v := range moved {
+		v.before = v.after
+	}
 }
 
 // setFrozen gives the entries their remaining time back after a freeze that has covered their end.
@@ -153,10 +205,10 @@ func (s *replayedSKU) drawDue() bool {
 	return s.undrawn() && s.drawAt != 0 && s.drawAt <= min(s.now, s.spec.ClosesAt)
 }
 
-// best returns the best waiting entry that fits into the units and into its wave, or nil.
-func (s *replayedSKU) best(units int64) (best *replayedOrder) {
+// best returns a variant's best waiting entry that fits into the units and into its wave, or nil.
+func (s *replayedSKU) best(v *replayedVariant, units int64) (best *replayedOrder) {
 	for _, c := range s.classes {
-		if c.qty <= units && c.wave.fits(c.qty) && c.trim() && (best == nil || c.entries[0].rank < best.rank) {
+		if c.variant == v && c.qty <= units && c.wave.fits(c.qty) && c.trim() && (best == nil || c.entries[0].rank < best.rank) {
 			best = c.entries[0]
 		}
 	}
@@ -172,21 +224,28 @@ func (s *replayedSKU) worst() (worst *replayedOrder) {
 	return worst
 }
 
-// next returns the next entry at the given balances. After closes_at, none waits for held units.
-func (s *replayedSKU) next(available, held int64) *replayedOrder {
+// next returns a variant's next entry at the given balances. After closes_at, none waits for held
+// units.
+func (s *replayedSKU) next(v *replayedVariant, u units) *replayedOrder {
 	if s.losing() {
-		return s.best(available)
+		return s.best(v, u.available)
 	}
-	return s.best(available + held)
+	return s.best(v, u.available+u.held)
 }
 
-// winner returns the entry that must win at the given balances, or nil.
-func (s *replayedSKU) winner(available, held int64) *replayedOrder {
-	o := s.next(available, held)
-	if o == nil || o.qty > available || s.frozen || s.undrawn() {
+// winner returns the entry that must win at the current balances, or nil: the best of the variants'
+// next entries whose units are available.
+func (s *replayedSKU) winner() (best *replayedOrder) {
+	if s.frozen || s.undrawn() {
 		return nil
 	}
-	return o
+	for _, v := range s.variants {
+		o := s.next(v, v.after)
+		if o != nil && o.qty <= v.after.available && (best == nil || o.rank < best.rank) {
+			best = o
+		}
+	}
+	return best
 }
 
 // add creates an order from its first event.
@@ -214,7 +273,14 @@ func (s *replayedSKU) enter(o *replayedOrder, e *stock.Event) {
 		s.violate("order %s entered, but existed already", o.id)
 		return
 	}
+	if len(e.Lines) != 1 {
+		s.violate("order %s entered with %d lines", e.Order, len(e.Lines))
+		return
+	}
 	o = s.add(e)
+	v := s.variant(e.Lines[0].Variant)
+	o.variant = v
+	v.wanted += o.qty
 	s.checkWave(o, e)
 	switch {
 	case !s.onSale():
@@ -224,7 +290,7 @@ func (s *replayedSKU) enter(o *replayedOrder, e *stock.Event) {
 		s.inDraw++
 	case s.spec.Ranked():
 		// Orders also join the waitlist until the ranking is complete, which has no event.
-	case o.qty <= e.Available && o.wave.fits(o.qty) && s.next(e.Available, e.Held) == nil:
+	case o.qty <= v.after.available && o.wave.fits(o.qty) && s.next(v, v.after) == nil:
 		s.violate("order %s joined the waitlist although it could take its units", o.id)
 	}
 	o.waiting = true
@@ -237,10 +303,10 @@ func (s *replayedSKU) enter(o *replayedOrder, e *stock.Event) {
 
 // enqueue adds an entry behind all others of its class.
 func (s *replayedSKU) enqueue(o *replayedOrder) {
-	i := slices.IndexFunc(s.classes, func(c *class) bool { return c.wave == o.wave && c.qty == o.qty })
+	i := slices.IndexFunc(s.classes, func(c *class) bool { return c.wave == o.wave && c.variant == o.variant && c.qty == o.qty })
 	if i < 0 {
 		i = len(s.classes)
-		s.classes = append(s.classes, &class{wave: o.wave, qty: o.qty})
+		s.classes = append(s.classes, &class{wave: o.wave, variant: o.variant, qty: o.qty})
 	}
 	s.classes[i].entries = append(s.classes[i].entries, o)
 }
@@ -249,10 +315,11 @@ func (s *replayedSKU) enqueue(o *replayedOrder) {
 func (s *replayedSKU) end(o *replayedOrder, count *int64) {
 	o.waiting = false
 	s.wanted -= o.qty
+	o.variant.wanted -= o.qty
 	*count++
 }
 
-// take applies an event after which an order holds or has bought e.Qty units.
+// take applies an event after which an order holds or has bought its lines.
 func (s *replayedSKU) take(o *replayedOrder, e *stock.Event) {
 	if e.Type == stock.EventChanged && (o == nil || o.taken == 0) {
 		return // an open order, which holds nothing
@@ -263,37 +330,53 @@ func (s *replayedSKU) take(o *replayedOrder, e *stock.Event) {
 	if e.Type != stock.EventChanged {
 		s.checkWave(o, e)
 	}
-	units := e.Qty - o.taken
+	byVariant, sum := s.unitsOf(e)
+	rise := sum - o.taken
 	switch {
 	case o.waiting:
 		s.win(o, e)
 	case o.ended != 0:
 		s.violate("entry %s got units after %s", o.id, o.ended)
-	case units <= 0:
-	case e.Available >= s.available:
+	default:
+		for v, qty := range byVariant {
+			if qty > o.has[v] {
+				s.checkTaking(o, v, rise)
+			}
+		}
+	}
+	o.has = byVariant
+	o.taken += rise
+	o.wave.taken += rise
+}
+
+// checkTaking checks an order that has more units of a variant, and whose sum has risen by rise.
+func (s *replayedSKU) checkTaking(o *replayedOrder, v *replayedVariant, rise int64) {
+	switch next := s.next(v, v.before); {
+	case v.after.available >= v.before.available:
 		// A cart has reserved the units earlier, which has no event.
 	case s.undrawn():
 		s.violate("order %s took stock before the draw", o.id)
-	case !o.wave.fits(units):
+	case !o.wave.fits(rise):
 		s.violate("order %s exceeded the cap of wave %q", o.id, o.wave.Name)
-	default:
-		if next := s.next(s.available, s.held); next != nil {
-			s.violate("order %s took stock although entry %s was next", o.id, next.id)
-		}
+	case next != nil:
+		s.violate("order %s took stock although entry %s was next", o.id, next.id)
 	}
-	o.taken += units
-	o.wave.taken += units
 }
 
 func (s *replayedSKU) win(o *replayedOrder, e *stock.Event) {
 	// A cart may have reserved units since the previous event, so that event's balances can be old.
-	available := e.Available + o.qty
-	held := e.Held - o.qty
-	switch next := s.next(available, held); {
+	v := o.variant
+	before := units{v.after.available + o.qty, v.after.held - o.qty}
+	next := s.next(v, before)
+	if rival := s.winner(); s.spec.Ranked() && rival != nil && rival.rank < o.rank {
+		// A ranked SKU is in no cart, so the balances of its other variants are current.
+		next = rival
+	}
+	switch {
 	case e.Type != stock.EventHeld || e.Qty != o.qty:
 		s.violate("entry %s for %d units got %s with %d", o.id, o.qty, e.Type, e.Qty)
-	case available > s.available:
-		s.violate("entry %s won %d units, but the available units went from %d to %d", o.id, o.qty, s.available, e.Available)
+	case before.available > v.before.available:
+		s.violate("entry %s won %d units, but the available units went from %d to %d", o.id, o.qty, v.before.available, v.after.available)
 	case s.frozen:
 		s.violate("entry %s won while the SKU was frozen", o.id)
 	case s.undrawn():
@@ -319,11 +402,13 @@ func (s *replayedSKU) release(o *replayedOrder, e *stock.Event) {
 	case o.waiting:
 		s.violate("entry %s got %s without a win", o.id, e.Type)
 	case e.Type == stock.EventReturned:
-		o.taken -= e.Qty
-		o.wave.taken -= e.Qty
+		_, sum := s.unitsOf(e)
+		o.taken -= sum
+		o.wave.taken -= sum
 	default:
 		o.wave.taken -= o.taken
 		o.taken = 0
+		o.has = nil
 	}
 }
 
@@ -332,7 +417,7 @@ func (s *replayedSKU) lose(o *replayedOrder, e *stock.Event) {
 		s.violate("order %s lost, but was not a waiting entry", e.Order)
 		return
 	}
-	switch winner := s.winner(e.Available, e.Held); {
+	switch winner := s.winner(); {
 	case !s.closed():
 		s.violate("entry %s lost before closes_at", o.id)
 	case !s.losing():
@@ -382,7 +467,9 @@ func (s *replayedSKU) rank(drawn *stock.Event) ([]*replayedOrder, error) {
 		Entries:    make([]client.DrawEntry, s.inDraw),
 	}
 	for i, o := range s.entries[:s.inDraw] {
-		d.Entries[i] = client.DrawEntry{ID: o.id.String(), Qty: o.qty, Score: o.score, Wave: o.wave.Name, Result: client.EntryEntered}
+		d.Entries[i] = client.DrawEntry{
+			ID: o.id.String(), Qty: o.qty, Score: o.score, Wave: o.wave.Name, Variant: o.variant.name, Result: client.EntryEntered,
+		}
 	}
 	ranking, err := d.Ranking()
 	ranked := make([]*replayedOrder, len(ranking))
@@ -393,9 +480,13 @@ func (s *replayedSKU) rank(drawn *stock.Event) ([]*replayedOrder, error) {
 	return ranked, err
 }
 
-// announceable reports whether wave.opened is due for a wave, given the available units.
-func (s *replayedSKU) announceable(w *replayedWave, available int64) bool {
-	return w.Name != "" && !w.announced && s.now >= w.OpensAt && s.onSale() && available > s.wanted
+// announceable reports whether wave.opened is due for a wave.
+func (s *replayedSKU) announceable(w *replayedWave) bool {
+	spare := false
+	for _, v := range s.variants {
+		spare = spare || v.after.available > v.wanted
+	}
+	return w.Name != "" && !w.announced && s.now >= w.OpensAt && s.onSale() && spare
 }
 
 func (s *replayedSKU) announce(e *stock.Event) {
@@ -406,7 +497,7 @@ func (s *replayedSKU) announce(e *stock.Event) {
 		return
 	case w.announced:
 		s.violate("wave %q was announced twice", w.Name)
-	case !s.announceable(w, e.Available):
+	case !s.announceable(w):
 		s.violate("wave %q was announced while it was not on sale, or no unit was left for it", w.Name)
 	}
 	w.announced = true
@@ -416,7 +507,7 @@ func (s *replayedSKU) announce(e *stock.Event) {
 // settled checks that no step is due.
 func (s *replayedSKU) settled(now stock.Time) {
 	s.now = max(s.now, now)
-	switch winner := s.winner(s.available, s.held); {
+	switch winner := s.winner(); {
 	case s.frozen:
 	case s.drawDue() && s.spec.PublicSource == "":
 		s.violate("the draw is missing")
@@ -426,7 +517,7 @@ func (s *replayedSKU) settled(now stock.Time) {
 		s.violate("entry %s still waits after closes_at", s.worst().id)
 	}
 	for _, w := range s.spec.Waves.List() {
-		if s.announceable(s.waves[w.Name], s.available) {
+		if s.announceable(s.waves[w.Name]) {
 			s.violate("wave %q was not announced", w.Name)
 		}
 	}

@@ -52,9 +52,10 @@ type share struct {
 	_        [64]byte // avoids false sharing
 }
 
-// receipt is an accepted order in 32 bytes. It has no pointers, so the garbage collector skips it.
+// receipt is an accepted order in 40 bytes. It has no pointers, so the garbage collector skips it.
 type receipt struct {
 	id, user uint64 // hashes
+	variant  uint64 // hash, or 0 unless the order names a variant
 	qty      int64
 	key, sku uint32 // hash of the key, index of the SKU
 }
@@ -77,6 +78,7 @@ type updateLog struct {
 type skuLog struct {
 	SKU
 	index         uint32
+	variants      map[string]*variantLog
 	orders, units atomic.Int64 // accepted
 	soldOut       atomic.Bool  // an order was refused because no unit was available
 
@@ -112,7 +114,7 @@ func (l *Log) KeepAtMost(orders int) { l.perShare = max(minPerShare, orders/len(
 func (l *Log) AddSKUs(skus ...SKU) {
 	for _, s := range skus {
 		if l.byName[s.Name] == nil {
-			l.byName[s.Name] = &skuLog{SKU: s, index: uint32(len(l.skus))}
+			l.byName[s.Name] = &skuLog{SKU: s, index: uint32(len(l.skus)), variants: newVariantLogs(s.Variants)}
 			l.skus = append(l.skus, l.byName[s.Name])
 		}
 	}
@@ -161,7 +163,7 @@ func (l *Log) placed(o Order, r Reply) (first bool) {
 	case r.Status != Failed || !repeated: // a failed retry leaves the earlier outcome unchanged
 		l.keys[key] = keyLog{o, r}
 		l.record(&l.shares[0], s, []Order{o}, []Reply{r})
-		if r.Reason == "insufficient_stock" {
+		if r.Reason == "insufficient_stock" && s.variants == nil {
 			s.minRefusedQty = min(cmp.Or(s.minRefusedQty, o.Qty), o.Qty)
 		}
 	}
@@ -198,16 +200,21 @@ func (l *Log) record(c *share, s *skuLog, orders []Order, replies []Reply) {
 		o := &orders[i]
 		r := &replies[i]
 		if r.Status != Accepted {
-			if !s.soldOut.Load() && (r.Reason == "sold_out" || r.Reason == "sold_out_pending") {
-				s.soldOut.Store(true)
+			if r.Reason == "sold_out" || r.Reason == "sold_out_pending" {
+				s.noteSoldOut(o)
 			}
 			continue
 		}
 		accepted++
 		units += o.Qty
+		var variant uint64
+		if v := s.variants[o.Variant]; v != nil {
+			v.units.Add(o.Qty)
+			variant = hash(o.Variant)
+		}
 		if id := hash(r.ID); sampled(id, l.sampleBits.Load()) {
 			l.makeRoom(c)
-			c.receipts = append(c.receipts, receipt{id, hash(o.User), o.Qty, uint32(hash(o.Key)), s.index})
+			c.receipts = append(c.receipts, receipt{id, hash(o.User), variant, o.Qty, uint32(hash(o.Key)), s.index})
 		}
 	}
 	if accepted > 0 {

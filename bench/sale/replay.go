@@ -17,7 +17,7 @@ import (
 
 // Replay checks the events of SKUs against the rule "Who is next": the next entry is the
 // best-ranked entry that fits into the available and held units and into its wave's cap, and no
-// other order takes stock before it.
+// other order takes stock before it. The rule applies to each variant.
 //
 // It shares no logic with the state machine. The ranking comes from package client, as it does for
 // a buyer who verifies a draw. A Replay is not safe for concurrent use.
@@ -143,7 +143,18 @@ func addOrderData(e *stock.Event, event client.Event) error {
 	e.Score = d.Score
 	e.Wave = d.Wave
 	e.Incentive = d.Incentive
+	e.Variants = variantsOf(d.Variants)
+	for _, line := range d.Lines {
+		e.Lines = append(e.Lines, stock.EventLine{Address: stock.Address{SKU: line.SKU}, Variant: line.Variant, Ref: line.Ref, Qty: line.Qty})
+	}
 	return nil
+}
+
+func variantsOf(list []client.EventVariant) (variants []stock.EventVariant) {
+	for _, v := range list {
+		variants = append(variants, stock.EventVariant{Name: v.Variant, Stock: v.Stock, Available: v.Available, Held: v.Held, Sold: v.Sold})
+	}
+	return variants
 }
 
 func addSKUData(e *stock.Event, event client.Event) error {
@@ -152,6 +163,7 @@ func addSKUData(e *stock.Event, event client.Event) error {
 		return err
 	}
 	e.Reason = d.Reason
+	e.Variants = variantsOf(d.Variants)
 	e.Wave = d.Wave
 	e.Incentive = d.Incentive
 	e.PublicValue = d.PublicValue

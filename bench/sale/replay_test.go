@@ -66,6 +66,7 @@ func (h *history) emit(e stock.Event) *history {
 		h.change(&e)
 		h.change = nil
 	}
+	e.Lines = []stock.EventLine{{Address: stock.Address{SKU: e.SKU}, Qty: e.Qty}}
 	h.Add(&e)
 	return h
 }
@@ -98,7 +99,7 @@ func idOf(n uint64) stock.OrderID { return stock.OrderID{Issuer: 1, SKU: 1, Coun
 func (h *history) enter(n uint64, qty int64, score int32, wave string) *history {
 	h.orders[n] = stock.Event{Order: idOf(n), Qty: qty, Score: score, Wave: wave}
 	if h.now < drawTime {
-		h.digest = sha256.Sum256(fmt.Appendf(h.digest[:], "%s,%d,%d,%s", idOf(n), qty, score, wave))
+		h.digest = sha256.Sum256(fmt.Appendf(h.digest[:], "%s,%d,%d,%s,", idOf(n), qty, score, wave))
 	}
 	return h.step(stock.EventEntered, n, nil, nil)
 }
@@ -310,6 +311,28 @@ func TestReplayAcceptsTheEventsOfRandomSales(t *testing.T) {
 	}
 }
 
+// An entry waits for size 42 while both sizes have a unit, and an order takes one of them.
+func TestReplayAppliesTheRuleToEachVariant(t *testing.T) {
+	for size, violations := range map[string]int64{"41": 0, "42": 1} {
+		line := func(size string) []stock.EventLine {
+			return []stock.EventLine{{Address: stock.Address{SKU: "shoe"}, Variant: size, Qty: 1}}
+		}
+		r := NewReplay()
+		for _, e := range []stock.Event{
+			{Type: stock.EventCreated, Spec: &stock.Spec{ClosesAt: closeTime}, Variants: []stock.EventVariant{{Name: "41", Available: 1}, {Name: "42"}}},
+			{Type: stock.EventEntered, Order: idOf(1), Qty: 1, Lines: line("42")},
+			{Type: stock.EventAdjusted, Variants: []stock.EventVariant{{Name: "42", Available: 1}}},
+			{Type: stock.EventHeld, Order: idOf(2), Qty: 1, Lines: line(size), Variants: []stock.EventVariant{{Name: size, Held: 1}}},
+		} {
+			e.SKU = "shoe"
+			r.Add(&e)
+		}
+		if got := r.Report(); got.Violations != violations {
+			t.Errorf("size %s: %+v", size, got)
+		}
+	}
+}
+
 func TestReplayCountsAndForgetsDeletedSKUs(t *testing.T) {
 	h := drawnTrio().withdraw(cy).win(ann)
 	if r := h.Report(); r.Entries != 3 || r.Won != 1 || r.Cancelled != 1 || r.Waiting != 1 || r.Draws != 1 {
@@ -323,7 +346,7 @@ func TestReplayCountsAndForgetsDeletedSKUs(t *testing.T) {
 
 func TestReplayReadsTheHTTPFeed(t *testing.T) {
 	h := newHistory(1, scored, waved).enter(1, 1, 4, "near")
-	order := fmt.Sprintf(`"order":%q,"qty":1,"wave":"near"`, idOf(1))
+	order := fmt.Sprintf(`"order":%q,"qty":1,"lines":[{"sku":"job","qty":1}],"wave":"near"`, idOf(1))
 	r := NewReplay()
 	for _, e := range []struct {
 		kind            string

@@ -12,9 +12,9 @@
 // The log keeps the set of states that each order may be in. An accepted update replaces the set,
 // and an update with an unknown outcome extends it. [Violations] lists what the check can find.
 //
-// Orders with several lines go to [Log.PlacedCart], and changes to [Log.Changed]. A source has one
-// record for each SKU of such an order. Read it only after all decisions have
-// reached their participants, because the check reports rows that disagree as a partial order.
+// Orders with several lines go to [Log.PlacedCart], and changes to [Log.Changed]. Read a source's
+// counters only after all decisions have reached their SKUs, because the check reports counters
+// that differ from the orders' lines as a partial order. Stock is checked for each variant too.
 //
 // The log does not check who wins a raffle or a waitlist. [Replay] does that, from the change feed.
 //
@@ -39,6 +39,8 @@ type SKU struct {
 	Mode         string        // hold (default), on_order or on_payment
 	HoldTTL      time.Duration // 0 means that holds outlast the sale
 	Hot          bool          // the SKU gets its own actor
+	// Variants divide Stock, which is their sum.
+	Variants []stock.VariantSpec
 	// Accessory leaves its lines in carts out of Summary.Units. They are checked all the same.
 	Accessory bool
 	// Mutable means that adjustments, limit changes and returns happen without being logged.
@@ -52,7 +54,11 @@ type SKU struct {
 type Order struct {
 	Key, SKU, User string
 	Qty            int64
+	// A SKU with variants needs one of these two; see Line. AnyOf needs a Qty of 1.
+	Variant, AnyOf string
 }
+
+func (o *Order) line() Line { return Line{SKU: o.SKU, Variant: o.Variant, AnyOf: o.AnyOf, Qty: o.Qty} }
 
 // Status classifies a reply.
 type Status uint8
@@ -122,27 +128,46 @@ func CountersOf(s *stock.SKU) Counters {
 	return Counters{Stock: s.Stock, Available: s.Available, Held: s.Held, Sold: s.Sold}
 }
 
-// Record is an order, or one row of a cart, as a source stores it.
+// Record is an order as a source stores it.
 type Record struct {
-	ID, SKU, User string
-	Key           string // empty if the source does not expose keys
+	ID, User string
+	Key      string // empty if the source does not expose keys
+	State    string // held, open, confirmed, cancelled, expired, returned, entered or lost
+	Payment  string // compared only if Source.Payments is set
+	Revision int64  // 0 if the source has no changes
+	// An order has either these fields, for one line without a ref, or Lines.
+	SKU, Variant  string
 	Qty, Returned int64
-	State         string // held, open, confirmed, cancelled, expired, returned, entered or lost
-	Payment       string // compared only if Source.Payments is set
-	// These are the fields of stock.Link. A source without carts and changes may omit them.
-	Cart     string
-	Rows     int
-	Revision int64
+	Lines         []Line
+}
+
+// WithLines returns the record with the given lines.
+func (r Record) WithLines(lines []Line) Record {
+	var only Line
+	r.Lines = lines
+	if len(lines) == 1 && lines[0].Ref == "" {
+		only = lines[0]
+		r.Lines = nil
+	}
+	r.SKU = only.SKU
+	r.Variant = only.Variant
+	r.Qty = only.Qty
+	r.Returned = only.Returned
+	return r
+}
+
+// AllLines is the inverse of WithLines.
+func (r *Record) AllLines() []Line {
+	if len(r.Lines) > 0 {
+		return r.Lines
+	}
+	return []Line{{SKU: r.SKU, Variant: r.Variant, Qty: r.Qty, Returned: r.Returned}}
 }
 
 // RecordOf converts an order of the state machine.
 func RecordOf(o *stock.Order) Record {
-	link := o.Link()
-	return Record{
-		Cart: link.CartID(), Rows: link.Rows, Revision: link.Revision,
-		ID: o.ID.String(), Key: o.Key, SKU: o.SKU, User: o.User,
-		Qty: o.Qty, Returned: o.ReturnedQty, State: o.State.String(), Payment: o.PaymentID,
-	}
+	r := Record{ID: o.ID.String(), Key: o.Key, User: o.User, State: o.State.String(), Payment: o.PaymentID, Revision: o.Revision()}
+	return r.WithLines(LinesOf(o))
 }
 
 // states is a set of order states.

@@ -155,12 +155,12 @@ func (t *RedisOrders) Resolve(ctx context.Context, o sale.Order) (sale.Reply, er
 // Sources implements adapter.Target.
 func (t *RedisOrders) Sources(ctx context.Context, skus []string) []sale.Source {
 	return []sale.Source{{Name: "redis", Payments: true, Orders: func(visit func(sale.Record)) error {
-		return t.scanOrders(ctx, skus, func(_, key, text string) error { return t.visitRows(key, text, visit) })
+		return t.scanOrders(ctx, skus, func(_, key, text string) error { return visitOrder(key, text, visit) })
 	}}}
 }
 
-// visitRows presents a stored order as the audit expects it: with one row for each SKU.
-func (t *RedisOrders) visitRows(key, text string, visit func(sale.Record)) error {
+// visitOrder presents a stored order as the audit expects it.
+func visitOrder(key, text string, visit func(sale.Record)) error {
 	var o struct {
 		State, User, Payment string
 		Units                map[string]int64
@@ -169,22 +169,14 @@ func (t *RedisOrders) visitRows(key, text string, visit func(sale.Record)) error
 	if err := json.Unmarshal([]byte(text), &o); err != nil {
 		return err
 	}
-	first := true
+	var lines []sale.Line
 	for sku, qty := range o.Units {
-		r := sale.Record{ID: key, Key: key, SKU: sku, User: o.User, Qty: qty, State: o.State, Payment: o.Payment}
-		if len(o.Units) > 1 || o.Revision > 1 {
-			r.Cart = key
-			r.Rows = len(o.Units)
-			r.Revision = o.Revision
-		}
+		line := sale.Line{SKU: sku, Qty: qty}
 		if o.State == "returned" {
-			r.Returned = qty
+			line.Returned = qty
 		}
-		if !first {
-			r.ID += "/" + sku
-		}
-		first = false
-		visit(r)
+		lines = append(lines, line)
 	}
+	visit(sale.Record{ID: key, Key: key, User: o.User, State: o.State, Payment: o.Payment, Revision: o.Revision}.WithLines(lines))
 	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -362,7 +363,11 @@ func countsUnits(_ *testing.T, s shop) {
 	s.expect("sold_out", sale.Order{Key: "d", SKU: sku, User: "dan", Qty: 1})
 	s.expectCounters(sku, sale.Counters{Stock: 5, Held: 5}, 2)
 	want := sale.Record{ID: "a", Key: "a", SKU: sku, User: "ann", Qty: 3, State: "held"}
-	if all := s.orders(sku); !slices.Contains(all, want) {
+	matches := func(r sale.Record) bool {
+		want.Revision = min(r.Revision, 1) // A target without changes has no revisions.
+		return reflect.DeepEqual(r, want)
+	}
+	if all := s.orders(sku); !slices.ContainsFunc(all, matches) {
 		s.Errorf("orders are %+v, among them should be %+v", all, want)
 	}
 }
