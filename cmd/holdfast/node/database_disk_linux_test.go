@@ -43,15 +43,15 @@ func TestPostgresDiskFullUnderLoad(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	s.watch.enter("full")
+	s.enter(t, "full")
 	pass(t)
 	if !full() {
 		t.Error("vacuous: storage writes on a full disk")
 	}
 	grow()
-	s.watch.enter("coming back")
+	s.enter(t, "coming back")
 	awaitFlushed(t, n)
-	s.watch.enter("up")
+	s.enter(t, "up")
 	pass(t)
 	s.finish(t, n, sink)
 }

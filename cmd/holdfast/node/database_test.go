@@ -90,14 +90,18 @@ func stateOf(t *testing.T, o client.Order, err error) string {
 func (s *shop) during(t *testing.T, n *Node, phase string, do func()) {
 	t.Helper()
 	awaitFlushed(t, n)
-	waittest.Until(t, "an order before "+phase, s.watch.measured)
-	s.watch.enter("up")
+	s.enter(t, "up")
 	pass(t)
-	waittest.Until(t, "an order in quiet", s.watch.measured)
-	s.watch.enter(phase)
+	s.enter(t, phase)
 	do()
-	waittest.Until(t, "an order in "+phase, s.watch.measured)
-	s.watch.enter("coming back")
+	s.enter(t, "coming back")
+}
+
+// enter begins a phase once the current one has had an order, however short it was.
+func (s *shop) enter(t *testing.T, phase string) {
+	t.Helper()
+	waittest.Until(t, "an order before the phase "+phase, s.watch.measured)
+	s.watch.enter(phase)
 }
 
 func (s *shop) close(t *testing.T) {
@@ -153,9 +157,9 @@ func sinkUnderLoad(t *testing.T, server databaseServer, lock func(t testing.TB, 
 		s.during(t, n, "killed", func() {
 			server.Kill(t)
 			waittest.Until(t, "the kill is noticed", n.lagging)
-			s.watch.enter("down")
+			s.enter(t, "down")
 			pass(t)
-			s.watch.enter("starting") // its own work, on the same processors
+			s.enter(t, "starting") // its own work, on the same processors
 			server.Start(t)
 		})
 	}
@@ -163,14 +167,14 @@ func sinkUnderLoad(t *testing.T, server databaseServer, lock func(t testing.TB, 
 		s.during(t, n, "locking", func() {
 			release := lock(t, sink, "orders", "skus", "cursor")
 			waittest.Until(t, "the lock is noticed", n.lagging)
-			s.watch.enter("locked")
+			s.enter(t, "locked")
 			pass(t)
 			release()
 		})
 	}
 	s.during(t, n, "cut", func() {
 		network.Cut()
-		for began := time.Now(); time.Since(began) < *cutFor; s.watch.enter("cut") {
+		for began := time.Now(); time.Since(began) < *cutFor; s.enter(t, "cut") {
 			last(t, min(*phaseFor, *cutFor))
 		}
 		if st := n.flusher.Status()[0]; st.LagMS < cutFor.Milliseconds()/2 {
