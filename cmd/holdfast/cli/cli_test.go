@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"reflect"
 	"strings"
 	"testing"
 	"time"
@@ -161,7 +162,7 @@ func TestLinesAreSplitAtTheLastEqualsSignBeforeDigits(t *testing.T) {
 		"cap": {SKU: "cap"}, "cap=2": {SKU: "cap", Qty: 2}, "size=42=1": {SKU: "size=42", Qty: 1},
 		"size=xl": {SKU: "size=xl"}, "cap=": {SKU: "cap="}, "cap=-1": {SKU: "cap=-1"}, "42": {SKU: "42"},
 	} {
-		if got, err := parseLines([]string{arg}, nil, ""); err != nil || got[0] != want {
+		if got, err := parseLines([]string{arg}, nil, ""); err != nil || !reflect.DeepEqual(got[0], want) {
 			t.Errorf("%s: %+v, %v", arg, got, err)
 		}
 	}

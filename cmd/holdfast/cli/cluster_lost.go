@@ -3,6 +3,7 @@ package cli
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"slices"
 	"strings"
@@ -19,8 +20,8 @@ func (a *app) clusterLostCommand() *cobra.Command {
 		Use: "lost FILE", Short: "List the orders and changes that a promotion has lost, offline", Args: exactly("FILE"),
 		Example: "  holdfast cluster lost point.tar --from old-n1 --from old-n2 -o json",
 		Long: `Compare the data directories of the old site's stopped nodes with FILE, the archive of a promotion
-or restore. Print the orders, refunds and SKUs that differ, as the old site has them. PROMOTED is
-what the new cluster started with. It is id_reused if the new cluster has a
+or restore. Print the orders, refunds, SKUs and variants that differ, as the old site has them.
+PROMOTED is what the new cluster started with. It is id_reused if the new cluster has a
 different order under that ID. The command changes nothing.
 
 The list also has lost erasures, creations, deletions, freezes, counts, draws, settings, limits and
@@ -88,9 +89,9 @@ func describeLostOrders(orders []backup.LostOrder) ([]jsonObject, table) {
 		var lines []jsonObject
 		var cells []string
 		var returned int64
-		for _, p := range o.Parts() {
+		for _, p := range o.Lines() {
 			lines = append(lines, describeLostLine(p))
-			cells = append(cells, fmt.Sprintf("%s=%d", p.SKU, p.Qty))
+			cells = append(cells, fmt.Sprintf("%s=%d", p.SKU, p.Qty)+lineName("", p.Variant, p.Ref))
 			returned += p.Returned
 		}
 		promoted := ""
@@ -98,10 +99,13 @@ func describeLostOrders(orders []backup.LostOrder) ([]jsonObject, table) {
 			promoted = o.Promoted.String()
 		}
 		list = append(list, jsonObject{
-			"id": o.ID.String(), "sku": o.SKU, "user": o.User, "qty": o.Qty, "state": o.State.String(), "key": o.Key,
+			"id": o.ID.String(), "user": o.User, "state": o.State.String(), "key": o.Key,
 			"client_ref": o.ClientRef, "payment_id": o.PaymentID, "promoted_state": promoted,
 			"id_reused": o.Reused, "lines": lines, "owner": o.Caller,
 		})
+		if len(lines) == 1 { // as in the API
+			maps.Copy(list[len(list)-1], lines[0])
+		}
 		if o.Entry != nil {
 			list[len(list)-1]["score"] = o.Entry.Score
 			list[len(list)-1]["wave"] = o.Entry.Wave
@@ -117,8 +121,14 @@ func describeLostOrders(orders []backup.LostOrder) ([]jsonObject, table) {
 	return list, t
 }
 
-func describeLostLine(p stock.Part) jsonObject {
+func describeLostLine(p stock.Line) jsonObject {
 	line := jsonObject{"sku": p.SKU, "qty": p.Qty, "returned_qty": p.Returned}
+	if p.Variant != "" {
+		line["variant"] = p.Variant
+	}
+	if p.Ref != "" {
+		line["ref"] = p.Ref
+	}
 	if p.Amount.Present() {
 		line["amount"] = p.Amount.Value()
 	}
@@ -155,17 +165,31 @@ func describeLostSKUs(skus []backup.LostSKU) ([]jsonObject, table) {
 		}
 		return jsonObject{"stock": c.Stock, "held": c.Held, "sold": c.Sold}, []any{c.Stock, c.Held, c.Sold}
 	}
-	for _, s := range skus {
-		item, oldCells := describe(s.Old)
-		promoted, promotedCells := describe(s.Promoted)
-		if s.Old == nil {
+	add := func(name string, old, kept *backup.Counters) jsonObject {
+		item, oldCells := describe(old)
+		promoted, promotedCells := describe(kept)
+		if old == nil {
 			item, _ = describe(new(backup.Counters))
 		}
-		item["sku"] = s.Name
-		item["deleted"] = s.Old == nil
+		item["deleted"] = old == nil
 		item["promoted"] = promoted
+		t.add(slices.Concat([]any{name}, oldCells, promotedCells)...)
+		return item
+	}
+	for _, s := range skus {
+		item := add(s.Name, s.Old, s.Promoted)
+		item["sku"] = s.Name
+		var variants []jsonObject
+		for _, v := range s.Variants {
+			variant := add(lineName(s.Name, v.Name, ""), v.Old, v.Promoted)
+			variant["variant"] = v.Name
+			variant["group"] = v.Group
+			variants = append(variants, variant)
+		}
+		if variants != nil {
+			item["variants"] = variants
+		}
 		list = append(list, item)
-		t.add(slices.Concat([]any{s.Name}, oldCells, promotedCells)...)
 	}
 	return list, t
 }

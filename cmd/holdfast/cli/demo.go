@@ -20,9 +20,9 @@ func (a *app) demoCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "demo", Short: "Run a sale on three nodes, kill the leader, and verify the result", Args: exactly(),
 		Example: "  holdfast demo\n  holdfast demo --units 5000 --buyers 100000",
-		Long: `Start a temporary cluster and sell 1,000 units to 20,000 buyers over HTTP. Buyers double-click,
-order carts, cancel and abandon their holds. Midway, the leader is killed with SIGKILL and later
-restarted.
+		Long: `Start a temporary cluster and sell 1,000 sneakers in 12 sizes to 20,000 buyers over HTTP. Buyers
+double-click, order carts, cancel and abandon their holds. Midway, the leader is killed with SIGKILL
+and later restarted.
 
 The demo then compares the buyers' replies with each node's log, SQLite database and change feed,
 and exits with code 98 if they disagree.
@@ -112,8 +112,8 @@ The sale opens in %s. Press Enter to open it now.
 const demoHints = `
 Try it:
   curl -i http://%s/v1/orders -H 'Content-Type: application/json' \
-    -H 'Idempotency-Key: mine' -d '{"sku":"sneaker","user":"me"}'
-  sqlite3 %s 'select state, count(*) from orders group by state'
+    -H 'Idempotency-Key: mine' -d '{"sku":"sneaker","variant":"42","user":"me"}'
+  sqlite3 %s 'select variant, stock, sold from variants'
 
 Serving until Ctrl-C.`
 

@@ -94,7 +94,7 @@ const verifyHelp = `Check the output of 'holdfast draw export', and print the ID
 needs no node, and reads standard input if FILE is -.
 
 Exit code 1 means that the file is not a finished draw, that a hash differs, or that an entry that waits
-or has lost outranks a winner of its wave with at least its quantity.`
+or has lost outranks a winner of its wave and variant with at least its quantity.`
 
 var hexHash = regexp.MustCompile(`^[0-9a-fA-F]{64}$`)
 
@@ -139,7 +139,7 @@ func (a *app) verifyDraw(d *client.Draw, commitment string) error {
 	if fault != nil {
 		return fault
 	}
-	a.note("The hashes match, and within each wave the winners follow the ranking.")
+	a.note("The hashes match, and within each wave and variant the winners follow the ranking.")
 	if commitment == "" {
 		a.note("Check that the shop published the commitment %s before the entries.", d.Commitment)
 	}

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -64,7 +63,7 @@ func (a *app) printExplanation(x *explain.Explanation, hasRefusals bool) error {
 	fmt.Fprintln(a.Out)
 	t := newTable("TIME", "FACT", "ORDER", "DETAIL")
 	for _, f := range x.Facts {
-		t.add(&f.At.Time, f.Type, cmp.Or(f.CartID, f.Order), factDetail(f))
+		t.add(&f.At.Time, f.Type, f.Order, factDetail(f))
 	}
 	return a.print(nil, t)
 }
@@ -74,13 +73,13 @@ func factDetail(f explain.Fact) string {
 		return fmt.Sprintf("%s, %d on %s since %s", f.Code, f.Count, f.Node, showTime(&f.FirstAt.Time))
 	}
 	var parts []string
-	if f.CartID != "" {
-		parts = append(parts, "line "+f.SKU)
+	for _, line := range f.Lines {
+		parts = append(parts, line.String())
 	}
 	if f.Won {
 		parts = append(parts, "won")
 	}
-	if f.Qty > 0 {
+	if f.Qty > 0 && len(f.Lines) == 0 {
 		parts = append(parts, fmt.Sprint("qty ", f.Qty))
 	}
 	if f.Score != 0 {

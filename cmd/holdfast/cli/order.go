@@ -1,20 +1,15 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"math"
-	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"holdfast/client"
-	"holdfast/stock"
 )
 
 func (a *app) orderCommand() *cobra.Command {
@@ -48,25 +43,35 @@ func (a *app) orderCommand() *cobra.Command {
 	return cmd
 }
 
+const placeExamples = `  holdfast order place sneaker --user ada
+  holdfast order place sneaker --user ada --qty 2 --key cart-17 --retry
+  holdfast order place shoe --variant 42 --user ada
+  holdfast order place gig --any-of stalls,balcony --qty 2 --user ada
+  holdfast order place sneaker cap=2 --optional socks --user ada
+  holdfast order place shoe=1:6000,variant=42 cap=2:3000 --user ada
+  holdfast order place ticket --user ada --wave members --waitlist`
+
+const placeHelp = `Place an order. Several lines are held together or not at all.
+AMOUNT is what the buyer pays for all units of a line, in the currency's minor unit, such as cents.
+A line can end in ,variant=NAME or ,any-of=NAMES, and in ,ref=LABEL.
+Repeating the command with the same --key never creates a second order.
+It fails if the key's order has expired or lost, or was cancelled or returned.
+Without --key, a new key is generated and printed before the request is sent.`
+
 func (a *app) placeCommand(r *remote) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "place SKU[=QTY[:AMOUNT]]...", Short: "Place an order", Args: cobra.ArbitraryArgs,
-		Example: `  holdfast order place sneaker --user ada
-  holdfast order place sneaker --user ada --qty 2 --key cart-17 --retry
-  holdfast order place sneaker cap=2 --optional socks --user ada
-  holdfast order place sneaker=1:6000 cap=2:3000 --user ada
-  holdfast order place ticket --user ada --wave members --waitlist`,
-		Long: `Place an order. Several SKUs are held together or not at all.
-AMOUNT is what the buyer pays for all units of a line, in the currency's minor unit, such as cents.
-Repeating the command with the same --key never creates a second order.
-It fails if the key's order has expired or lost, or was cancelled or returned.
-Without --key, a new key is generated and printed before the request is sent.`,
+		Example: placeExamples, Long: placeHelp,
 	}
 	var order client.NewOrder
+	var selected selection
 	f := cmd.Flags()
 	f.StringVar(&order.User, "user", "", "user ID of the buyer (required)")
 	f.Int64Var(&order.Qty, "qty", 1, "number of units, for an order of one SKU")
 	f.String("amount", "", "`AMOUNT` that the buyer pays for all units, for an order of one SKU")
+	f.StringArrayVar(&selected.variants, "variant", nil, "`NAME` of a size or seat, for an order of one SKU; repeat it for a line each")
+	f.StringSliceVar(&selected.anyOf, "any-of", nil, "`NAMES` of variants or groups to fill the quantity from, best first")
+	f.StringVar(&selected.ref, "ref", "", "your label for the line, for an order of one SKU")
 	optional := f.StringArray("optional", nil, "`SKU[=QTY[:AMOUNT]]` to leave out if it is refused; repeatable")
 	f.StringVar(&order.ClientRef, "client-ref", "", "your own reference, stored with the order")
 	f.StringVar(&order.Ticket, "ticket", "", "queue ticket of the user, for a SKU with a queue")
@@ -96,7 +101,7 @@ Without --key, a new key is generated and printed before the request is sent.`,
 			return usagef("--score must be %d to %d", math.MinInt32, math.MaxInt32)
 		}
 		order.Score = int32(*score)
-		if err := setLines(&order, args, *optional, f.Changed("qty")); err != nil {
+		if err := setLines(&order, args, *optional, selected, f.Changed("qty")); err != nil {
 			return err
 		}
 		if !*retry {
@@ -116,88 +121,9 @@ Without --key, a new key is generated and printed before the request is sent.`,
 	return cmd
 }
 
-// setLines completes an order that has the values of --qty, --amount and --ticket.
-func setLines(order *client.NewOrder, required, optional []string, hasQtyFlag bool) error {
-	lines, err := parseLines(required, optional, order.Ticket)
-	switch {
-	case err != nil:
-		return err
-	case hasQtyFlag && (len(lines) > 1 || lines[0].Qty != 0):
-		return usagef("--qty needs one SKU without a quantity; write SKU=QTY instead")
-	case order.Amount != nil && (len(lines) > 1 || lines[0].Amount != nil):
-		return usagef("--amount needs one SKU without an amount; write SKU=QTY:AMOUNT instead")
-	case len(lines) == 1:
-		order.Amount = cmp.Or(order.Amount, lines[0].Amount)
-		order.SKU = lines[0].SKU
-		order.Qty = max(order.Qty, lines[0].Qty)
-	default:
-		order.Lines = lines
-		order.Qty = 0
-		order.Ticket = ""
-	}
-	return nil
-}
-
-// parseLines reads arguments of the form SKU[=QTY[:AMOUNT]]. Every line gets the ticket, because
-// the server ignores it for the SKUs that it was not issued for.
-func parseLines(required, optional []string, ticket string) (lines []client.NewLine, err error) {
-	for i, arg := range slices.Concat(required, optional) {
-		line, err := parseLine(arg)
-		if err != nil {
-			return nil, err
-		}
-		line.Ticket = ticket
-		line.Optional = i >= len(required)
-		lines = append(lines, line)
-	}
-	return lines, nil
-}
-
-// lineWithQty splits an argument at its last "=", and only if digits follow, because a name may
-// contain "=" too.
-var lineWithQty = regexp.MustCompile(`^(.*)=([0-9]+)(:[^=]*)?$`)
-
-func parseLine(arg string) (line client.NewLine, err error) {
-	match := lineWithQty.FindStringSubmatch(arg)
-	if match == nil {
-		return client.NewLine{SKU: arg}, nil
-	}
-	line.SKU = match[1]
-	line.Qty, err = strconv.ParseInt(match[2], 10, 64)
-	if err != nil || line.Qty < 1 {
-		return line, usagef("the quantity in %q must be at least 1, and fit into 63 bits", arg)
-	}
-	if amount, ok := strings.CutPrefix(match[3], ":"); ok {
-		line.Amount, err = parseAmount(amount)
-	}
-	if err != nil {
-		return line, usagef("the amount in %q %v", arg, err)
-	}
-	return line, nil
-}
-
-func parseAmount(text string) (*int64, error) {
-	n, err := strconv.ParseInt(text, 10, 64)
-	if err != nil || n < 0 || n > stock.MaxAmount {
-		return nil, fmt.Errorf("must be an integer from 0 to %d; write 19.99 as 1999", int64(stock.MaxAmount))
-	}
-	return &n, nil
-}
-
-// amountFlag returns the value of --amount, or nil without that flag.
-func amountFlag(cmd *cobra.Command) (amount *int64, err error) {
-	if flag := cmd.Flag("amount"); flag.Changed {
-		amount, err = parseAmount(flag.Value.String())
-	}
-	if err != nil {
-		return nil, usagef("--amount %v", err)
-	}
-	return amount, nil
-}
-
 func (a *app) noteDropped(o client.Order) {
 	for _, line := range o.Dropped {
-		a.note("The optional line %s was refused: %s.", shellWord(line.SKU), line.Code)
+		a.note("The optional line %s was refused: %s.", shellWord(lineName(line.SKU, line.Variant, line.Ref)), line.Code)
 	}
 }
 
@@ -216,7 +142,8 @@ func (a *app) orderUpdateCommand(r *remote) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "update ID", Short: "Change the lines or extend the deadline of an unpaid order", Args: exactly("ID"),
 		Example: `  holdfast order update hmmk7m2q111 --qty 2
-  holdfast order update hmmk7m2q111 --revision 2 --line sneaker=2 --line cap`,
+  holdfast order update hmmk7m2q111 --revision 2 --line sneaker=2 --line cap
+  holdfast order update hmmk7m2q111 --line gig,variant=F12 --line gig,any-of=stalls`,
 		Long: `Change the lines or extend the deadline of an unpaid order. --line and --optional name all lines
 that the order has afterwards. If the change is refused, the order keeps its units.
 A line that has an amount needs a new one if its quantity changes.`,
@@ -225,6 +152,7 @@ A line that has an amount needs a new one if its quantity changes.`,
 	f := cmd.Flags()
 	f.Int64Var(&patch.Qty, "qty", 0, "new number of units, for an order with one line")
 	f.String("amount", "", "new `AMOUNT` for all units, for an order with one line")
+	f.StringVar(&patch.Variant, "variant", "", "new size or seat, for an order with one line")
 	f.Int64Var(&patch.Revision, "revision", 1, "current revision of the order, which the change replaces")
 	required := f.StringArray("line", nil, "`SKU[=QTY[:AMOUNT]]` that the order has afterwards; repeatable")
 	optional := f.StringArray("optional", nil, "`SKU[=QTY[:AMOUNT]]` like --line, but its refusal does not fail the change")
@@ -251,10 +179,12 @@ A line that has an amount needs a new one if its quantity changes.`,
 			return usagef("--qty cannot be combined with --line or --optional; write SKU=QTY instead")
 		case patch.Amount != nil && patch.Lines != nil:
 			return usagef("--amount cannot be combined with --line or --optional; write SKU=QTY:AMOUNT instead")
+		case patch.Variant != "" && patch.Lines != nil:
+			return usagef("--variant cannot be combined with --line or --optional; write SKU,variant=NAME instead")
 		case at != nil:
 			patch.ExpiresAt = *at
-		case patch.Qty == 0 && patch.Amount == nil && patch.Lines == nil:
-			return usagef("nothing to change: pass --line, --qty, --amount or --expires-at")
+		case patch.Qty == 0 && patch.Amount == nil && patch.Variant == "" && patch.Lines == nil:
+			return usagef("nothing to change: pass --line, --variant, --qty, --amount or --expires-at")
 		}
 		o, err := c.UpdateOrder(ctx, args[0], patch)
 		a.adviseRetry(err, "")
@@ -286,7 +216,9 @@ func (a *app) returnCommand(r *remote) *cobra.Command {
 	}
 	var units client.ReturnUnits
 	f := cmd.Flags()
-	f.StringVar(&units.SKU, "sku", "", "line to return (default: all lines)")
+	f.StringVar(&units.SKU, "sku", "", "SKU of the line to return (default: all lines)")
+	f.StringVar(&units.Variant, "variant", "", "variant of the line to return")
+	ref := f.String("ref", "", `label of the line to return; "" selects the line without one`)
 	f.Int64Var(&units.Qty, "qty", 0, "number of units (default: all remaining)")
 	f.BoolVar(&units.Discard, "discard", false, "remove the units from stock instead of selling them again")
 	keyFlag := f.String("key", "", "idempotency key (default: generated)")
@@ -294,6 +226,10 @@ func (a *app) returnCommand(r *remote) *cobra.Command {
 		if f.Changed("qty") && units.Qty < 1 {
 			return usagef("--qty must be at least 1")
 		}
+		if f.Changed("variant") && units.Variant == "" { // It would return all lines.
+			return usagef("--variant must not be empty")
+		}
+		units.Ref = ifChanged(f, "ref", *ref)
 		key := a.idempotencyKey(*keyFlag)
 		o, err := c.Return(ctx, key, args[0], units)
 		a.adviseRetry(err, key)
@@ -332,7 +268,7 @@ func orderTable(orders ...client.Order) table {
 	t := newTable("ID", "SKU", "USER", "QTY", "RETURNED", "STATE", "MODE", "PAYMENT", "REVISION", "CREATED", "EXPIRES", "INDEX")
 	for _, o := range orders {
 		for _, line := range o.Lines {
-			t.add(o.ID, line.SKU, o.User, line.Qty, line.ReturnedQty, o.State, o.Mode, o.PaymentID, o.Revision,
+			t.add(o.ID, lineName(line.SKU, line.Variant, line.Ref), o.User, line.Qty, line.ReturnedQty, o.State, o.Mode, o.PaymentID, o.Revision,
 				&o.CreatedAt, o.ExpiresAt, o.AsOfIndex)
 		}
 	}
@@ -346,7 +282,7 @@ func amountTables(orders []client.Order) (amounts, refunds table) {
 	for _, o := range orders {
 		for _, line := range o.Lines {
 			if line.Amount != nil {
-				amounts.add(o.ID, line.SKU, *line.Amount)
+				amounts.add(o.ID, lineName(line.SKU, line.Variant, line.Ref), *line.Amount)
 			}
 		}
 		if o.RefundAmount != nil {
@@ -390,7 +326,7 @@ func (a *app) printOutcome(outcome client.Outcome, err error) error {
 	for _, line := range o.Lines {
 		skus = append(skus, line.SKU)
 	}
-	t.add(outcome.Outcome, o.ID, strings.Join(skus, ","), o.User, o.State)
+	t.add(outcome.Outcome, o.ID, strings.Join(slices.Compact(skus), ","), o.User, o.State)
 	return a.print(result, t)
 }
 

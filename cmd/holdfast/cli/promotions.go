@@ -199,7 +199,8 @@ type promotionStock struct {
 	Available int64  `json:"available"`
 	Held      int64  `json:"held"`
 	Sold      int64  `json:"sold"`
-	// Note is "frozen", "not_found" or "needs_mode_hold" if that keeps carts from taking a unit.
+	// Note is "frozen", "not_found", "needs_mode_hold" or "has_variants" if that keeps carts from
+	// taking a unit.
 	Note string `json:"note,omitempty"`
 }
 
@@ -254,6 +255,8 @@ func readPromotionStock(ctx context.Context, c *client.Client, list []pricing.Pr
 			s.Note = "frozen"
 		case sku.Mode != "hold":
 			s.Note = "needs_mode_hold"
+		case sku.VariantCount > 0:
+			s.Note = "has_variants"
 		}
 		all = append(all, s)
 	}

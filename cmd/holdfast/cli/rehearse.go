@@ -216,7 +216,11 @@ func (a *app) record(ctx context.Context, c *client.Client, path string, skus []
 	}
 	t := newTable("SKU", "STOCK", "ORDERS", "SECONDS", "PAID", "CANCELLED")
 	for _, s := range sale.SKUs {
-		t.add(s.SKU, *s.Stock, s.Orders(), len(s.Arrivals), fmt.Sprint(s.PaidPercent, "%"), fmt.Sprint(s.CancelledPercent, "%"))
+		var units any = ""
+		if s.Stock != nil {
+			units = *s.Stock
+		}
+		t.add(s.SKU, units, s.Orders(), len(s.Arrivals), fmt.Sprint(s.PaidPercent, "%"), fmt.Sprint(s.CancelledPercent, "%"))
 	}
 	return a.print(sale, t)
 }

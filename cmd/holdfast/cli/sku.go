@@ -15,7 +15,7 @@ func (a *app) skuCommand() *cobra.Command {
 	r := &remote{credentials: credentials{env: a.Env}}
 	cmd := groupCommand("sku", "Create and manage SKUs", "  holdfast sku create sneaker --stock 500 --limit-per-user 1",
 		a.createCommand(r), a.updateCommand(r), a.adjustCommand(r), a.countCommand(r), a.skuListCommand(r))
-	cmd.AddCommand(a.shortfallCommand(r), a.importCommand(r), a.exportCommand(r), a.skuDeleteCommand(r))
+	cmd.AddCommand(a.variantsCommand(r), a.shortfallCommand(r), a.importCommand(r), a.exportCommand(r), a.skuDeleteCommand(r))
 	var reason string
 	add := func(name, short string, call func(*client.Client, context.Context, string) (client.SKU, error)) *pflag.FlagSet {
 		sub := &cobra.Command{
@@ -66,13 +66,15 @@ func (a *app) createCommand(r *remote) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "create SKU", Short: "Create a SKU", Args: exactly("SKU"),
 		Example: `  holdfast sku create sneaker --stock 500 --limit-per-user 1
+  holdfast sku create shoe --variant 41=10 --variant 42=20 --limit-per-user 1
   holdfast sku create ticket --stock 20000 --hold-ttl 10m --opens-at 2030-01-01T10:00:00Z --hot
   holdfast sku create drop --stock 50 --limit-per-user 1 --allocation raffle \
     --draw-at 2030-01-01T10:00:00Z --closes-at 2030-01-08T10:00:00Z`,
 		Long: "Create a SKU. Repeating the command has no effect.",
 	}
 	f := cmd.Flags()
-	units := f.Int64("stock", 0, "number of units (required)")
+	units := f.Int64("stock", 0, "number of units (required without --variant)")
+	variantFlags := f.StringArray("variant", nil, "`NAME=STOCK[,group=GROUP]` of a size or seat, instead of --stock; repeatable")
 	flags := createFlags(f)
 	cmd.SetUsageFunc(skuUsage)
 	cmd.RunE = r.run(func(ctx context.Context, c *client.Client, args []string) error {
@@ -80,10 +82,18 @@ func (a *app) createCommand(r *remote) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if !f.Changed("stock") || *units < 0 {
+		switch variants, err := parseVariants("variant", *variantFlags); {
+		case err != nil:
+			return err
+		case variants != nil && f.Changed("stock"):
+			return usagef("--stock cannot be combined with --variant, because the stock is the sum of the variants")
+		case variants != nil:
+			body["variants"] = variants
+		case !f.Changed("stock"), *units < 0:
 			return usagef("--stock is missing or negative")
+		default:
+			body["stock"] = *units
 		}
-		body["stock"] = *units
 		return a.printSKU(sendSettings(ctx, c, "PUT", args[0], body))
 	})
 	return cmd
@@ -125,6 +135,7 @@ func (a *app) adjustCommand(r *remote) *cobra.Command {
 		Example: `  holdfast sku adjust sneaker --delta 20 --reason "found another box"
   holdfast sku adjust sneaker --delta -3 --reason damaged --key stocktake-4`,
 	}
+	variant := cmd.Flags().String("variant", "", "variant to adjust (required if the SKU has variants)")
 	delta := cmd.Flags().Int64("delta", 0, "units to add, or to remove if negative (required)")
 	reason := cmd.Flags().String("reason", "", "reason, recorded in the log (required)")
 	keyFlag := cmd.Flags().String("key", "", "idempotency key (default: generated)")
@@ -136,7 +147,7 @@ func (a *app) adjustCommand(r *remote) *cobra.Command {
 			return usagef("--reason is missing")
 		}
 		key := a.idempotencyKey(*keyFlag)
-		s, err := c.AdjustSKU(ctx, key, args[0], *delta, *reason)
+		s, err := c.AdjustVariant(ctx, key, args[0], *variant, *delta, *reason)
 		a.adviseRetry(err, key)
 		return a.printSKU(s, err)
 	})
@@ -223,11 +234,12 @@ func (a *app) skuListCommand(r *remote) *cobra.Command {
 // skuJSON is a SKU with times in the API's format.
 type skuJSON struct {
 	client.SKU
-	OpensAt   *apiTime   `json:"opens_at"`
-	ClosesAt  *apiTime   `json:"closes_at"`
-	CountedAt apiTime    `json:"counted_at"`
-	DrawAt    *apiTime   `json:"draw_at"`
-	Waves     []waveJSON `json:"waves"`
+	OpensAt   *apiTime     `json:"opens_at"`
+	ClosesAt  *apiTime     `json:"closes_at"`
+	CountedAt apiTime      `json:"counted_at"`
+	DrawAt    *apiTime     `json:"draw_at"`
+	Waves     []waveJSON   `json:"waves"`
+	Variant   *variantJSON `json:"variant,omitempty"`
 }
 
 // waveJSON is a wave as the API returns it. client.Wave would omit the zeros.
@@ -244,7 +256,7 @@ func newSKUJSON(s client.SKU) skuJSON {
 	for i, w := range s.Waves {
 		waves[i] = waveJSON{w.Name, (*apiTime)(w.OpensAt), w.AfterMS, w.Cap, w.Incentive}
 	}
-	return skuJSON{s, (*apiTime)(s.OpensAt), (*apiTime)(s.ClosesAt), apiTime(s.CountedAt), (*apiTime)(s.DrawAt), waves}
+	return skuJSON{s, (*apiTime)(s.OpensAt), (*apiTime)(s.ClosesAt), apiTime(s.CountedAt), (*apiTime)(s.DrawAt), waves, newVariantJSON(s.Variant)}
 }
 
 type skuPageJSON struct {
@@ -293,6 +305,6 @@ func (a *app) printSKUWith(s client.SKU, err error, more ...table) error {
 	if s.Entries > 0 || s.Commitment != "" {
 		entries.add(s.Entries, s.Commitment)
 	}
-	tables := withRows(skuTable(s), other, waveTable(s.Waves), entries)
+	tables := withRows(skuTable(s), variantSummary(s), other, waveTable(s.Waves), entries)
 	return a.print(newSKUJSON(s), append(tables, more...)...)
 }

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"time"
 
@@ -19,6 +18,7 @@ func (a *app) countCommand(r *remote) *cobra.Command {
 subtracted, and such returns are added, so it is safe during a sale. The later count wins.`,
 	}
 	f := cmd.Flags()
+	variant := f.String("variant", "", "variant to count, whose totals then apply (required if the SKU has variants)")
 	onHand := f.Int64("on-hand", 0, "units that belong to no known sale, held units included (required)")
 	soldSeen := f.Int64("sold-seen", 0, "the SKU's sold_total that was booked before the count (default: the current one)")
 	returnedSeen := f.Int64("returned-seen", 0, "the SKU's returned_total that the count includes (default: all returns until the count)")
@@ -33,7 +33,7 @@ subtracted, and such returns are added, so it is safe during a sale. The later c
 		case *soldSeen < 0, *returnedSeen < 0:
 			return usagef("--sold-seen and --returned-seen must not be negative")
 		}
-		current, err := c.SKU(ctx, args[0])
+		current, err := lastCount(ctx, c, args[0], *variant)
 		if err != nil {
 			return err
 		}
@@ -51,7 +51,7 @@ subtracted, and such returns are added, so it is safe during a sale. The later c
 		} else if at == nil {
 			count.ReturnedSeen = &current.ReturnedTotal
 		}
-		return a.printCountedSKU(c.CountSKU(ctx, args[0], count))
+		return a.printCountedSKU(c.CountVariant(ctx, args[0], *variant, count))
 	})
 	return cmd
 }
@@ -67,6 +67,9 @@ func timeAfter(last time.Time) time.Time {
 
 // printCountedSKU is like printSKU, but adds what the next count needs.
 func (a *app) printCountedSKU(s client.SKU, err error) error {
+	if s.Variant != nil { // Its table has these columns.
+		return a.printSKUWith(s, err)
+	}
 	counts := newTable("SOLD TOTAL", "RETURNED TOTAL", "SHORTFALL", "COUNTED AT")
 	counts.add(s.SoldTotal, s.ReturnedTotal, s.Shortfall, &s.CountedAt)
 	return a.printSKUWith(s, err, counts)
@@ -85,23 +88,15 @@ type shortfallJSON struct {
 	Orders    []orderJSON `json:"orders"`
 }
 
-// toCancel gives the rows of carts the ID of their order, because a row cannot be cancelled alone.
-func toCancel(rows []client.Order) (orders []client.Order) {
-	for _, o := range rows {
-		o.ID = cmp.Or(o.CartID, o.ID)
-		orders = append(orders, o)
-	}
-	return orders
-}
-
 func (a *app) shortfallCommand(r *remote) *cobra.Command {
-	return &cobra.Command{
+	var variant string
+	cmd := &cobra.Command{
 		Use: "shortfall SKU", Short: "Show what a low count did not cover, and the newest held orders",
 		Example: "  holdfast sku shortfall sneaker", Args: exactly("SKU"),
 		Long: `Show what a low count did not cover, and the newest held orders. To find the SKUs with a
-shortfall, run 'holdfast sku list --shortfall'.`,
+shortfall, run 'holdfast sku list --shortfall'. 'holdfast sku variants' shows it for each variant.`,
 		RunE: r.run(func(ctx context.Context, c *client.Client, args []string) error {
-			s, err := c.Shortfall(ctx, args[0])
+			s, err := c.VariantShortfall(ctx, args[0], variant)
 			if err != nil {
 				return err
 			}
@@ -112,9 +107,11 @@ shortfall, run 'holdfast sku list --shortfall'.`,
 			tables := []table{newTable("SHORTFALL")}
 			tables[0].add(s.Shortfall)
 			if len(s.Orders) > 0 {
-				tables = append(tables, orderTable(toCancel(s.Orders)...))
+				tables = append(tables, orderTable(s.Orders...))
 			}
 			return a.print(result, tables...)
 		}),
 	}
+	cmd.Flags().StringVar(&variant, "variant", "", "variant to show (required if the SKU has variants)")
+	return cmd
 }

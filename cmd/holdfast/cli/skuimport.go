@@ -28,6 +28,9 @@ const importHelp = `Create and update SKUs from a CSV file, or from standard inp
 of Shopify or WooCommerce, or has the columns sku and on_hand, and optionally settings by their API
 names. For any other file, choose the columns with --column.
 
+Rows with the column variant, and optionally group, become the variants of their SKU. With --variants,
+so do the variants of a shop's product. A count needs only a variant's name, if that is unique.
+
 The command checks the whole file against the catalogue, prints the plan, and then applies it. The
 quantity is the stock of a new SKU. An existing SKU keeps its stock, so repeating the command is safe.
 The flags of settings fill empty cells, also for existing SKUs.
@@ -54,6 +57,7 @@ func (a *app) importCommand(r *remote) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "import FILE", Short: "Create and update SKUs from a CSV file", Long: importHelp, Args: exactly("FILE"),
 		Example: `  holdfast sku import products_export.csv --max-qty 10 --dry-run
+  holdfast sku import products_export.csv --variants --limit-per-user 1
   holdfast sku import erp.csv --column sku=Artikel --column on_hand=Bestand --encoding windows-1252
   holdfast sku import counts.csv --counted-at 2030-01-31T10:00:00Z --sold-seen before.csv`,
 	}
@@ -64,6 +68,7 @@ func (a *app) importCommand(r *remote) *cobra.Command {
 	f.StringVar(&o.soldSeen, "sold-seen", "", "output of 'sku export' from before the count, if FILE has no column sold_seen")
 	f.StringVar(&o.returnedSeen, "returned-seen", "", "output of 'sku export' from right after the count; later returns are added to the count")
 	f.StringArrayVar(&o.columns, "column", nil, "FIELD=HEADER reads a field, such as sku or on_hand, from that column; repeatable")
+	f.BoolVar(&o.parse.Variants, "variants", false, "make each product of Shopify or WooCommerce one SKU with variants (default: a SKU for each variant)")
 	f.StringVar(&o.parse.Encoding, "encoding", "utf-8", "encoding of FILE, such as windows-1252, shift_jis or utf-16le")
 	f.StringVar(&o.parse.Decimal, "decimal", "", "decimal separator, comma or point; needed for quantities such as 1.000")
 	f.StringArrayVar(&o.parse.Locations, "location", nil, "location whose quantities are added to the stock, or all; repeatable")
@@ -126,7 +131,7 @@ func (o *importOptions) parseCount(stdin io.Reader, path string) error {
 	case o.flags.Changed("counted-at"): // for example, an unset variable in a script
 		return usagef("--counted-at must be the time of the count, not %q", o.countedAt)
 	}
-	read := func(flag, export string) (map[string]skucsv.Totals, error) {
+	read := func(flag, export string) (map[skucsv.Name]skucsv.Totals, error) {
 		switch {
 		case export == "":
 			return nil, nil
@@ -150,7 +155,7 @@ func (o *importOptions) parseCount(stdin io.Reader, path string) error {
 	o.parse.After, err = read("--returned-seen", o.returnedSeen)
 	for name, after := range o.parse.After {
 		if before := o.parse.Before[name]; before.Sold > after.Sold || before.Returned > after.Returned {
-			return usagef("--sold-seen must be the older export, but has higher totals of %q than --returned-seen", name)
+			return usagef("--sold-seen must be the older export, but has higher totals of %q than --returned-seen", name.SKU)
 		}
 	}
 	return err
@@ -252,7 +257,7 @@ func (a *app) exportCommand(r *remote) *cobra.Command {
 		Example: "  holdfast sku export --prefix shoe- > shoes.csv",
 		Long: `Print SKUs in the format that 'sku import' reads. on_hand is the units that are not sold,
 sold_seen is the units ever sold, and returned_total is the units ever returned to the stock.
-After an error, nothing is printed.`,
+Each variant has a row. After an error, nothing is printed.`,
 	}
 	prefix := cmd.Flags().String("prefix", "", "export only the names that start with this text")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
@@ -287,8 +292,8 @@ func fetchExport(ctx context.Context, c *client.Client, prefix string) (*skucsv.
 			return nil, err
 		}
 		for _, sku := range page.SKUs {
-			if err := export.Add(sku); err != nil {
-				return nil, fmt.Errorf("a SKU in the response: %w", err)
+			if err := addToExport(ctx, c, export, sku); err != nil {
+				return nil, err
 			}
 		}
 		if page.NextCursor == "" {
@@ -296,4 +301,22 @@ func fetchExport(ctx context.Context, c *client.Client, prefix string) (*skucsv.
 		}
 		query.Set("cursor", page.NextCursor)
 	}
+}
+
+func addToExport(ctx context.Context, c *client.Client, export *skucsv.Export, sku json.RawMessage) error {
+	var s client.SKU
+	if err := json.Unmarshal(sku, &s); err != nil {
+		return fmt.Errorf("a SKU in the response: %w", err)
+	}
+	if s.VariantCount == 0 {
+		return export.Add(sku)
+	}
+	variants, err := c.AllVariants(ctx, s.SKU)
+	switch {
+	case client.CodeOf(err) == stock.SKUNotFound.String(): // deleted meanwhile
+		return nil
+	case err != nil:
+		return fmt.Errorf("the variants of %q: %w", s.SKU, err)
+	}
+	return export.Add(sku, variants...)
 }

@@ -27,7 +27,7 @@ func (a *app) notePlan(file *skucsv.File, plan *skuupload.Plan, dryRun bool) {
 			a.note("  and %d more, which --dry-run lists", len(plan.Changes)-i)
 			break
 		}
-		a.note("  %s: from %d to %d available", showName(change.SKU), change.From, change.To)
+		a.note("  %s: from %d to %d available", showRow(change.SKU, change.Variant), change.From, change.To)
 	}
 	if file.IgnoresSettings {
 		a.note("A count ignores the settings in an export. To apply them, import the file without --counted-at.")
@@ -37,6 +37,9 @@ func (a *app) notePlan(file *skucsv.File, plan *skuupload.Plan, dryRun bool) {
 	}
 	if file.IsCount() && plan.Absent > 0 {
 		a.note("SKUs that are not in the count, and keep their stock: %d.", plan.Absent)
+	}
+	if file.IsCount() && plan.AbsentVariants > 0 {
+		a.note("Variants that are not in the count, and keep their stock: %d.", plan.AbsentVariants)
 	}
 }
 
@@ -51,10 +54,10 @@ func (a *app) printImport(r skuupload.Report) error {
 		case skucsv.Named:
 			named++
 			if named == 1 {
-				rows.add(remark.Row, showName(remark.SKU), remark.Reason, "the row has no SKU of its own, and gets this name")
+				rows.add(remark.Row, showRow(remark.SKU, remark.Variant), remark.Reason, "the row has no SKU, and gets this name")
 			}
 		default:
-			rows.add(remark.Row, showName(remark.SKU), remark.Reason, remark.Detail)
+			rows.add(remark.Row, showRow(remark.SKU, remark.Variant), remark.Reason, remark.Detail)
 			if a.output == "json" { // which has no details
 				a.note("row %d: %s", remark.Row, remark.Detail)
 			}
@@ -83,20 +86,26 @@ func (a *app) adviseImport(file *skucsv.File, plan *skuupload.Plan, o *importOpt
 			a.note("%s", advice)
 		}
 	}
-	advise(skucsv.Duplicate, "For rows with the same name, pass --duplicates sum (warehouses), min (one stock, repeated) or rename (variants).")
+	advise(skucsv.Duplicate, "For rows with the same name, pass --duplicates sum (warehouses), min (one stock, repeated) or rename (different items).")
 	advise(skuupload.Lookalike, "Open the column of names as text in a spreadsheet. If the names are right, pass --exact-names.")
 	if file.IsCount() {
 		advise(skuupload.NotExported, "Check the clock and time zone of --counted-at. Copy an export with 'cp -p', which keeps its time.")
 		advise(stock.SKUNotFound.String(), "A count creates no SKU. To create new ones, import the file without --counted-at.")
+		advise(stock.VariantNotFound.String(), "A count creates no variant. To create new ones, import the file without --counted-at.")
 	} else {
 		advise(skucsv.Untracked, "To create the untracked SKUs too, pass --untracked-stock N.")
 	}
 	if padded := file.Padded(); len(padded) > 0 {
 		a.note("Spaces around a name are part of it. Names with such spaces: %d, first %q in row %d.",
-			len(padded), padded[0].SKU, padded[0].Row)
+			len(padded), lineName(padded[0].SKU, padded[0].Variant, ""), padded[0].Row)
 	}
 	if plan.DefaultMaxQty > 0 {
 		a.note("Warning: new SKUs with max_qty 1, which refuse an order for two units: %d. To allow more, import with --max-qty N.", plan.DefaultMaxQty)
+	}
+	fromShop := strings.HasPrefix(file.Format, "shopify") || file.Format == "woocommerce"
+	if fromShop && !o.parse.Variants && plan.Created > 1 && o.flags.Changed("limit-per-user") {
+		a.note("Warning: without --variants, each size is a separate SKU with a separate limit per user. " +
+			"For one limit per product, import with --variants, and delete any SKUs that this import has created.")
 	}
 	if !file.IsCount() && plan.Updated+plan.Unchanged > 0 {
 		a.note("Existing SKUs keep their stock. To apply the quantities as a count, pass --counted-at.")
@@ -105,6 +114,8 @@ func (a *app) adviseImport(file *skucsv.File, plan *skuupload.Plan, o *importOpt
 		a.note("This was a dry run. Nothing has changed.")
 	}
 }
+
+func showRow(sku, variant string) string { return lineName(showName(sku), showName(variant), "") }
 
 // showName quotes a name if a terminal would hide or execute a part of it, and cuts a long name.
 func showName(name string) string {

@@ -62,12 +62,16 @@ func (s *shop) runSale(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("read the SKU: %w", err)
 		}
+		sizes, err := c.readSizes(ctx)
+		if err != nil {
+			return err
+		}
 		ended := last.ClosesAt != nil
-		s.demo.Changed = s.demo.Changed || ended || last.Stock != c.cfg.Units
-		if last.Held == 0 {
+		s.demo.Changed = s.demo.Changed || ended || !hasInitialStock(sizes.variants, c.cfg.Units)
+		if sizes.held == 0 {
 			c.holders.Wait() // A late payer may be about to return.
 		}
-		if (ended || c.admit(ctx, 2*int(min(last.Available, int64(c.cfg.Buyers)))) == 0) && last.Held == 0 {
+		if (ended || c.readmit(ctx, sizes.wanted) == 0) && sizes.held == 0 {
 			return nil
 		}
 	}

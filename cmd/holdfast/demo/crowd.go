@@ -28,14 +28,17 @@ type Counts struct {
 	TooLate      int64 `json:"too_late"`  // failed payments and cancellations of an expired hold
 	PaidLate     int64 `json:"paid_late"` // bought an expired order; included in Paid
 	PaidTwice    int64 `json:"paid_twice"`
+
+	PaidBySize map[string]int64 `json:"paid_by_size"`
 }
 
 type buyer struct {
 	name         string
+	size         string
 	visits       int
 	hadHold      bool          // an expired hold may count toward the limit until it is released
 	doubleClicks bool          // sends each order twice, concurrently
-	greedy       bool          // tries to order a second unit
+	greedy       bool          // tries to order a second unit, in another size
 	wantsCart    bool          // orders the accessory too
 	paysTwice    bool          // the second step is another payment
 	think        time.Duration // before steps
@@ -61,6 +64,7 @@ func newBuyer(cfg *Config, n int) buyer {
 		b.think = cfg.HoldTTL // The payment is late.
 	}
 	b.wantsCart = r.IntN(10) == 0
+	b.size = sizeName(r.IntN(sizeCount))
 	return b
 }
 
@@ -81,30 +85,30 @@ type crowd struct {
 
 func newCrowd(cfg *Config, c *client.Client) *crowd {
 	log := sale.NewLog(1)
-	log.AddSKUs(sale.SKU{Name: sku, Stock: cfg.Units, LimitPerUser: limitPerUser},
+	log.AddSKUs(sale.SKU{Name: sku, Stock: cfg.Units, Variants: sizesOf(cfg.Units), LimitPerUser: limitPerUser},
 		sale.SKU{Name: accessory, Stock: accessoryStock, Accessory: true})
 	log.RequireExpiry(sku) // run returns only when nothing is held
-	return &crowd{cfg: cfg, client: c, log: log}
+	return &crowd{cfg: cfg, client: c, log: log, counts: Counts{PaidBySize: make(map[string]int64)}}
 }
 
 // run lets every buyer order once. Refused buyers then return as units are released, until all
 // units are paid for.
 func (c *crowd) run(ctx context.Context) error {
 	defer c.holders.Wait()
-	for n := range c.cfg.Buyers {
-		c.wait(newBuyer(c.cfg, n))
+	buyers := make([]buyer, c.cfg.Buyers)
+	for n := range buyers {
+		buyers[n] = newBuyer(c.cfg, n)
 	}
-	c.admit(ctx, c.cfg.Buyers)
+	c.admit(ctx, buyers)
 	for load.Sleep(ctx, pollInterval) {
-		s, err := c.client.SKU(ctx, sku)
+		s, err := c.readSizes(ctx)
 		if err != nil {
-			return fmt.Errorf("read the SKU: %w", err)
+			return err
 		}
-		if s.Held == 0 {
+		if s.held == 0 {
 			c.holders.Wait() // A late payer may be about to return.
 		}
-		// Two buyers compete for each released unit.
-		if c.admit(ctx, 2*int(max(0, s.Available))) == 0 && s.Held == 0 {
+		if c.readmit(ctx, s.wanted) == 0 && s.held == 0 {
 			return nil
 		}
 	}
@@ -117,13 +121,22 @@ func (c *crowd) wait(b buyer) {
 	c.waiting = append(c.waiting, b)
 }
 
-// admit lets up to n waiting buyers order, and returns how many did.
-func (c *crowd) admit(ctx context.Context, n int) int {
+// readmit lets one waiting buyer order each of the sizes, and returns how many did. These buyers
+// accept any size, so that every size sells out.
+func (c *crowd) readmit(ctx context.Context, sizes []string) int {
 	c.mu.Lock()
-	buyers := c.waiting[:min(n, len(c.waiting))]
+	buyers := slices.Clone(c.waiting[:min(len(sizes), len(c.waiting))])
 	c.waiting = c.waiting[len(buyers):]
 	c.mu.Unlock()
+	for i := range buyers {
+		buyers[i].size = sizes[i]
+	}
+	c.admit(ctx, buyers)
+	return len(buyers)
+}
 
+// admit lets the buyers order.
+func (c *crowd) admit(ctx context.Context, buyers []buyer) {
 	var visits sync.WaitGroup
 	slots := make(chan struct{}, c.cfg.Callers)
 	for _, b := range buyers {
@@ -134,7 +147,6 @@ func (c *crowd) admit(ctx context.Context, n int) int {
 		})
 	}
 	visits.Wait()
-	return len(buyers)
 }
 
 func (c *crowd) visit(ctx context.Context, b buyer) {
@@ -142,9 +154,9 @@ func (c *crowd) visit(ctx context.Context, b buyer) {
 	if b.visits == 1 {
 		c.count(&c.counts.Buyers)
 	}
-	o := sale.Order{Key: fmt.Sprint(b.name, "-", b.visits), SKU: sku, User: b.name, Qty: 1}
+	o := sale.Order{Key: fmt.Sprint(b.name, "-", b.visits), SKU: sku, Variant: b.size, User: b.name, Qty: 1}
 	if b.wantsCart || c.log.Accepted() == 0 { // Even the smallest sale has a cart to check.
-		o = cartOf(o).Order()
+		o.Qty = 0
 	}
 	reply := c.click(ctx, b, o)
 	if reply.Status == sale.Accepted {
@@ -179,19 +191,19 @@ func (c *crowd) click(ctx context.Context, b buyer, o sale.Order) sale.Reply {
 	return reply
 }
 
-// cartOf returns the only cart that buyers order, with the key and the user of o.
+// cartOf returns the only cart that buyers order, with the key, the user and the size of o.
 func cartOf(o sale.Order) sale.Cart {
-	return sale.Cart{Key: o.Key, User: o.User, Lines: []sale.Line{{SKU: sku, Qty: 1}, {SKU: accessory, Qty: 1}}}
+	return sale.Cart{Key: o.Key, User: o.User, Lines: []sale.Line{{SKU: sku, Variant: o.Variant, Qty: 1}, {SKU: accessory, Qty: 1}}}
 }
 
-// isCart reports whether o is the result of sale.Cart.Order.
+// isCart reports whether o represents a cart. As in sale.Cart.Order, it then has no Qty.
 func isCart(o sale.Order) bool { return o.Qty == 0 }
 
 func (c *crowd) place(ctx context.Context, o sale.Order) sale.Reply {
-	request := client.NewOrder{SKU: sku, User: o.User}
-	want := []client.Line{{SKU: sku, Qty: 1}}
+	request := client.NewOrder{SKU: sku, Variant: o.Variant, User: o.User}
+	want := []client.Line{{SKU: sku, Variant: o.Variant, Qty: 1}}
 	if isCart(o) {
-		request = client.NewOrder{User: o.User, Lines: []client.NewLine{{SKU: sku}, {SKU: accessory}}}
+		request = client.NewOrder{User: o.User, Lines: []client.NewLine{{SKU: sku, Variant: o.Variant}, {SKU: accessory}}}
 		want = append(want, client.Line{SKU: accessory, Qty: 1})
 	}
 	p, err := c.client.PlaceOrder(ctx, o.Key, request)
@@ -232,7 +244,10 @@ func (c *crowd) record(o sale.Order, r sale.Reply) {
 func (c *crowd) checkOut(ctx context.Context, b buyer, o sale.Order, id string) {
 	if b.greedy {
 		// This is accepted only if the first hold has already expired.
-		extra := sale.Order{Key: o.Key + "-extra", SKU: sku, User: o.User, Qty: 1}
+		extra := sale.Order{Key: o.Key + "-extra", SKU: sku, Variant: sizeName(0), User: o.User, Qty: 1}
+		if extra.Variant == o.Variant {
+			extra.Variant = sizeName(1)
+		}
 		c.record(extra, c.place(ctx, extra))
 	}
 	load.Sleep(ctx, b.think)
@@ -247,11 +262,9 @@ func (c *crowd) checkOut(ctx context.Context, b buyer, o sale.Order, id string) 
 			u.Payment += "-again"
 		}
 		if expired := do(ctx, u); expired {
-			// On a slow machine many payments are late. Their buyers try again, so the sale sells
-			// out. They order no cart, because a cart cannot be paid late.
+			// On a slow machine many payments are late. The sale sells out if these buyers return.
 			b.think = 0
 			b.hadHold = true
-			b.wantsCart = false
 			c.wait(b)
 			return
 		}
@@ -272,7 +285,7 @@ func (c *crowd) pay(ctx context.Context, u sale.Update) (expired bool) {
 		c.count(&c.counts.PaidLate)
 		fallthrough
 	case p.Result == client.Confirmed:
-		c.count(&c.counts.Paid)
+		c.countPaid(u.Order.Variant)
 		c.firstSale.Do(func() { // Even the smallest sale has a refund to check.
 			u.Payment += "-extra"
 			c.holders.Go(func() { c.pay(ctx, u) })
@@ -314,6 +327,13 @@ func (c *crowd) count(field *int64) int64 {
 	defer c.mu.Unlock()
 	*field++
 	return *field
+}
+
+func (c *crowd) countPaid(size string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.counts.Paid++
+	c.counts.PaidBySize[size]++
 }
 
 func (c *crowd) status() string {

@@ -5,7 +5,8 @@
 // compares four records with the checker in bench/sale: the replies that the buyers received,
 // and each node's log replayed from disk, SQLite database and change feed.
 //
-// Some buyers order a cart with a second SKU, which must be sold whole or not at all.
+// The sneaker has twelve sizes and one limit across them (sizes.go). Some buyers order a cart with
+// a second SKU, which must be sold whole or not at all.
 //
 // With Config.Browser, the sale runs at human speed (browser.go) and has a shop page (shop.go).
 //
@@ -217,20 +218,30 @@ func (d *Demo) markEnd(ctx context.Context, name string) (last client.SKU, err e
 	return last, nil
 }
 
+func (d *Demo) createSKUs(ctx context.Context) error {
+	sneaker := client.SKUSpec{SKU: sku, HoldTTLMS: d.cfg.HoldTTL.Milliseconds(), LimitPerUser: limitPerUser, Hot: true}
+	for _, size := range sizesOf(d.cfg.Units) {
+		sneaker.Variants = append(sneaker.Variants, client.NewVariant{Variant: size.Name, Stock: size.Stock})
+	}
+	socks := client.SKUSpec{SKU: accessory, Stock: accessoryStock, HoldTTLMS: timeLimit.Milliseconds()}
+	for _, spec := range []client.SKUSpec{sneaker, socks} {
+		spec.LatePaymentMS = timeLimit.Milliseconds()
+		if _, err := d.client.CreateSKU(ctx, spec); err != nil {
+			return fmt.Errorf("create %s: %w", spec.SKU, err)
+		}
+	}
+	return nil
+}
+
 // sell runs the crowd and the failover concurrently.
 func (d *Demo) sell(ctx context.Context) error {
 	cfg := &d.cfg
-	spec := client.SKUSpec{SKU: sku, Stock: cfg.Units, HoldTTLMS: cfg.HoldTTL.Milliseconds(), LimitPerUser: limitPerUser, Hot: true}
-	spec.LatePaymentMS = timeLimit.Milliseconds()
 	d.crowd = newCrowd(cfg, d.client)
-	if _, err := d.client.CreateSKU(ctx, spec); err != nil {
-		return fmt.Errorf("create %s: %w", sku, err)
+	if err := d.createSKUs(ctx); err != nil {
+		return err
 	}
-	if _, err := d.client.CreateSKU(ctx, client.SKUSpec{SKU: accessory, Stock: accessoryStock, HoldTTLMS: timeLimit.Milliseconds()}); err != nil {
-		return fmt.Errorf("create %s: %w", accessory, err)
-	}
-	const offer = "selling %s units to %s buyers, one each, some with socks; unpaid holds expire after %s"
-	d.console.printf(offer, number(cfg.Units), number(int64(cfg.Buyers)), cfg.HoldTTL)
+	const offer = "selling %s sneakers in %d sizes to %s buyers, one each, some with socks; holds last %s"
+	d.console.printf(offer, number(cfg.Units), sizeCount, number(int64(cfg.Buyers)), cfg.HoldTTL)
 
 	var killedAt time.Time
 	var failover sync.WaitGroup

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
@@ -19,24 +18,30 @@ type Feed struct {
 	// Violations lists the events whose balances do not follow from the orders so far.
 	Violations []string
 
-	orders   map[string]sale.Record
-	refunds  sale.Refunds
-	counters map[string]sale.Counters
-	peaks    map[string]int64 // maximum of held + sold
+	orders  map[string]sale.Record
+	refunds sale.Refunds
+	items   map[sale.Item]*feedItem
 	// carts allows held units without an order: units are prepared without an event. All SKUs must
 	// then be in mode hold, so that a missing order.held event shows in the order's next event.
-	carts    bool
-	prepared map[string]int64
+	carts bool
 	// rules checks who wins and loses. It may be nil.
 	rules *sale.Replay
 }
 
+// feedItem is the stock of a SKU or of a variant.
+type feedItem struct {
+	published sale.Counters // by the latest event
+	peak      int64         // maximum of held + sold
+	// held and sold follow from the order events of the SKU.
+	held, sold int64
+	// soldToOthers went to orders whose events have another SKU. Only stock.changed moves it. The
+	// feed does not order the events of two SKUs, so only Source compares it with those orders.
+	soldToOthers int64
+}
+
 // NewFeed returns a Feed without events.
 func NewFeed() *Feed {
-	return &Feed{
-		orders: make(map[string]sale.Record), refunds: make(sale.Refunds),
-		counters: make(map[string]sale.Counters), peaks: make(map[string]int64), prepared: make(map[string]int64),
-	}
+	return &Feed{orders: make(map[string]sale.Record), refunds: make(sale.Refunds), items: make(map[sale.Item]*feedItem)}
 }
 
 // NewCartFeed returns a Feed for SKUs in mode hold that may be in carts. Unless rules is nil, it
@@ -66,17 +71,17 @@ func (f *Feed) Apply(e client.Event) error {
 		state = "open"
 		fallthrough
 	case "held", "entered":
-		after = sale.Record{ID: data.Order, SKU: e.SKU, User: data.User, Qty: data.Qty, State: state}
+		after = sale.Record{ID: data.Order, User: data.User, Lines: linesOf(data), State: state}
 		before = sale.Record{} // A repeated event must break the balances.
 	case "confirmed":
-		after = sale.Record{ID: data.Order, SKU: e.SKU, User: data.User, Qty: data.Qty, State: state, Payment: data.PaymentID}
+		after = sale.Record{ID: data.Order, User: data.User, Lines: linesOf(data), State: state, Payment: data.PaymentID}
 	case "cancelled", "expired", "lost":
 		after.State = state
 	case "changed":
-		after.Qty = data.Qty
+		after.Lines = linesOf(data)
 	case "returned":
-		after.Returned += data.Qty
-		if after.Returned == after.Qty {
+		after.Lines = withReturns(before.Lines, data.Lines)
+		if !slices.ContainsFunc(after.Lines, func(line sale.Line) bool { return line.Returned != line.Qty }) {
 			after.State = state
 		}
 	case "payment.recorded":
@@ -85,9 +90,9 @@ func (f *Feed) Apply(e client.Event) error {
 		f.refunds[sale.PaymentKey{Order: data.Order, Payment: data.PaymentID}] = data.Reason
 	}
 	if strings.HasPrefix(e.Type, "order.") {
-		after.Cart = data.CartID
-		after.Rows = data.CartRows
 		after.Revision = data.Revision
+		f.addUnits(e.SKU, before, -1)
+		f.addUnits(e.SKU, after, 1)
 		if f.carts && before.ID == "" && after.State != "held" && after.State != "entered" {
 			f.Violations = append(f.Violations, fmt.Sprintf("event %s, %s: order %s was never held", e.ID, e.Type, data.Order))
 		}
@@ -95,38 +100,107 @@ func (f *Feed) Apply(e client.Event) error {
 	if after.ID != "" {
 		f.orders[after.ID] = after
 	}
-	f.checkBalances(e, before, after)
+	f.checkEvent(e, data)
 	return nil
 }
 
-func (f *Feed) checkBalances(e client.Event, before, after sale.Record) {
-	want := f.counters[e.SKU]
-	got := sale.Counters(e.Stock)
-	want.Held -= f.prepared[e.SKU]
-	want.Held += unitsIn("held", after) - unitsIn("held", before)
-	want.Sold += unitsIn("confirmed", after) - unitsIn("confirmed", before)
-	if f.carts {
-		f.prepared[e.SKU] = max(0, got.Held-want.Held)
+func linesOf(data client.OrderEventData) (lines []sale.Line) {
+	for _, line := range data.Lines {
+		lines = append(lines, sale.Line{SKU: line.SKU, Variant: line.Variant, Ref: line.Ref, Qty: line.Qty})
 	}
-	if got.Held != want.Held+f.prepared[e.SKU] || got.Sold != want.Sold || got.Available < 0 || got.Available+got.Held+got.Sold != got.Stock {
-		f.Violations = append(f.Violations,
-			fmt.Sprintf("event %s, %s: %+v, but the orders hold %d and bought %d", e.ID, e.Type, got, want.Held, want.Sold))
-	}
-	f.counters[e.SKU] = got
-	f.peaks[e.SKU] = max(f.peaks[e.SKU], got.Held+got.Sold)
+	return lines
 }
 
-func unitsIn(state string, r sale.Record) int64 {
-	if r.State != state {
-		return 0
+func withReturns(lines []sale.Line, returned []client.EventLine) []sale.Line {
+	lines = slices.Clone(lines)
+	for i, line := range lines {
+		for _, r := range returned {
+			if r.SKU == line.SKU && r.Variant == line.Variant && r.Ref == line.Ref {
+				lines[i].Returned += r.Qty
+			}
+		}
 	}
-	return r.Qty - r.Returned
+	return lines
+}
+
+func (f *Feed) item(sku, variant string) *feedItem {
+	name := sale.Item{SKU: sku, Variant: variant}
+	if f.items[name] == nil {
+		f.items[name] = &feedItem{}
+	}
+	return f.items[name]
+}
+
+// addUnits adds an order's units of one SKU, or subtracts them if sign is -1.
+func (f *Feed) addUnits(sku string, r sale.Record, sign int64) {
+	for _, line := range r.Lines {
+		if line.SKU != sku {
+			continue
+		}
+		units := sign * (line.Qty - line.Returned)
+		f.item(sku, "").add(r.State, units)
+		if line.Variant != "" {
+			f.item(sku, line.Variant).add(r.State, units)
+		}
+	}
+}
+
+func (item *feedItem) add(state string, units int64) {
+	switch state {
+	case "held":
+		item.held += units
+	case "confirmed":
+		item.sold += units
+	}
+}
+
+// checkEvent stores and checks all counters of an event.
+func (f *Feed) checkEvent(e client.Event, data client.OrderEventData) {
+	f.item(e.SKU, "").published = sale.Counters(e.Stock)
+	f.checkBalances(e, "")
+	for _, v := range data.Variants {
+		f.item(e.SKU, v.Variant).published = sale.Counters(v.Balances)
+		f.checkBalances(e, v.Variant)
+	}
+	for _, line := range data.Lines {
+		listed := slices.ContainsFunc(data.Variants, func(v client.EventVariant) bool { return v.Variant == line.Variant })
+		if line.SKU == e.SKU && line.Variant != "" && !listed {
+			f.checkBalances(e, line.Variant) // The earlier counters must still be right.
+		}
+	}
+}
+
+func (f *Feed) checkBalances(e client.Event, variant string) {
+	item := f.item(e.SKU, variant)
+	got := item.published
+	item.peak = max(item.peak, got.Held+got.Sold)
+	if f.carts && e.Type == "stock.changed" {
+		item.soldToOthers = max(0, got.Sold-item.sold)
+	}
+	sold := item.sold + item.soldToOthers
+	heldFits := got.Held == item.held || (f.carts && got.Held > item.held)
+	if !heldFits || got.Sold != sold || !addsUp(got) {
+		f.Violations = append(f.Violations, fmt.Sprintf("event %s, %s: %v has %+v, but the orders hold %d and bought %d",
+			e.ID, e.Type, sale.Item{SKU: e.SKU, Variant: variant}, got, item.held, sold))
+	}
 }
 
 // Source returns the orders and counters for sale.Log.Check.
 func (f *Feed) Source(name string) sale.Source {
-	orders := sale.List(slices.Collect(maps.Values(f.orders)))
-	return sale.Source{Name: name, Orders: orders, Payments: true, Refunds: f.refunds, Counters: f.counters}
+	var records []sale.Record
+	for _, r := range f.orders {
+		records = append(records, r.WithLines(r.Lines))
+	}
+	src := newSource(name, records, f.refunds)
+	src.Payments = true
+	for name, item := range f.items {
+		if name.Variant == "" {
+			src.Counters[name.SKU] = item.published
+		} else {
+			src.Variants[name] = item.published
+		}
+	}
+	return src
 }
 
 // readFeed reads the events of the SKUs through one node, up to the given states.
@@ -149,6 +223,9 @@ func (f *Feed) follow(ctx context.Context, c *client.Client, end client.SKU) err
 	errDone := errors.New("done")
 	err := c.Follow(ctx, client.FeedQuery{Cursor: client.FeedStart, SKU: end.SKU}, func(page client.FeedPage) error {
 		for _, e := range page.Events {
+			if e.SKU != end.SKU {
+				continue // The filter matches any line, so both SKUs of a cart return its events.
+			}
 			if err := f.Apply(e); err != nil {
 				return err
 			}

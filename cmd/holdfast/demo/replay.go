@@ -36,27 +36,43 @@ func readFiles(ctx context.Context, name, dir string) (f nodeFiles, err error) {
 	return f, err
 }
 
+// newSource returns a source whose counters are still empty.
+func newSource(name string, records []sale.Record, refunds sale.Refunds) sale.Source {
+	return sale.Source{
+		Name: name, Orders: sale.List(records), Refunds: refunds,
+		Counters: make(map[string]sale.Counters), Variants: make(map[sale.Item]sale.Counters),
+	}
+}
+
 // ReadSink reads all orders, refunds and counters from an SQLite file or a database URL.
 func ReadSink(ctx context.Context, sink string) (sale.Source, error) {
-	src := sale.Source{Name: "database", Counters: make(map[string]sale.Counters), Refunds: make(sale.Refunds)}
 	orders, err := storage.ReadOrders(ctx, sink)
 	if err != nil {
-		return src, err
+		return sale.Source{}, err
 	}
 	var records []sale.Record
 	for _, o := range orders {
-		records = append(records, sale.Record{
-			ID: o.ID, SKU: o.SKU, User: o.User, Key: o.Key, Qty: o.Qty, Returned: o.ReturnedQty, State: o.State,
-			Cart: o.CartID, Rows: o.CartRows, Revision: o.Revision,
-		})
+		var lines []sale.Line
+		for _, line := range o.Lines {
+			lines = append(lines, sale.Line{SKU: line.SKU, Variant: line.Variant, Ref: line.Ref, Qty: line.Qty, Returned: line.ReturnedQty})
+		}
+		records = append(records, sale.Record{ID: o.ID, User: o.User, Key: o.Key, State: o.State, Revision: o.Revision}.WithLines(lines))
 	}
-	src.Orders = sale.List(records)
+	src := newSource("database", records, make(sale.Refunds))
 	refunds, err := storage.ReadRefunds(ctx, sink)
 	if err != nil {
 		return src, err
 	}
 	for _, f := range refunds {
 		src.Refunds[sale.PaymentKey{Order: f.OrderID, Payment: f.PaymentID}] = f.Reason
+	}
+	variants, err := storage.ReadVariants(ctx, sink)
+	if err != nil {
+		return src, err
+	}
+	for _, v := range variants {
+		counters := sale.Counters{Stock: v.Stock, Available: v.Available, Held: v.Held, Sold: v.Sold}
+		src.Variants[sale.Item{SKU: v.SKU, Variant: v.Variant}] = counters
 	}
 	skus, err := storage.ReadSKUs(ctx, sink)
 	for _, s := range skus {
@@ -70,16 +86,16 @@ type Replayed struct {
 	// Violations lists the commands after which the counters were negative or did not add up.
 	Violations []string
 
-	sku     stock.SKU
-	orders  []stock.Order
-	refunds []stock.Refund
-	// others are the SKUs that share carts with sku, and otherRows are their rows.
-	others    []stock.SKU
-	otherRows []stock.Order
-	shard     uint32
-	entries   int
-	peak      int64                  // maximum of held + sold
-	hashes    map[uint32][]stateHash // by shard, in log order
+	sku      stock.SKU
+	variants []stock.Variant
+	orders   []stock.Order
+	refunds  []stock.Refund
+	// others are the SKUs that share carts with sku.
+	others  []stock.SKU
+	shard   uint32
+	entries int
+	peak    int64                  // maximum of held + sold
+	hashes  map[uint32][]stateHash // by shard, in log order
 }
 
 type stateHash struct{ index, hash uint64 }
@@ -115,7 +131,7 @@ func Replay(dir, sku string, others ...string) (*Replayed, error) {
 		for _, c := range p.Commands {
 			book.Apply(at, c)
 			if l := book.Owner(c).Ledger; l != nil && l.Name() == sku {
-				r.checkCounters(l.View(), index)
+				r.checkCounters(l.View(), l.Variants(), index)
 			}
 		}
 		r.entries++
@@ -129,13 +145,14 @@ func Replay(dir, sku string, others ...string) (*Replayed, error) {
 		if l := book.Owner(&ledger.GetSKU{SKU: sku}).Ledger; l != nil {
 			r.shard = shard
 			r.sku = *l.View()
-			r.orders = l.Orders()
+			r.variants = l.Variants()
+			r.orders = append(r.orders, l.Orders()...)
 			r.refunds = l.Refunds()
 		}
 		for _, other := range others {
 			if l := book.Owner(&ledger.GetSKU{SKU: other}).Ledger; l != nil {
 				r.others = append(r.others, *l.View())
-				r.otherRows = append(r.otherRows, l.Orders()...)
+				r.orders = append(r.orders, l.Orders()...)
 			}
 		}
 	}
@@ -160,31 +177,42 @@ func (r *Replayed) loadSnapshot(dir string, shard uint32) (*ledger.Book, error) 
 	return book, nil
 }
 
-func (r *Replayed) checkCounters(s *stock.SKU, index uint64) {
+func addsUp(c sale.Counters) bool {
+	return min(c.Available, c.Held, c.Sold) >= 0 && c.Available+c.Held+c.Sold == c.Stock
+}
+
+func (r *Replayed) checkCounters(s *stock.SKU, variants []stock.Variant, index uint64) {
 	r.peak = max(r.peak, s.Held+s.Sold)
-	if min(s.Available, s.Held, s.Sold) < 0 || s.Available+s.Held+s.Sold != s.Stock || s.Broken {
-		r.Violations = append(r.Violations, fmt.Sprintf("invalid counters at index %d: %+v", index, sale.CountersOf(s)))
+	if c := sale.CountersOf(s); !addsUp(c) || s.Broken {
+		r.Violations = append(r.Violations, fmt.Sprintf("invalid counters at index %d: %+v", index, c))
+	}
+	for _, v := range variants {
+		if c := sale.CountersOfVariant(&v); !addsUp(c) {
+			r.Violations = append(r.Violations, fmt.Sprintf("invalid counters of variant %s at index %d: %+v", v.Name, index, c))
+		}
 	}
 }
 
 // Source returns the SKU's orders and counters for sale.Log.Check.
 func (r *Replayed) Source(name string) sale.Source {
 	var records []sale.Record
-	for _, o := range slices.Concat(r.orders, r.otherRows) {
+	for _, o := range r.orders {
 		records = append(records, sale.RecordOf(&o))
 	}
-	counters := map[string]sale.Counters{r.sku.SKU: sale.CountersOf(&r.sku)}
+	src := newSource(name, records, sale.RefundsOf(r.refunds))
+	src.Payments = true
+	src.Counters[r.sku.SKU] = sale.CountersOf(&r.sku)
 	for _, s := range r.others {
-		counters[s.SKU] = sale.CountersOf(&s)
+		src.Counters[s.SKU] = sale.CountersOf(&s)
 	}
-	return sale.Source{
-		Name: name, Orders: sale.List(records), Payments: true, Refunds: sale.RefundsOf(r.refunds),
-		Counters: counters,
-		Covers: func(sku string) bool {
-			_, replayed := counters[sku]
-			return replayed
-		},
+	for _, v := range r.variants {
+		src.Variants[sale.Item{SKU: v.SKU, Variant: v.Name}] = sale.CountersOfVariant(&v)
 	}
+	src.Covers = func(sku string) bool {
+		_, replayed := src.Counters[sku]
+		return replayed
+	}
+	return src
 }
 
 // hashAt returns the state hash of a shard after index, or "" if index precedes the snapshot.
@@ -197,11 +225,16 @@ func (r *Replayed) hashAt(shard uint32, index uint64) string {
 	return ""
 }
 
-// peakPerUser returns the most units that one user had at the same time.
+// peakPerUser returns the most units of the SKU that one user had at the same time.
 func (r *Replayed) peakPerUser() (peak int64) {
 	// An order that was paid late took its units twice: as a hold, and again at the payment.
 	var holds []stock.Order
 	for _, o := range r.orders {
+		for _, line := range o.Lines() {
+			if line.SKU != r.sku.SKU {
+				o.Qty -= line.Qty
+			}
+		}
 		if o.PaidLate() {
 			holds = append(holds, stock.Order{User: o.User, Qty: o.Qty, CreatedAt: o.CreatedAt, ExpiredAt: o.ExpiresAt})
 			o.CreatedAt = o.ConfirmedAt

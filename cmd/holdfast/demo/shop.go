@@ -115,7 +115,7 @@ func (d *Demo) verdict() *verdict {
 }
 
 // visit is the body of a request from the page.
-type visit struct{ User, Key, ID string }
+type visit struct{ User, Key, Size, ID string }
 
 func (s *shop) handle(respond func(visit) (any, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
@@ -149,6 +149,9 @@ func (s *shop) status(visit) (any, error) {
 		defer cancel()
 		if availability, err := c.Availability(ctx, sku); err == nil {
 			status["sku"] = availability
+		}
+		if sizes, err := c.VariantAvailability(ctx, sku); err == nil {
+			status["sizes"] = sizes
 		}
 		if state, err := c.SKU(ctx, sku); err == nil {
 			status["leader"] = state.Leader
@@ -185,7 +188,7 @@ func (s *shop) order(step sale.Step) func(visit) (any, error) {
 		if err != nil {
 			return nil, err
 		}
-		o := sale.Order{Key: "visitor-" + v.Key, SKU: sku, User: "visitor-" + v.User, Qty: 1}
+		o := sale.Order{Key: "visitor-" + v.Key, SKU: sku, Variant: v.Size, User: "visitor-" + v.User, Qty: 1}
 		order, err := s.execute(c.Retrying(retryPolicy), sale.Update{Order: o, ID: v.ID, Step: step})
 		if problem, ok := errors.AsType[*client.Problem](err); ok {
 			return map[string]any{"calls": calls.calls, "problem": problem}, nil
@@ -197,23 +200,23 @@ func (s *shop) order(step sale.Step) func(visit) (any, error) {
 // execute sends a visitor's command and records it if it was accepted.
 func (s *shop) execute(c *client.Client, u sale.Update) (order client.Order, err error) {
 	crowd := s.demo.crowd
-	counter := &crowd.counts.Cancelled
+	count := func() { crowd.count(&crowd.counts.Cancelled) }
 	switch u.Step {
 	case sale.Pay:
 		u.Payment = "pay-" + u.Order.Key
-		counter = &crowd.counts.Paid
+		count = func() { crowd.countPaid(order.Variant) }
 		order, err = c.Confirm(s.running, u.ID, u.Payment)
 	case sale.Cancel:
 		order, err = c.Cancel(s.running, u.ID, "changed my mind")
 	default:
-		placed, err := c.PlaceOrder(s.running, u.Order.Key, client.NewOrder{SKU: sku, User: u.Order.User})
+		placed, err := c.PlaceOrder(s.running, u.Order.Key, client.NewOrder{SKU: sku, Variant: u.Order.Variant, User: u.Order.User})
 		if err == nil && s.verdict == nil {
 			crowd.record(u.Order, sale.Reply{Status: sale.Accepted, ID: placed.ID})
 		}
 		return placed.Order, err
 	}
 	if err == nil && s.verdict == nil && order.State != "expired" && crowd.log.Updated(u, sale.Accepted) {
-		crowd.count(counter)
+		count()
 	}
 	return order, err
 }

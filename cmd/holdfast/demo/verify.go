@@ -29,16 +29,35 @@ type evidence struct {
 	shards  []meta.ShardStatus // as the running replicas reported them; nil for one node
 }
 
-// verify fills in Rows, Findings and Pass. A row also fails if the sale never exercised it.
-func (r *Result) verify(e *evidence) error {
+// sources returns all logs, then all databases, and then all feeds.
+func (e *evidence) sources() []sale.Source {
 	var logs, databases, feeds []sale.Source
 	for _, n := range e.nodes {
-		logs = append(logs, n.log.Source("log of "+n.name))
+		log := n.log.Source("log of " + n.name)
+		log.Covers = nil // The demo has replayed all of its SKUs.
+		logs = append(logs, log)
 		databases = append(databases, n.sqlite)
 		feeds = append(feeds, n.feed.Source("feed of "+n.name))
+	}
+	return slices.Concat(logs, databases, feeds)
+}
+
+// newRow takes one cell for each of e.sources.
+func (e *evidence) newRow(check, clients string, cells []string, pass bool) Row {
+	n := len(e.nodes)
+	return Row{check, clients, merge(cells[:n]), merge(cells[n : 2*n]), merge(cells[2*n:]), pass}
+}
+
+// verify fills in Rows, Findings and Pass. A row also fails if the sale never exercised it.
+func (r *Result) verify(e *evidence) error {
+	for _, n := range e.nodes {
 		r.Findings = slices.Concat(r.Findings, n.log.Violations, n.feed.Violations)
 	}
-	v, err := e.replies.Check(slices.Concat(logs, databases, feeds)...)
+	v, err := e.replies.Check(e.sources()...)
+	if err != nil {
+		return err
+	}
+	sizes, err := r.sizeRow(e)
 	if err != nil {
 		return err
 	}
@@ -54,13 +73,13 @@ func (r *Result) verify(e *evidence) error {
 			ok = ok && value(s) == want
 		}
 		clients := value(v.Clients)
-		n := len(e.nodes)
-		return Row{check, number(clients), merge(cells[:n]), merge(cells[n : 2*n]), merge(cells[2*n:]), ok && clients == want}
+		return e.newRow(check, number(clients), cells, ok && clients == want)
 	}
 	sold := func(s sale.Summary) int64 { return s.Units["confirmed"] }
 	released := func(s sale.Summary) int64 { return s.Units["held"] + s.Units["cancelled"] + s.Units["expired"] }
 	r.Rows = []Row{
 		row("units sold, of "+number(e.units), e.units, true, sold),
+		sizes,
 		e.peakRow(),
 		row("orders, compared one by one", v.Clients.Orders, v.Err() == nil,
 			func(s sale.Summary) int64 { return s.Orders }),
@@ -105,8 +124,8 @@ func (e *evidence) peakRow() Row {
 		peaks = append(peaks, number(n.log.peak))
 		stored = append(stored, number(c.Held+c.Sold))
 		pass = pass && n.log.peak == e.units && len(n.log.Violations) == 0 && c.Held+c.Sold == e.units
-		published = append(published, number(n.feed.peaks[sku]))
-		pass = pass && n.feed.peaks[sku] == e.units && len(n.feed.Violations) == 0
+		published = append(published, number(n.feed.item(sku, "").peak))
+		pass = pass && n.feed.item(sku, "").peak == e.units && len(n.feed.Violations) == 0
 	}
 	return Row{"most units held or sold at once", "-", merge(peaks), merge(stored), merge(published), pass}
 }

@@ -27,7 +27,7 @@ type fixture struct {
 const testShard = 2
 
 // Orders 0 and 1 belong to one user; order 0 ends exactly when order 1 is placed. Order 3 is a
-// cart, so it has the rows 3 and 4.
+// cart. Each order is for the first size that is not sold yet.
 var testStates = []stock.State{
 	stock.StateExpired, stock.StateConfirmed, stock.StateCancelled, stock.StateCancelled, stock.StateConfirmed,
 }
@@ -35,11 +35,13 @@ var testStates = []stock.State{
 func newFixture(nodes int, states []stock.State) *fixture {
 	f := &fixture{Result: Result{Retried: 7, Killed: "n1", Successor: "n2", GapMS: 1000, Counts: Counts{Requests: 100, Paid: 2}}}
 	f.units, f.replies = 2, newCrowd(&Config{Units: 2}, nil).log
-	var orders, socks []stock.Order
+	f.Counts.PaidBySize = make(map[string]int64)
+	var orders []stock.Order
 	for i, state := range states {
 		o := stock.Order{
 			ID:  stock.OrderID{Partition: stock.PartitionOf(sku), SKU: 1, Counter: uint64(i + 1)},
 			SKU: sku, User: fmt.Sprint("u", i), Key: fmt.Sprint("k", i), Qty: 1, State: state, CreatedAt: stock.Time(10 * i),
+			Variant: sizeName(len(f.Counts.PaidBySize)),
 		}
 		var u sale.Update
 		switch state {
@@ -47,21 +49,19 @@ func newFixture(nodes int, states []stock.State) *fixture {
 			u.Step = sale.Pay
 			u.Payment = o.Key
 			o.PaymentID = o.Key
+			f.Counts.PaidBySize[o.Variant]++
 		case stock.StateCancelled:
 			u.Step, o.CancelledAt = sale.Cancel, o.CreatedAt+1
 		default:
 			o.User, o.ExpiredAt = "u1", 10
 		}
-		u.ID, u.Order = o.ID.String(), sale.Order{Key: o.Key, SKU: sku, User: o.User, Qty: 1}
+		u.ID, u.Order = o.ID.String(), sale.Order{Key: o.Key, SKU: sku, Variant: o.Variant, User: o.User, Qty: 1}
 		if reply := (sale.Reply{Status: sale.Accepted, ID: u.ID}); i == 3 {
-			row := o
-			row.ID.SKU = 2
-			row.SKU = accessory
-			row.Key = ""
-			row.Cart = &stock.Cart{Link: stock.Link{Cart: o.ID, Rows: 2, Revision: 1}}
-			o.Cart, socks = row.Cart, append(socks, row)
+			o.Qty = 2
+			o.Cart = &stock.Cart{Revision: 1, Contents: stock.Contents{Lines: []stock.Line{
+				{Address: stock.Address{SKU: sku}, Variant: o.Variant, Qty: 1}, {Address: stock.Address{SKU: accessory}, Qty: 1},
+			}}}
 			f.replies.PlacedCart(cartOf(u.Order), reply, cartOf(u.Order).Lines)
-			f.rows = append(f.rows, sale.RecordOf(&row))
 		} else {
 			f.replies.Placed(u.Order, reply)
 		}
@@ -73,8 +73,7 @@ func newFixture(nodes int, states []stock.State) *fixture {
 	last := orders[len(orders)-1]
 	refunds := []stock.Refund{{Order: last.ID, PaymentID: "again", Reason: stock.RefundDuplicate}}
 	f.replies.Reported(sale.Update{ID: last.ID.String(), Step: sale.Pay, Payment: "again"}, sale.Accepted, "duplicate")
-	f.publish(orders, 2)
-	f.publish(socks, accessoryStock)
+	f.publish(orders)
 	f.addEvent("payment.refund_due", sku, client.Balances{Stock: 2, Sold: 2},
 		client.OrderEventData{Order: last.ID.String(), PaymentID: "again", Reason: "duplicate"})
 	f.shards = []meta.ShardStatus{{ID: testShard, Leader: "n2"}}
@@ -82,28 +81,39 @@ func newFixture(nodes int, states []stock.State) *fixture {
 		name := fmt.Sprint("n", i+1)
 		f.log = &Replayed{
 			sku: stock.SKU{Spec: stock.Spec{SKU: sku, Stock: 2}, Sold: 2}, orders: slices.Clone(orders), peak: 2, refunds: slices.Clone(refunds),
-			others: []stock.SKU{{Spec: stock.Spec{SKU: accessory, Stock: accessoryStock}, Available: accessoryStock}}, otherRows: slices.Clone(socks),
-			shard: testShard, hashes: map[uint32][]stateHash{testShard: {{8, 0x99}, {10, 0xaa}, {13, 0xbb}}},
+			others: []stock.SKU{{Spec: stock.Spec{SKU: accessory, Stock: accessoryStock}, Available: accessoryStock}},
+			shard:  testShard, hashes: map[uint32][]stateHash{testShard: {{8, 0x99}, {10, 0xaa}, {13, 0xbb}}},
+		}
+		for _, size := range sizesOf(2) {
+			f.log.variants = append(f.log.variants, stock.Variant{SKU: sku, Name: size.Name, Stock: size.Stock, Sold: size.Stock})
 		}
 		f.nodes = append(f.nodes, nodeFiles{name, f.log, f.log.Source("SQLite"), nil})
+		f.nodes[i].sqlite.Covers = nil
 		f.shards[0].Replicas = append(f.shards[0].Replicas,
 			meta.ReplicaStatus{Node: name, Role: meta.Voter, AppliedIndex: 15, HashIndex: 10, StateHash: "00000000000000aa"})
 	}
 	return f
 }
 
-// publish creates the events of one SKU's orders.
-func (f *fixture) publish(orders []stock.Order, units int64) {
+// publish creates two events for each order, and then two for the cart's accessory.
+func (f *fixture) publish(orders []stock.Order) {
 	var sold int64
 	for _, o := range orders {
-		r := sale.RecordOf(&o)
-		data := client.OrderEventData{
-			Order: r.ID, User: o.User, Qty: 1, PaymentID: o.PaymentID, CartID: r.Cart, CartRows: r.Rows, Revision: r.Revision,
+		data := client.OrderEventData{Order: o.ID.String(), User: o.User, PaymentID: o.PaymentID, Revision: 1}
+		for _, line := range o.Lines() {
+			data.Lines = append(data.Lines, client.EventLine{Line: client.Line{SKU: line.SKU, Variant: line.Variant, Qty: line.Qty}})
 		}
-		f.addEvent("order.held", o.SKU, client.Balances{Stock: units, Held: 1, Sold: sold}, data)
-		sold += unitsIn("confirmed", r)
-		f.addEvent("order."+r.State, o.SKU, client.Balances{Stock: units, Sold: sold}, data)
+		data.Variants = []client.EventVariant{{Variant: o.Variant, Balances: client.Balances{Stock: 1, Held: 1}}}
+		f.addEvent("order.held", sku, client.Balances{Stock: 2, Held: 1, Sold: sold}, data)
+		data.Variants[0].Balances = client.Balances{Stock: 1, Available: 1}
+		if o.State == stock.StateConfirmed {
+			sold++
+			data.Variants[0].Balances = client.Balances{Stock: 1, Sold: 1}
+		}
+		f.addEvent("order."+o.State.String(), sku, client.Balances{Stock: 2, Sold: sold}, data)
 	}
+	f.addEvent("stock.changed", accessory, client.Balances{Stock: accessoryStock, Held: 1}, client.OrderEventData{})
+	f.addEvent("stock.changed", accessory, client.Balances{Stock: accessoryStock}, client.OrderEventData{})
 }
 
 func (f *fixture) addEvent(kind, sku string, balances client.Balances, data client.OrderEventData) {
@@ -154,6 +164,7 @@ type falsification struct {
 }
 
 func TestIncorrectSaleFailsItsRow(t *testing.T) {
+	oneSockSold := sale.Counters{Stock: accessoryStock, Available: accessoryStock - 1, Sold: 1}
 	extraRow := func(key string) func(*fixture) {
 		return func(f *fixture) { f.rows = append(f.rows, sale.Record{ID: "x", SKU: sku, Key: key, State: "expired"}) }
 	}
@@ -161,7 +172,7 @@ func TestIncorrectSaleFailsItsRow(t *testing.T) {
 		"oversold":                  {"units sold", func(f *fixture) { f.units-- }},
 		"undersold":                 {"units sold", func(f *fixture) { f.units++ }},
 		"briefly oversold":          {"most units held", func(f *fixture) { f.log.peak++ }},
-		"invalid counters":          {"most units held", func(f *fixture) { f.log.checkCounters(&stock.SKU{Sold: 1}, 5) }},
+		"invalid counters":          {"most units held", func(f *fixture) { f.log.checkCounters(&stock.SKU{Sold: 1}, nil, 5) }},
 		"empty log":                 {"most units held", func(f *fixture) { f.log.peak = 0 }},
 		"no counters in SQLite":     {"most units held", func(f *fixture) { clear(f.nodes[0].sqlite.Counters) }},
 		"wrong counters in log":     {"orders, compared", func(f *fixture) { f.log.sku.Sold-- }},
@@ -177,11 +188,12 @@ func TestIncorrectSaleFailsItsRow(t *testing.T) {
 		"unacknowledged order":      {"orders never", extraRow("new")},
 		"two orders for one key":    {"duplicates", extraRow("k0")},
 		"contradictory replies":     {"duplicates", func(f *fixture) { f.replies.Contradict("wrong") }},
-		"line sold alone in SQLite": {"partial", func(f *fixture) { f.rows[3].State = "confirmed" }},
-		"line lost in log":          {"partial", func(f *fixture) { f.log.otherRows = nil }},
+		"line sold alone in SQLite": {"partial", func(f *fixture) { f.nodes[0].sqlite.Counters[accessory] = oneSockSold }},
+		"line lost in log":          {"orders lost", func(f *fixture) { f.log.orders[3].Cart.Lines = f.log.orders[3].Cart.Lines[:1] }},
+		"line still held in log":    {"partial", func(f *fixture) { f.log.others[0].Held++ }},
 		"line still held in feed":   {"partial", func(f *fixture) { f.events = slices.Delete(f.events, 11, 12) }},
 		"hold missing in feed":      {"most units held", func(f *fixture) { f.events = slices.Delete(f.events, 2, 3) }},
-		"two units for one user":    {"most units per", func(f *fixture) { f.rows[5].User = "u1" }},
+		"two units for one user":    {"most units per", func(f *fixture) { f.rows[4].User = "u1" }},
 		"overlapping holds":         {"most units per", func(f *fixture) { f.log.orders[0].ExpiredAt++ }},
 		"unit not resold":           {"units released", func(f *fixture) { f.log.orders[1].State = stock.StateCancelled }},
 		"wrong payment":             {"payments", func(f *fixture) { f.log.orders[1].PaymentID = "other" }},
@@ -203,6 +215,31 @@ func TestIncorrectSaleFailsItsRow(t *testing.T) {
 				test.change(f)
 				f.expect(t, test.row)
 			}
+		})
+	}
+}
+
+// The sums of the SKU are right in all of these.
+func TestIncorrectSizeFailsItsRow(t *testing.T) {
+	editEvent := func(from, to string) func(*fixture) {
+		return func(f *fixture) { f.events[0].Data = []byte(strings.Replace(string(f.events[0].Data), from, to, 1)) }
+	}
+	oversold := []stock.Variant{{Stock: 1, Available: -1, Held: 2}}
+	for name, test := range map[string]falsification{
+		"sold twice in SQLite":     {"sizes", func(f *fixture) { f.rows[4].Variant = sizeName(0) }},
+		"sold twice in log":        {"sizes", func(f *fixture) { f.log.orders[4].Variant = sizeName(0) }},
+		"paid twice":               {"sizes", func(f *fixture) { f.Counts.PaidBySize[sizeName(0)]++ }},
+		"no counters in SQLite":    {"sizes", func(f *fixture) { clear(f.nodes[0].sqlite.Variants) }},
+		"wrong counters in log":    {"sizes", func(f *fixture) { f.log.variants[2].Sold++ }},
+		"not the ordered size":     {"orders lost", func(f *fixture) { f.rows[2].Variant = sizeName(0) }},
+		"briefly oversold in log":  {"most units held", func(f *fixture) { f.log.checkCounters(&f.log.sku, oversold, 5) }},
+		"briefly oversold in feed": {"most units held", editEvent(`"held":1`, `"held":2`)},
+		"no counters in an event":  {"most units held", editEvent(`"variants"`, `"others"`)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(1, testStates)
+			test.change(f)
+			f.expect(t, test.row)
 		})
 	}
 }

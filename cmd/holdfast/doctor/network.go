@@ -195,7 +195,7 @@ func (f *facts) checkSink() []Check {
 	case errors.Is(f.sinkErr, storage.ErrOldSchema):
 		return []Check{sinkCheck.fail("use an empty database", "%v", f.sinkErr)}
 	case r.OtherCluster != "" && r.OtherCluster != f.cfg.AdoptSink:
-		fix := "use another database or schema; or, if that cluster has stopped for good, --adopt-sink " + r.OtherCluster
+		fix := "use another database or schema; or, if that cluster has stopped permanently, --adopt-sink " + r.OtherCluster
 		return []Check{sinkCheck.fail(fix, "%s was written by cluster %s", r.Where, r.OtherCluster)}
 	case f.cfg.Sink == "sqlite":
 		return []Check{f.checkSQLite()}

@@ -85,6 +85,8 @@ func TestImport(t *testing.T) {
 		"every setting":       importEverySetting,
 		"shortfall of a cart": checkShortfallOfCart,
 		"draws and waves":     importDrawsAndWaves,
+		"a seat map":          importSeatMap,
+		"count of variants":   importCountOfVariants,
 		"lost responses":      importWithLostResponses,
 	} {
 		t.Run(name, func(t *testing.T) {

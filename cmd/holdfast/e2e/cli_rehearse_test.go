@@ -165,6 +165,18 @@ func (s *rehearsalSite) sell() (ids []string) {
 	return ids
 }
 
+// Only the last variants have stock, so the clone needs its second request.
+func TestRehearseVariants(t *testing.T) {
+	longtest.SkipOutsideGate(t, "a rehearsal")
+	s := newRehearsalSite(t)
+	s.write("seats.csv", seatMap("gig", client.MaxVariantsPerRequest, 0)+"gig,box,,3\ngig,last,stalls,3\n")
+	s.start("sku import seats.csv --mode on_order").exits(0)
+	r := s.rehearse("--sku gig --rate 400 --duration 250ms").exits(0).stopped("finished")
+	if r.Accepted != 6 || r.Refused != 94 || r.Audited != 6 {
+		t.Errorf("accepted %d, refused %d, audited %d", r.Accepted, r.Refused, r.Audited)
+	}
+}
+
 func TestRehearseRecordedSale(t *testing.T) {
 	s := newRehearsalSite(t)
 	s.start("rehearse record sale.json --sku sneaker").exits(1, "raise --since")
@@ -331,7 +343,7 @@ func TestRehearsalsDoNotShareAClone(t *testing.T) {
 	_, err = s.shadow.CreateSKU(ctx, spec)
 	s.must(err)
 	// After an unknown outcome, the second rehearsal would delete the clone of the first.
-	err = second.Clone(ctx, spec)
+	_, err = second.Clone(ctx, spec)
 	if err == nil || client.IsUnknown(err) || !strings.Contains(err.Error(), "another rehearsal") {
 		t.Errorf("the second creation returned %v", err)
 	}

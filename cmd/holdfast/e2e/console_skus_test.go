@@ -66,6 +66,8 @@ func TestConsoleSKUs(t *testing.T) {
 	}
 	checkDelete(b, node, axe)
 	checkCart(b, node)
+	checkVariantPanel(b, node, axe)
+	checkVariantActions(b, node, axe)
 }
 
 func checkCreate(b *browser, axe string) {
@@ -160,9 +162,9 @@ func checkCart(b *browser, node consoleNode) {
 	b.Must(err)
 	_, err = node.client.CountSKU(ctx, "shoe-01", client.Count{CountedAt: shoe.CountedAt.Add(time.Millisecond)})
 	b.Must(err)
-	b.Until("all SKUs have the order's row", func() bool {
+	b.Until("the order's event is readable", func() bool {
 		x, err := operator.Explain(ctx, node.client, explain.Query{Order: placed.ID})
-		return err == nil && len(x.Facts) == 3
+		return err == nil && len(x.Facts) == 1
 	})
 	b.Open(node.url + "#skus/shoe-01")
 	b.Await(".shortfall", "1 short")
@@ -171,4 +173,57 @@ func checkCart(b *browser, node consoleNode) {
 	b.Press("dialog tbody a")
 	b.Await(".summary", "holds 1 unit of seat")
 	b.Await(".timeline", "shoe-02")
+}
+
+// checkVariantPanel has more seats than the API's largest page.
+func checkVariantPanel(b *browser, node consoleNode, axe string) {
+	ctx := waittest.Context(b.t)
+	var seats []client.NewVariant
+	for i := range 1020 {
+		seats = append(seats, client.NewVariant{Variant: fmt.Sprint("S", i+1), Group: "stalls", Stock: 1})
+	}
+	seats[1010] = client.NewVariant{Variant: markupSKU, Group: "box", Stock: 1}
+	_, err := node.client.CreateSKU(ctx, client.SKUSpec{SKU: "gig", Variants: seats[:1]})
+	b.Must(err)
+	_, err = node.client.AddVariants(ctx, "gig", seats)
+	b.Must(err)
+	b.Open(node.url + "#sale/gig")
+	b.Await("#variant-status", "1 to 16 of 1,020")
+	b.Press("#variants-next")
+	b.Await(".variants li:first-child", "S17 stalls1 left")
+	b.TypeInto("#find-variant", "bo"+kb.Enter)
+	b.Await("#variant-status", "no variant “bo”")
+	b.TypeInto("#find-variant", "x"+kb.Enter)
+	b.Await("#variant-status", "1,011 to 1,020")
+	_, err = node.client.PlaceOrder(ctx, "box", client.NewOrder{SKU: "gig", Variant: markupSKU, Ref: "adult", User: "ada"})
+	b.Must(err)
+	b.Await(".variants li:first-child", markupSKU+" box1 held")
+	b.CheckAccessible(axe, "Sale with variants")
+	b.Press("#variants-back")
+	b.Await("#variant-status", "17 to 32")
+}
+
+func checkVariantActions(b *browser, node consoleNode, axe string) {
+	const box = "gig (" + markupSKU + ")"
+	b.Press("#adjust")
+	b.TypeInto("[name=variant]", "S2")
+	b.TypeInto("[name=delta]", "2")
+	b.TypeInto("[name=reason]", "a bench")
+	b.submitUntilDone("gig (S2) is now 3")
+
+	b.Open(node.url + "#skus/gig")
+	b.Await("tbody th", "1,020 variants")
+	b.Press(".count-sku")
+	b.TypeInto("[name=variant]", markupSKU+kb.Enter)
+	b.Await("dialog[open] h2", "Count "+box)
+	b.TypeInto("[name=on_hand]", "0")
+	b.submitUntilDone(box + " has a shortfall of 1 unit")
+	b.Await(".shortfall", "1 short")
+	b.Press(".shortfall")
+	b.Await("dialog tbody th", markupSKU)
+	b.CheckAccessible(axe, "Variants with a shortfall")
+	b.Press("dialog .shortfall")
+	b.Await("dialog[open] h2", box+" is 1 unit short")
+	b.Press("dialog tbody a")
+	b.Await(".timeline", "1 × "+box+" “adult”")
 }

@@ -7,6 +7,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/chromedp/chromedp"
+	"github.com/chromedp/chromedp/kb"
+
 	"holdfast/client"
 	"holdfast/cmd/holdfast/demo"
 	"holdfast/internal/testkit/browsertest"
@@ -74,8 +77,9 @@ func TestDemoInTheBrowser(t *testing.T) {
 	b.CheckAccessible(axe, "shop")
 	b.Press("#cancel")
 	b.Await("#offer", "Order cancelled")
+	b.pickNextSize()
 	b.Press("#buy")
-	b.Await("#offer", "Held for you")
+	b.Await("#offer", "in size 43")
 
 	// While that hold lasts, the sale cannot end. A second visitor is refused and retries.
 	update(client.SKUPatch{HoldTTLMS: new(int64(2000))})
@@ -86,6 +90,8 @@ func TestDemoInTheBrowser(t *testing.T) {
 	b.Preload(virtualTime)
 	b.Open(d.shop)
 	b.Until("the shop appears", func() bool { return b.Eval("(advance(500), !!document.getElementById('buy'))") == "true" })
+	b.Until("the sizes appear", func() bool { return b.Eval("(advance(500), !!document.querySelector('[name=size]'))") == "true" })
+	b.pickNextSize()
 	b.Press("#buy")
 	b.Await("#offer", "This page retries then")
 	b.Eval("advance(%d)", time.Hour.Milliseconds())
@@ -100,4 +106,9 @@ func TestDemoInTheBrowser(t *testing.T) {
 		t.Fatalf("%+v", result)
 	}
 	b.Await("#verdict", "Nothing oversold")
+}
+
+func (b *browser) pickNextSize() {
+	b.TypeInto("[name=size]:checked", "")
+	browsertest.Run(b.Browser, chromedp.KeyEvent(kb.ArrowRight))
 }

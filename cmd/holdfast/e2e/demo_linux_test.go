@@ -76,7 +76,7 @@ func TestDemoOnATerminal(t *testing.T) {
 	if url == nil || database == nil || !strings.Contains(text, "PASS: nothing oversold") || !strings.Contains(text, "\r\x1b[K") {
 		t.Fatalf("it shows\n%s", text)
 	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url[1], strings.NewReader(`{"sku":"sneaker","user":"me"}`))
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url[1], strings.NewReader(`{"sku":"sneaker","variant":"42","user":"me"}`))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -50,7 +50,7 @@ func nothingLeft(t *testing.T, dir string) {
 // A small demo passes on one node and on three, and leaves no files or processes.
 func TestDemo(t *testing.T) {
 	t.Parallel()
-	for nodes, rows := range map[int]int{1: 12, 3: 15} {
+	for nodes, rows := range map[int]int{1: 13, 3: 16} {
 		t.Run(fmt.Sprintf("nodes=%d", nodes), func(t *testing.T) {
 			if nodes > 1 {
 				longtest.Skip(t, "the same sale as holdfast demo, which is a step of .ci/run")

@@ -385,6 +385,7 @@ func TestAvailabilityBehindNginx(t *testing.T) {
 	}
 	p.call([]int{304}, "GET", shoe, "", "If-None-Match", h.Get("Etag"))
 	p.call([]int{403}, "POST", shoe, "{}")
+	p.call(ok, "GET", shoe+"/variants", "")
 	p.call(notFound, "GET", p.stock+"/v1/skus/eu/shoe/availability", "")
 	p.call(notFound, "GET", p.stock+"/readyz", "")
 

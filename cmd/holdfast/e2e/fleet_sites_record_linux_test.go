@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -191,7 +190,9 @@ func (r *siteRecord) checkDatabase(n *fleettest.Node) error {
 	surplus := make(map[string]int)
 	for _, row := range rows {
 		if !strings.HasPrefix(row.SKU, "sneaker-") && row.State != "cancelled" {
-			surplus[fmt.Sprintln(cmp.Or(row.CartID, row.ID), row.SKU, row.Qty, row.User, row.State)]++
+			for _, line := range row.Lines {
+				surplus[fmt.Sprintln(row.ID, line.SKU, line.Qty, row.User, row.State)]++
+			}
 		}
 	}
 	for id, o := range r.orders {

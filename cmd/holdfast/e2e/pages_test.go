@@ -37,7 +37,10 @@ var testedPages = []struct {
 	{page: "docs/guides/webhooks.md", needs: [][2]string{{"sqlite3", "sqlite3"}, {"openssl", "openssl"}}, guide: true, example: "holdfast/sdk/examples/tickets"},
 	{page: "docs/guides/ordering.md", needs: [][2]string{{"curl", "curl"}}, guide: true},
 	{page: "docs/guides/catalogue.md", needs: [][2]string{{"curl", "curl"}, {"cut", "coreutils"}}, guide: true},
-	{page: "docs/tutorials/carts.md", needs: [][2]string{{"curl", "curl"}, {"cut", "coreutils"}, {"awk", "mawk"}}, guide: true},
+	{page: "docs/tutorials/carts.md", needs: [][2]string{{"curl", "curl"}, {"cut", "coreutils"}, {"jq", "jq"}}, guide: true},
+	{page: "docs/tutorials/sneaker-drop.md", needs: [][2]string{{"curl", "curl"}, {"jq", "jq"}}, guide: true},
+	{page: "docs/tutorials/concert.md", needs: [][2]string{{"curl", "curl"}, {"jq", "jq"}}, guide: true},
+	{page: "docs/guides/variants.md", needs: [][2]string{{"curl", "curl"}, {"jq", "jq"}}, guide: true},
 	{page: "docs/guides/promotions.md", needs: [][2]string{{"curl", "curl"}, {"jq", "jq"}}, guide: true},
 	{page: "docs/operating/rehearsal.md", needs: [][2]string{{"jq", "jq"}}, guide: true},
 	{page: "docs/operating/recovery.md", needs: [][2]string{{"awk", "mawk"}}, guide: true},
@@ -88,6 +91,16 @@ func TestPages(t *testing.T) {
 				t.Error(w)
 			}
 		})
+	}
+}
+
+// A shop must be able to sell without knowing how a cluster commits an order.
+func TestTutorialsForShopsNeedNoInternals(t *testing.T) {
+	internal := regexp.MustCompile(`(?i)coordinator|participant|shard`)
+	for _, page := range []string{"docs/tutorials/sneaker-drop.md", "docs/tutorials/concert.md"} {
+		if word := internal.FindString(docstest.Read(t, page)); word != "" {
+			t.Errorf("%s has the word %q", page, word)
+		}
 	}
 }
 
@@ -184,7 +197,7 @@ type pageEnv struct {
 
 // pagePorts are the ports that appear in the docs, except PostgreSQL's.
 var pagePorts = []string{
-	"8080", "8081", "8082", "8180", "8181", "8182", "8280", "8281", "8282", "8380", "8381", "8382", "8443", "8444", "9090",
+	"8080", "8081", "8082", "8083", "8180", "8181", "8182", "8280", "8281", "8282", "8380", "8381", "8382", "8443", "8444", "9090",
 }
 
 func newPageEnv(t *testing.T) *pageEnv {

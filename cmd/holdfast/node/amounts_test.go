@@ -86,11 +86,13 @@ func TestAmountsInResponsesEventsAndSQL(t *testing.T) {
 		rows, err2 := storage.ReadOrders(ctx, filepath.Join(f.config("n3").DataDir, "orders.db"))
 		stored := map[string]int64{}
 		for _, r := range rows {
-			if r.Amount.Valid {
-				stored[r.SKU] = r.Amount.Int64
+			for _, line := range r.Lines {
+				if line.Amount.Valid {
+					stored[line.SKU] = line.Amount.Int64
+				}
 			}
 		}
-		if len(rows) != 4 || !reflect.DeepEqual([]any{paid, refunded, stored}, []any{want, want, want}) {
+		if len(rows) != 1 || !reflect.DeepEqual([]any{paid, refunded, stored}, []any{want, want, want}) {
 			return errors.Join(err1, err2, fmt.Errorf("paid %v, refunded %v, stored %v; want %v", paid, refunded, stored, want))
 		}
 		return nil
@@ -104,11 +106,13 @@ func (s *cartShop) amountsInFeed() (paid, refunded map[string]int64, err error) 
 	for _, e := range page.Events {
 		var data client.OrderEventData
 		s.must(nil, json.Unmarshal(e.Data, &data))
-		if e.Type == "order.confirmed" && data.Amount != nil {
-			paid[e.SKU] += *data.Amount
-		}
-		if data.RefundAmount != nil {
-			refunded[e.SKU] += *data.RefundAmount
+		for _, line := range data.Lines {
+			if e.Type == "order.confirmed" && line.Amount != nil {
+				paid[line.SKU] += *line.Amount
+			}
+			if line.RefundAmount != nil {
+				refunded[line.SKU] += *line.RefundAmount
+			}
 		}
 	}
 	return paid, refunded, err

@@ -51,7 +51,7 @@ func TestCatalogueWithCarts(t *testing.T) {
 
 	second := h.place("second", "F13", "cap", "venue")
 	h.ok(h.Confirm(t.Context(), second, "payment"))
-	h.erase(7)
+	h.erase(2)
 	h.delete("F12")
 	h.delete("F13")
 	h.delete("venue")
@@ -94,7 +94,7 @@ func (h hall) coverShortfall(cart string) {
 	h.ok(venue, err)
 	h.ok(h.CountSKU(ctx, "venue", client.Count{OnHand: 1, CountedAt: venue.CountedAt.Add(time.Millisecond)}))
 	short, err := h.Shortfall(ctx, "venue")
-	if err != nil || short.Shortfall != 1 || len(short.Orders) != 1 || short.Orders[0].CartID != cart {
+	if err != nil || short.Shortfall != 1 || len(short.Orders) != 1 || short.Orders[0].ID != cart {
 		h.t.Fatalf("the shortfall is %+v, %v", short, err)
 	}
 	h.ok(h.Cancel(ctx, cart, ""))
@@ -106,7 +106,7 @@ func (h hall) coverShortfall(cart string) {
 	}
 }
 
-// erase checks that no row keeps the user, although most rows follow an order on another SKU.
+// erase checks that no row keeps the user.
 func (h hall) erase(rows int) {
 	path := filepath.Join(h.f.node("n1").cfg.DataDir, "orders.db")
 	awaitRows := func(user string) {

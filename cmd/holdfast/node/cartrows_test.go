@@ -1,7 +1,6 @@
 package node
 
 import (
-	"cmp"
 	"database/sql"
 	"encoding/json"
 	"errors"
@@ -110,16 +109,15 @@ func (s *cartShop) abort(n *Node, skus ...string) (reserved []string) {
 	}
 	plan := ledger.Plan{HoldTTLMS: 1000, MaxHoldMS: 1000}
 	for _, sku := range skus {
-		number := do(&ledger.GetSKU{SKU: sku}).SKU.Number
-		plan.Parts = append(plan.Parts, stock.Part{Address: stock.Address{SKU: sku, Number: number}, Qty: 2})
+		plan.Parts = append(plan.Parts, wantedPart(do(&ledger.GetSKU{SKU: sku}).SKU, 2))
 	}
 	begun := do(&ledger.BeginPlace{Meta: ledger.Meta{Key: "aborted"}, SKU: skus[0], User: "bob", Plan: plan}).Transaction
 	for _, voter := range begun.Voters {
-		if do(ledger.NewPrepare(begun, voter, "bob", nil)).Code == stock.OK {
+		if do(ledger.NewPrepare(begun, voter, nil)).Code == stock.OK {
 			reserved = append(reserved, voter.SKU)
 		}
 	}
-	do(ledger.NewDecide(begun, false))
+	do(ledger.NewDecide(begun, nil))
 	return append(reserved, skus[0])
 }
 
@@ -131,7 +129,7 @@ func TestCartRowsAndEvents(t *testing.T) {
 	for _, sku := range []string{"cap", "hat", "mug", "pen", "toy", "F1", "F2"} {
 		s.create(sku)
 	}
-	// The last event of these two SKUs is stock.released.
+	// The last event of these two SKUs is stock.changed.
 	reserved := s.abort(f.node("n2"), "pen", "toy")
 
 	s.place(0, "cap hat hat")
@@ -158,10 +156,10 @@ func TestCartRowsAndEvents(t *testing.T) {
 		}
 		for _, sku := range reserved {
 			if !slices.Contains(feed.released, sku+" 2") {
-				return fmt.Errorf("stock.released for %v, want 2 of %s", feed.released, sku)
+				return fmt.Errorf("stock.changed for %v, want 2 of %s", feed.released, sku)
 			}
 		}
-		return s.compare(feed.records(), feed.balances)
+		return s.compare(slices.Collect(maps.Values(feed.rows)), feed.balances)
 	})
 	s.await("latest=true has the last balances", func() error {
 		latest := &feedReplica{latest: true, cursor: client.FeedStart, balances: map[string]sale.Counters{}}
@@ -197,11 +195,11 @@ func (r *feedReplica) read(s *cartShop, c *client.Client) error {
 			var data client.OrderEventData
 			s.must(nil, json.Unmarshal(e.Data, &data))
 			r.balances[e.SKU] = sale.Counters(e.Stock)
-			if e.Type == "stock.released" {
-				r.released = append(r.released, fmt.Sprint(e.SKU, " ", data.Qty))
+			if e.Type == "stock.changed" {
+				r.released = append(r.released, fmt.Sprint(e.SKU, " ", data.Restocked))
 			}
 			if change, ok := strings.CutPrefix(e.Type, "order."); ok && !r.latest {
-				r.apply(change, e.SKU, &data)
+				r.apply(change, &data)
 			}
 		}
 		r.cursor, more = page.NextCursor, page.More
@@ -209,38 +207,27 @@ func (r *feedReplica) read(s *cartShop, c *client.Client) error {
 	return nil
 }
 
-func (r *feedReplica) apply(change, sku string, e *client.OrderEventData) {
-	row := r.rows[e.Order]
-	row.ID = e.Order
-	row.SKU = sku
-	row.User = e.User
-	row.Cart = e.CartID
-	row.Rows = e.CartRows
-	row.Revision = e.Revision
+func (r *feedReplica) apply(change string, e *client.OrderEventData) {
+	var lines []sale.Line
+	for _, line := range e.Lines {
+		lines = append(lines, sale.Line{SKU: line.SKU, Qty: line.Qty})
+	}
+	before := r.rows[e.Order]
+	order := sale.Record{ID: e.Order, User: e.User, Revision: e.Revision, State: change}
 	switch change {
 	case "changed":
-		row.Qty = e.Qty
+		order.State = before.State
 	case "returned":
-		row.Returned += e.Qty
-		if row.Returned == row.Qty {
-			row.State = change
+		all := before.AllLines()
+		for _, back := range lines {
+			all[slices.IndexFunc(all, func(l sale.Line) bool { return l.SKU == back.SKU })].Returned += back.Qty
 		}
-	default:
-		row.Qty, row.State = e.Qty, change
-	}
-	r.rows[e.Order] = row
-}
-
-// records returns the rows. A coordinator is returned only if all rows of its order are.
-func (r *feedReplica) records() []sale.Record {
-	rows := maps.Clone(r.rows)
-	for _, row := range r.rows {
-		if order := rows[row.Cart]; row.State == "confirmed" && order.State == "returned" {
-			order.State = row.State
-			rows[row.Cart] = order
+		lines = all
+		if slices.ContainsFunc(all, func(l sale.Line) bool { return l.Returned < l.Qty }) {
+			order.State = before.State
 		}
 	}
-	return slices.Collect(maps.Values(rows))
+	r.rows[e.Order] = order.WithLines(lines)
 }
 
 func (s *cartShop) compareDatabase(path string) error {
@@ -248,10 +235,11 @@ func (s *cartShop) compareDatabase(path string) error {
 	skus, err2 := storage.ReadSKUs(s.Context(), path)
 	var records []sale.Record
 	for _, r := range rows {
-		records = append(records, sale.Record{
-			ID: r.ID, Key: r.Key, SKU: r.SKU, User: r.User, Qty: r.Qty, Returned: r.ReturnedQty, State: r.State,
-			Cart: r.CartID, Rows: r.CartRows, Revision: r.Revision,
-		})
+		var lines []sale.Line
+		for _, line := range r.Lines {
+			lines = append(lines, sale.Line{SKU: line.SKU, Qty: line.Qty, Returned: line.ReturnedQty})
+		}
+		records = append(records, sale.Record{ID: r.ID, Key: r.Key, User: r.User, State: r.State, Revision: r.Revision}.WithLines(lines))
 	}
 	balances := make(map[string]sale.Counters)
 	for _, k := range skus {
@@ -264,7 +252,6 @@ func (s *cartShop) compareDatabase(path string) error {
 func (s *cartShop) compare(rows []sale.Record, balances map[string]sale.Counters) error {
 	verdict, err := s.log.Check(sale.Source{Orders: sale.List(rows), Counters: balances})
 	errs := []error{err, verdict.Err()}
-	slices.SortFunc(rows, func(a, b sale.Record) int { return cmp.Compare(a.SKU, b.SKU) })
 	for _, id := range s.ids {
 		want, err := s.api.Order(s.Context(), id)
 		s.must(want, err)
@@ -273,10 +260,8 @@ func (s *cartShop) compare(rows []sale.Record, balances map[string]sale.Counters
 		if i := slices.IndexFunc(rows, func(r sale.Record) bool { return r.ID == id }); i >= 0 {
 			order = rows[i]
 		}
-		for _, r := range rows {
-			if cmp.Or(r.Cart, r.ID) == id && r.Revision == order.Revision && r.Qty > 0 {
-				lines = append(lines, client.Line{SKU: r.SKU, Qty: r.Qty, ReturnedQty: r.Returned})
-			}
+		for _, line := range order.AllLines() {
+			lines = append(lines, client.Line{SKU: line.SKU, Qty: line.Qty, ReturnedQty: line.Returned})
 		}
 		if order.State != want.State || order.Revision != want.Revision || !slices.Equal(lines, want.Lines) {
 			errs = append(errs, fmt.Errorf("rebuilt %+v with %v, want %+v", order, lines, want))
@@ -287,8 +272,10 @@ func (s *cartShop) compare(rows []sale.Record, balances map[string]sale.Counters
 		s.must(k, err)
 		units := make(map[string]int64)
 		for _, r := range rows {
-			if r.SKU == sku {
-				units[r.State] += r.Qty - r.Returned
+			for _, line := range r.AllLines() {
+				if line.SKU == sku {
+					units[r.State] += line.Qty - line.Returned
+				}
 			}
 		}
 		want := sale.Counters{Stock: k.Stock, Available: k.Available, Held: k.Held, Sold: k.Sold}
@@ -312,7 +299,7 @@ func unitsToShip(s *cartShop, path string) (lines []string) {
 	defer rows.Close()
 	for rows.Next() {
 		var id, sku, units string
-		s.must(nil, rows.Scan(&id, &sku, &units))
+		s.must(nil, rows.Scan(&id, &sku, new(sql.NullString), &units))
 		lines = append(lines, id+" "+sku+" "+units)
 	}
 	s.must(nil, rows.Err())

@@ -224,12 +224,13 @@ func (o *boxOffice) modes() {
 
 func (o *boxOffice) carts() {
 	o.create("cap", 9, farClose)
+	o.create("belt", 9, farClose)
 	o.create("ranked-line", 9, farRaffle)
 	o.create("tiered-line", 9, oneWave)
 	for _, lines := range []string{
-		`[{"sku":"ranked-line"}]`, `[{"sku":"cap"},{"sku":"ranked-line"}]`,
-		`[{"sku":"tiered-line"}]`, `[{"sku":"cap"},{"sku":"tiered-line","optional":true}]`,
-		`[{"sku":"cap"}],"waitlist":true`, `[{"sku":"cap"}],"score":1`, `[{"sku":"cap"}],"wave":"fans"`,
+		`[{"sku":"ranked-line"},{"sku":"ranked-line","ref":"second"}]`, `[{"sku":"cap"},{"sku":"ranked-line"}]`,
+		`[{"sku":"cap"},{"sku":"tiered-line","optional":true}]`,
+		`[{"sku":"cap"},{"sku":"belt"}],"waitlist":true`, `[{"sku":"cap"},{"sku":"belt"}],"score":1`, `[{"sku":"cap"},{"sku":"belt"}],"wave":"fans"`,
 	} {
 		o.want("POST /v1/orders", `{"user":"ada","lines":`+lines+`}`, 400, "code=invalid_value", "field=lines")
 	}

@@ -251,12 +251,11 @@ func TestResolverReleasesAnAbandonedCart(t *testing.T) {
 	}
 	plan := ledger.Plan{HoldTTLMS: 1, MaxHoldMS: 1}
 	for _, sku := range []string{"cap", "shoe"} {
-		at := stock.Address{SKU: sku, Number: do(&ledger.GetSKU{SKU: sku}).SKU.Number}
-		plan.Parts = append(plan.Parts, stock.Part{Address: at, Qty: 1})
+		plan.Parts = append(plan.Parts, wantedPart(do(&ledger.GetSKU{SKU: sku}).SKU, 1))
 	}
 	tx := do(&ledger.BeginPlace{Meta: ledger.Meta{Key: "k"}, SKU: "cap", User: "ann", Plan: plan}).Transaction
-	do(ledger.NewPrepare(tx, tx.Voters[0], "ann", nil))
-	do(ledger.NewDecide(tx, true))
+	vote := do(ledger.NewPrepare(tx, tx.Voters[0], nil))
+	do(ledger.NewDecide(tx, []stock.Outcome{vote}))
 	waittest.Until(t, "the participant's unit is available", func() bool {
 		return do(&ledger.GetSKU{SKU: "shoe"}).SKU.Available == 9
 	})

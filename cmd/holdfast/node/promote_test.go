@@ -126,11 +126,10 @@ func TestSitePromotionRepairsCartsAndAdoptsTheDatabase(t *testing.T) {
 	t.Parallel()
 	f := withStandby(t)
 	o := &boxOffice{t: t, n: f.node("n1")}
-	var parts []stock.Part
+	var parts []stock.WantedPart
 	for _, sku := range []string{"cap", "shoe"} {
 		o.create(sku, 10, `"max_qty":10`)
-		number := o.n.carts.Do(waittest.Context(t), &ledger.GetSKU{SKU: sku}).SKU.Number
-		parts = append(parts, stock.Part{Address: stock.Address{SKU: sku, Number: number}, Qty: 2})
+		parts = append(parts, wantedPart(o.n.carts.Do(waittest.Context(t), &ledger.GetSKU{SKU: sku}).SKU, 2))
 	}
 	partial := sellWithoutVote(t, o.n, parts)
 	o.create("hot", 70, `"hot":true`)

@@ -30,19 +30,19 @@ func TestCartsAreRestored(t *testing.T) {
 		return out
 	}
 	do := func(r ledger.Request) stock.Outcome { t.Helper(); return ok(n.carts.Do(ctx, r)) }
-	var parts []stock.Part
+	var parts []stock.WantedPart
 	for _, sku := range []string{"cap", "shoe"} {
 		if _, err := n.client(t).CreateSKU(ctx, client.SKUSpec{SKU: sku, Stock: 10, MaxQty: 10}); err != nil {
 			t.Fatal(err)
 		}
-		parts = append(parts, stock.Part{Address: stock.Address{SKU: sku, Number: do(&ledger.GetSKU{SKU: sku}).SKU.Number}, Qty: 2})
+		parts = append(parts, wantedPart(do(&ledger.GetSKU{SKU: sku}).SKU, 2))
 	}
 	lines := []cart.Line{{SKU: "cap", Qty: 1}, {SKU: "shoe", Qty: 1}}
 	whole := ok(n.carts.Place(ctx, &cart.Placement{Meta: ledger.Meta{Key: "whole"}, User: "ann", Lines: lines})).Order.ID
 	partial := sellWithoutVote(t, n, parts)
-	newer := stock.Transaction{Order: whole, Seq: 1, Until: stock.MaxTime}
+	newer := stock.Transaction{Order: whole, User: "cy", Seq: 1, Until: stock.MaxTime}
 	newer.Order.Counter += 100
-	ok(n.forwarder.Do(ctx, ledger.NewPrepare(&newer, parts[1], "cy", nil)))
+	ok(n.forwarder.Do(ctx, ledger.NewPrepare(&newer, parts[1], nil)))
 	archive := backedUp(t, n)
 	drain(t, n)
 
@@ -84,15 +84,15 @@ func TestCartsAreRestored(t *testing.T) {
 }
 
 // sellWithoutVote sells an order whose participant is as it was before the order.
-func sellWithoutVote(t *testing.T, n *Node, parts []stock.Part) stock.OrderID {
+func sellWithoutVote(t *testing.T, n *Node, parts []stock.WantedPart) stock.OrderID {
 	ctx := waittest.Context(t)
-	plan := ledger.Plan{Contents: stock.Contents{Parts: parts}, HoldTTLMS: stock.DefaultHoldTTLMS, MaxHoldMS: stock.DefaultHoldTTLMS}
+	plan := ledger.Plan{Parts: parts, HoldTTLMS: stock.DefaultHoldTTLMS, MaxHoldMS: stock.DefaultHoldTTLMS}
 	for { // A slow machine may miss the transaction's deadline.
 		begun := n.forwarder.Do(ctx, &ledger.BeginPlace{Meta: ledger.Meta{Key: "partial"}, SKU: "cap", User: "bob", Plan: plan})
 		if begun.Transaction == nil {
 			t.Fatalf("begin: %+v", begun)
 		}
-		if o := n.forwarder.Do(ctx, ledger.NewDecide(begun.Transaction, true)).Order; o != nil {
+		if o := n.forwarder.Do(ctx, ledger.NewDecide(begun.Transaction, []stock.Outcome{{Code: stock.OK, Vote: &stock.Vote{}}})).Order; o != nil {
 			n.forwarder.Do(ctx, &ledger.Pay{Order: o.ID, PaymentID: "pay-1"})
 			return o.ID
 		}
@@ -103,10 +103,13 @@ func checkRepairedRows(t *testing.T, database string, whole, partial stock.Order
 	rows, err := storage.ReadOrders(t.Context(), database)
 	var got []string
 	for _, row := range rows {
-		got = append(got, fmt.Sprintln(row.CartID, row.SKU, row.Qty, row.State))
+		for _, line := range row.Lines {
+			got = append(got, fmt.Sprintln(row.ID, line.SKU, line.Qty, row.State))
+		}
 	}
 	want := []string{
 		fmt.Sprintln(whole, "cap 1 confirmed"), fmt.Sprintln(whole, "shoe 3 confirmed"), fmt.Sprintln(partial, "cap 2 cancelled"),
+		fmt.Sprintln(partial, "shoe 2 cancelled"),
 	}
 	slices.Sort(got)
 	slices.Sort(want)

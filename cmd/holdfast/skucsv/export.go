@@ -19,7 +19,7 @@ type Export struct {
 // exportColumns omits hot, because leaders set it themselves and an import would undo that. It
 // omits the settings of shadow SKUs, so that either kind of key can import any export.
 func exportColumns() []string {
-	columns := []string{skuColumn, onHandColumn, soldSeenColumn, returnedTotalColumn}
+	columns := []string{skuColumn, onHandColumn, soldSeenColumn, returnedTotalColumn, variantColumn, groupColumn}
 	for _, s := range stock.SKUSettings() {
 		if s.Name != "hot" && !s.ShadowOnly {
 			columns = append(columns, s.Name)
@@ -28,8 +28,8 @@ func exportColumns() []string {
 	return columns
 }
 
-// Add appends a SKU as the API returns it.
-func (e *Export) Add(sku json.RawMessage) error {
+// Add appends a SKU as the API returns it. If it has variants, each of them gets a row.
+func (e *Export) Add(sku json.RawMessage, variants ...client.Variant) error {
 	var s client.SKU
 	if err := json.Unmarshal(sku, &s); err != nil {
 		return err
@@ -40,9 +40,6 @@ func (e *Export) Add(sku json.RawMessage) error {
 	if err := decoder.Decode(&members); err != nil {
 		return err
 	}
-	members[onHandColumn] = max(0, s.Available+s.Held-s.Shortfall)
-	members[soldSeenColumn] = s.SoldTotal
-	members[returnedTotalColumn] = s.ReturnedTotal
 	// The API reports the default as the hold TTL. Importing that number would forbid a longer TTL.
 	if members["max_hold_ms"] == members["hold_ttl_ms"] {
 		delete(members, "max_hold_ms")
@@ -58,12 +55,28 @@ func (e *Export) Add(sku json.RawMessage) error {
 	}
 	members["waves"] = s.Waves
 	members["auto_freeze"] = s.AutoFreeze
+	if len(variants) == 0 {
+		e.addRow(members, client.Variant{
+			Available: s.Available, Held: s.Held, Shortfall: s.Shortfall, SoldTotal: s.SoldTotal, ReturnedTotal: s.ReturnedTotal,
+		})
+	}
+	for _, v := range variants {
+		members[variantColumn] = v.Variant
+		members[groupColumn] = v.Group
+		e.addRow(members, v)
+	}
+	return nil
+}
+
+func (e *Export) addRow(members map[string]any, v client.Variant) {
+	members[onHandColumn] = max(0, v.Available+v.Held-v.Shortfall)
+	members[soldSeenColumn] = v.SoldTotal
+	members[returnedTotalColumn] = v.ReturnedTotal
 	var row []any
 	for _, column := range exportColumns() {
 		row = append(row, members[column])
 	}
 	e.rows = append(e.rows, row)
-	return nil
 }
 
 // WriteCSV writes the header and the rows.

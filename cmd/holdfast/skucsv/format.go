@@ -16,6 +16,8 @@ import (
 // The columns of our format, besides the settings. They also name the fields of the other formats.
 const (
 	skuColumn          = "sku"
+	variantColumn      = "variant"
+	groupColumn        = "group"
 	onHandColumn       = "on_hand"
 	locationColumn     = "location"
 	soldSeenColumn     = "sold_seen"
@@ -41,6 +43,8 @@ const (
 
 // optionFields are Shopify's columns that tell the variants of a product apart.
 var optionFields = []string{"Option1 Value", "Option2 Value", "Option3 Value"}
+
+var attributeHeader = regexp.MustCompile(`^Attribute \d+ value\(s\)$`)
 
 // The values of File.Format.
 const (
@@ -78,7 +82,7 @@ var shopHeaders = map[string]map[string][]string{
 
 // ownColumns returns the columns of our format.
 func ownColumns() []string {
-	columns := []string{skuColumn, onHandColumn, locationColumn, soldSeenColumn, returnedSeenColumn, returnedTotalColumn}
+	columns := []string{skuColumn, variantColumn, groupColumn, onHandColumn, locationColumn, soldSeenColumn, returnedSeenColumn, returnedTotalColumn}
 	for _, s := range stock.SKUSettings() {
 		columns = append(columns, s.Name)
 	}
@@ -87,9 +91,10 @@ func ownColumns() []string {
 
 // layout is the meaning of a file's columns.
 type layout struct {
-	format  string
-	header  []string
-	columns map[string]int // positions by field
+	format     string
+	header     []string
+	columns    map[string]int // positions by field
+	attributes []int          // positions of the options of WooCommerce's variations
 	// firstLocation, unless it is 0, is the position from which each column has the quantity of
 	// one location. There is no field on_hand then.
 	firstLocation int
@@ -109,6 +114,11 @@ func newLayout(header, firstRow []string, mapping map[string]string) (*layout, e
 	if l.format == shopifyInventory && !l.has(onHandColumn) && l.find("Location") < 0 {
 		l.firstLocation = l.find("COO") + 1
 	}
+	for i, name := range header {
+		if attributeHeader.MatchString(name) {
+			l.attributes = append(l.attributes, i)
+		}
+	}
 	return l, l.check()
 }
 
@@ -127,7 +137,7 @@ func (l *layout) recognize() string {
 		return !slices.ContainsFunc(names, func(name string) bool { return l.find(name) < 0 })
 	}
 	switch {
-	case all(skuColumn, onHandColumn):
+	case all(skuColumn, onHandColumn), all(variantColumn, onHandColumn):
 		return holdfast
 	case all("Variant SKU"), all("Variant Inventory Qty"), all("SKU", "Inventory quantity"), all("SKU", "URL handle"):
 		return shopify
@@ -208,7 +218,7 @@ func (l *layout) remap(mapping map[string]string) error {
 
 // check rejects an unknown column only in our format, where it may be a misspelled setting.
 func (l *layout) check() error {
-	hasName := l.has(skuColumn) || l.has(handleField) || l.has(idField)
+	hasName := l.has(skuColumn) || l.has(variantColumn) || l.has(handleField) || l.has(idField)
 	hasQuantity := l.has(onHandColumn) || (l.firstLocation > 0 && l.firstLocation < len(l.header))
 	switch {
 	case l.format == shopify && !hasQuantity:
@@ -225,6 +235,8 @@ func (l *layout) check() error {
 			return fmt.Errorf("the header has the column %q twice; remove one", name)
 		case l.format == holdfast && strings.EqualFold(name, "pools"):
 			return fmt.Errorf("unknown column %q at position %d\n%s", name, i+1, stock.NoPools)
+		case l.format == holdfast && !l.has(variantColumn) && slices.Contains([]string{"size", "seat"}, strings.ToLower(name)):
+			return fmt.Errorf("unknown column %q at position %d\nIf it has the variants of each SKU, rename it to variant", name, i+1)
 		case l.format == holdfast:
 			return fmt.Errorf("unknown column %.40q at position %d%s\nThe columns are %s. To ignore all others, pass --column sku=sku",
 				name, i+1, config.Suggest(name, ownColumns()), strings.Join(ownColumns(), ", "))
@@ -234,9 +246,16 @@ func (l *layout) check() error {
 }
 
 // renamedColumns returns the fields whose column has another name, as values of --column.
-func (l *layout) renamedColumns() (columns []string) {
+func (l *layout) renamedColumns(asVariants bool) (columns []string) {
+	positions := maps.Clone(l.columns)
+	if asVariants {
+		positions[skuColumn] = l.columns[l.productField()]
+	}
+	if asVariants && l.has(skuColumn) {
+		positions[variantColumn] = l.columns[skuColumn]
+	}
 	for _, field := range ownColumns() {
-		if i, ok := l.columns[field]; ok && l.header[i] != field {
+		if i, ok := positions[field]; ok && l.header[i] != field {
 			columns = append(columns, fmt.Sprintf("%s=%.60q", field, l.header[i]))
 		}
 	}

@@ -39,10 +39,17 @@ func (p *parser) checkLocations() error {
 
 // eachName calls visit with the entries of each name, in the order of their rows.
 func (p *parser) eachName(visit func([]entry)) {
-	slices.SortFunc(p.entries, func(a, b entry) int { return cmp.Or(cmp.Compare(a.SKU, b.SKU), a.Row-b.Row) })
+	p.eachRun(func(a, b Name) bool { return a == b }, visit)
+}
+
+// eachRun sorts the entries by name, and calls visit with each run that belongs together.
+func (p *parser) eachRun(together func(a, b Name) bool, visit func([]entry)) {
+	slices.SortFunc(p.entries, func(a, b entry) int {
+		return cmp.Or(cmp.Compare(a.SKU, b.SKU), cmp.Compare(a.Variant, b.Variant), a.Row-b.Row)
+	})
 	for rest := p.entries; len(rest) > 0; {
 		n := 1
-		for n < len(rest) && rest[n].SKU == rest[0].SKU {
+		for n < len(rest) && together(rest[n].Name, rest[0].Name) {
 			n++
 		}
 		visit(rest[:n])
@@ -52,12 +59,12 @@ func (p *parser) eachName(visit func([]entry)) {
 
 // renameVariants names the variants that share a SKU as if they had none.
 func renameVariants(rows []entry) {
-	if !slices.ContainsFunc(rows, func(e entry) bool { return e.variant != rows[0].variant }) {
+	if !slices.ContainsFunc(rows, func(e entry) bool { return e.identity != rows[0].identity }) {
 		return
 	}
 	for i := range rows {
-		if stock.CheckSKU(rows[i].variant) == "" {
-			rows[i].SKU = rows[i].variant
+		if name := rows[i].identity; stock.CheckSKU(cmp.Or(name.Variant, name.SKU)) == "" {
+			rows[i].Name = name
 			rows[i].derived = true
 		}
 	}
@@ -104,11 +111,11 @@ func (p *parser) combine(rows []entry) (units *int64, conflict string) {
 	byLocation := make(map[string]int64)
 	for _, e := range rows {
 		earlier, repeated := byLocation[e.location]
-		duplicate := repeated || e.variant != first.variant
+		duplicate := repeated || e.identity != first.identity
 		switch {
 		case e.invalid != nil, e.Units == nil:
 			return nil, fmt.Sprintf("of the rows with this name, row %d is invalid or has no quantity", e.Row)
-		case e.settings != first.settings, e.SoldSeen != first.SoldSeen, !reflect.DeepEqual(e.ReturnedSeen, first.ReturnedSeen):
+		case e.settings != first.settings, e.Group != first.Group, e.SoldSeen != first.SoldSeen, !reflect.DeepEqual(e.ReturnedSeen, first.ReturnedSeen):
 			return nil, fmt.Sprintf("rows %d and %d have the same name, and differ in more than the quantity", first.Row, e.Row)
 		case (e.location == "") != (first.location == "") && p.Duplicates != "sum":
 			return nil, fmt.Sprintf("of rows %d and %d, one has no location, and may be a subtotal", first.Row, e.Row)

@@ -20,33 +20,41 @@ import (
 // entry is a row that has not been compared with the other rows yet.
 type entry struct {
 	Item
-	// variant is the name that the row would have without a SKU.
-	variant, location string
-	// derived is set if variant has become the name.
-	derived bool
-	// needsSoldSeen is set if SoldSeen must come from Options.Before.
-	needsSoldSeen bool
+	// identity is the name that the row would have without a SKU in the shop.
+	identity Name
+	// derived is set if identity has become the name.
+	derived  bool
+	location string
+	// hasSettings is set if a cell has a setting.
+	hasSettings bool
 	// invalid is the cause if a cell is invalid. No row with that name is imported then.
 	invalid error
 }
 
 // addRow turns the current row into an entry or a remark. An error rejects the whole file.
 func (p *parser) addRow() error {
-	e := entry{Item: Item{Row: p.row, SKU: p.name()}, variant: p.variantName()}
-	if p.isNoVariant(e.SKU) {
+	e := entry{Item: Item{Row: p.row, Name: p.names()}, identity: Name{SKU: p.derivedSKU()}}
+	e.derived = e.Name == Name{}
+	if p.Variants {
+		p.moveIntoProduct(&e)
+	}
+	if p.isNoVariant(e.derived) {
 		return nil
 	}
-	e.derived = e.SKU == ""
-	e.SKU = cmp.Or(e.SKU, e.variant)
+	if e.derived {
+		e.Name = e.identity
+	}
 	e.location = strings.Clone(p.cell(locationColumn))
 	if p.has(locationColumn) && !p.visitLocation(e.location, p.cell(onHandColumn)) {
 		return nil
 	}
 	switch {
-	case p.isMisreadUTF8(e.SKU):
-		return fmt.Errorf("the name %.60q is UTF-8 that was read as %s; omit --encoding", e.SKU, p.Encoding)
-	case e.SKU == "":
+	case p.isMisreadUTF8(e.SKU + e.Variant):
+		return fmt.Errorf("the name %.60q is UTF-8 that was read as %s; omit --encoding", strings.TrimSpace(e.SKU+" "+e.Variant), p.Encoding)
+	case e.Name == Name{}:
 		p.remark(&e, NoSKU, "the row has a quantity but no name")
+	case e.SKU == "" && !p.file.IsCount():
+		p.remark(&e, NoSKU, "only a count may name a variant without its SKU")
 	case p.format == wooCommerce && p.cell(onHandColumn) == "parent":
 		p.remark(&e, ParentStock, fmt.Sprintf("it shares the stock of its parent %.130q; place its orders for that SKU", p.cell(parentField)))
 	case p.untracked() && p.UntrackedStock == nil:
@@ -63,7 +71,7 @@ func (p *parser) addRow() error {
 
 // isNoVariant reports whether the current row describes nothing that has stock or is sold, such as
 // a further image of a Shopify product, or a WooCommerce product whose variations have the stock.
-func (p *parser) isNoVariant(name string) bool {
+func (p *parser) isNoVariant(unnamed bool) bool {
 	if p.cell(onHandColumn) != "" || p.firstLocation > 0 {
 		return false
 	}
@@ -71,7 +79,7 @@ func (p *parser) isNoVariant(name string) bool {
 	if kind == "variable" || kind == "grouped" || kind == "external" {
 		return true
 	}
-	return name == "" && p.cell(idField) == "" && p.cell(optionFields[0]) == ""
+	return unnamed && p.cell(idField) == "" && p.cell(optionFields[0]) == ""
 }
 
 // untracked reports whether the shop sells the current row's SKU without counting it.
@@ -82,9 +90,11 @@ func (t *table) untracked() bool {
 	return t.has(trackerField) && t.cell(trackerField) == ""
 }
 
-// name returns the current row's SKU, or "" if it is blank. Spaces around a name are part of it.
-func (t *table) name() string {
-	name := t.rawCell(skuColumn)
+func (t *table) names() Name { return Name{t.name(skuColumn), t.name(variantColumn)} }
+
+// name returns a name in the current row, or "" if it is blank. Spaces around it are part of it.
+func (t *table) name(field string) string {
+	name := t.rawCell(field)
 	if t.format != holdfast {
 		name = strings.TrimPrefix(name, "'") // which makes spreadsheets keep leading zeros
 	}
@@ -94,9 +104,9 @@ func (t *table) name() string {
 	return fmt.Sprintf("%.*s", stock.MaxNameBytes+1, name) // a copy of bounded size
 }
 
-// variantName returns the shop's own identity of the current row, or "" if the format has none. It
+// derivedSKU returns the shop's own identity of the current row, or "" if the format has none. It
 // depends on no other row, so every export of the shop gives a variant the same name.
-func (t *table) variantName() string {
+func (t *table) derivedSKU() string {
 	name := strings.TrimPrefix(t.cell(handleField), "'")
 	if id := t.cell(idField); id != "" {
 		name = "id:" + id // as in WooCommerce's column Parent
@@ -104,11 +114,21 @@ func (t *table) variantName() string {
 	if name == "" {
 		return ""
 	}
+	return shorten(strings.Join(append([]string{name}, t.options()...), ":"))
+}
+
+// options returns the values that tell the current row from the other variants in Shopify.
+func (t *table) options() (options []string) {
 	for _, field := range optionFields {
 		if option := strings.TrimPrefix(t.cell(field), "'"); option != "" && option != "Default Title" {
-			name += ":" + option
+			options = append(options, option)
 		}
 	}
+	return options
+}
+
+// shorten returns a copy of a derived name that fits the API. Different names stay different.
+func shorten(name string) string {
 	if len(name) <= stock.MaxNameBytes {
 		return strings.Clone(name)
 	}
@@ -120,10 +140,10 @@ func (t *table) variantName() string {
 // readCells checks what JSON could not carry, and leaves the settings' ranges to the server.
 func (p *parser) readCells(e *entry) (err error) {
 	item := &e.Item
-	if reason := stock.CheckSKU(item.SKU); reason != "" {
-		return errors.New("the name " + reason)
+	if err := p.readSettings(e); err != nil {
+		return err
 	}
-	if err := p.readSettings(item); err != nil {
+	if err := cmp.Or(checkName("name", item.SKU), checkName("variant", item.Variant), p.readGroup(item)); err != nil {
 		return err
 	}
 	item.Units, err = p.quantity()
@@ -133,20 +153,41 @@ func (p *parser) readCells(e *entry) (err error) {
 	return p.readSeen(e)
 }
 
-func (p *parser) readSettings(item *Item) (err error) {
+// checkName accepts an absent name.
+func checkName(what, name string) error {
+	if reason := stock.CheckSKU(name); reason != "" && name != "" {
+		return fmt.Errorf("the %s %s", what, reason)
+	}
+	return nil
+}
+
+// readGroup ignores the column where it may be an ERP's group of articles.
+func (p *parser) readGroup(item *Item) error {
+	switch group := p.name(groupColumn); {
+	case p.file.IsCount():
+	case item.Variant != "":
+		item.Group = group
+	case group != "" && p.format == holdfast:
+		return errors.New("the row has a group, but no variant")
+	}
+	return checkName("group", item.Group)
+}
+
+func (p *parser) readSettings(e *entry) (err error) {
 	settings := make(map[string]any)
 	maps.Copy(settings, p.Settings)
 	for _, setting := range stock.SKUSettings() {
 		if cell := p.rawCell(setting.Name); hasText(cell) && !p.file.IgnoresSettings {
+			e.hasSettings = true
 			settings[setting.Name], err = parseSetting(setting, cell)
 		}
 		if err != nil {
 			return err
 		}
 	}
-	item.HasMaxQty = settings["max_qty"] != nil
+	e.HasMaxQty = settings["max_qty"] != nil
 	text, err := json.Marshal(settings)
-	item.settings = string(text)
+	e.settings = string(text)
 	return err
 }
 
@@ -160,6 +201,7 @@ func (p *parser) readSeen(e *entry) (err error) {
 	default:
 		e.needsSoldSeen = true
 	}
+	e.needsReturnedSeen = p.cell(returnedSeenColumn) == ""
 	if text := p.cell(returnedSeenColumn); text != "" && err == nil {
 		e.ReturnedSeen = new(int64)
 		*e.ReturnedSeen, err = parseUnits(returnedSeenColumn, p.plainNumber(text))
@@ -172,24 +214,29 @@ const exportTolerance = time.Minute
 
 // lookUpTotals takes the totals that a row lacks from the exports, so its name must be final. An
 // export from the wrong side of the count would put units on sale that do not exist.
-func (p *parser) lookUpTotals(e *entry) {
-	before, exported := p.Before[e.SKU]
+func (o *Options) lookUpTotals(item *Item) {
+	item.NotExported = ""
+	before, exported := o.Before[item.Name]
 	switch {
-	case !e.needsSoldSeen:
+	case !item.needsSoldSeen:
 	case !exported:
-		e.NotExported = "the export of --sold-seen lacks this SKU; check its --prefix"
-	case before.Sold > 0 && p.BeforeAt.After(p.CountedAt.Add(exportTolerance)):
-		e.NotExported = "the file of --sold-seen is newer than the count, and would hide later sales; export first, then count"
+		item.NotExported = "the export of --sold-seen lacks this SKU; check its --prefix"
+	case before.Sold > 0 && o.BeforeAt.After(o.CountedAt.Add(exportTolerance)):
+		item.NotExported = "the file of --sold-seen is newer than the count, and would hide later sales; export first, then count"
 	default:
-		e.SoldSeen = before.Sold
+		item.SoldSeen = before.Sold
 	}
-	after, exported := p.After[e.SKU]
-	if !exported || e.ReturnedSeen != nil {
+	if !item.needsReturnedSeen {
 		return
 	}
-	e.ReturnedSeen = &after.Returned
-	if !p.AfterAt.IsZero() && p.AfterAt.Before(p.CountedAt.Add(-exportTolerance)) {
-		e.NotExported = "the file of --returned-seen is older than the count, and would add returns twice; export again"
+	item.ReturnedSeen = nil
+	after, exported := o.After[item.Name]
+	if !exported {
+		return
+	}
+	item.ReturnedSeen = &after.Returned
+	if !o.AfterAt.IsZero() && o.AfterAt.Before(o.CountedAt.Add(-exportTolerance)) {
+		item.NotExported = "the file of --returned-seen is older than the count, and would add returns twice; export again"
 	}
 }
 

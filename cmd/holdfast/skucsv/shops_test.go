@@ -3,6 +3,7 @@ package skucsv
 import (
 	"encoding/binary"
 	"fmt"
+	"path"
 	"strings"
 	"testing"
 	"time"
@@ -66,6 +67,22 @@ var shopCases = map[string]struct {
 	"translated":            {text: translated(""), want: "a=12"},
 	"translated, with GTIN": {text: translated("4000001,"), want: "a=12"},
 
+	"products with variants": {text: products, opts: Options{Variants: true},
+		want: "tee/Red:38=1 mug=2 2:named 4:named 5:duplicate 6:duplicate 7:untracked"},
+	"renamed variants": {text: products, opts: Options{Variants: true, Duplicates: "rename", UntrackedStock: new(int64(9))},
+		want: "tee/Red:38=1 mug=2 cap/S=3 cap/M=4 card/G=9 2:named 4:named 5:named 6:named"},
+	"variants at locations": {text: inventory, opts: Options{Variants: true, Locations: []string{"all"}}, want: "lamp/L=12 lamp/Blue=1 4:named"},
+	"variations":            {text: variations, opts: Options{Variants: true}, want: "tee=2 cap/id:4=6 3:parent_stock 5:named 6:untracked 7:untracked"},
+	"parents with stock": {opts: Options{Variants: true}, want: "tee/M=3 tee/tee=2 id:4/cap-s=1 2:named 4:parent_stock",
+		text: "ID,Type,SKU,Stock,Parent,Attribute 1 value(s)\n3,variation,,3,id:1,M\n1,variable,tee,2,,\"S, M\"\n" +
+			"2,variation,,parent,tee,S\n4,variable,,9,,S\n5,variation,cap-s,1,id:4,S\n"},
+	"no products":              {text: warehouses, opts: Options{Variants: true}, err: "--variants needs"},
+	"with and without variant": {text: "sku,variant,on_hand\na,S,1\na,,1\n,S,1\nb,S,1\n", want: "b/S=1 2:invalid_value 3:invalid_value 4:no_sku"},
+	"settings of variants": {text: "sku,variant,on_hand,max_qty\na,S,1,1\na,M,1,2\nb,S,1,x\nb,M,1,\n",
+		want: "2:invalid_value 3:invalid_value 4:invalid_value 5:invalid_value"},
+	"faulty groups": {text: "sku,variant,group,on_hand\na,,g,1\nb,S,g,1\nb,S,h,1\nb,M,\x01,1\n", opts: Options{Duplicates: "sum"},
+		want: "2:invalid_value 3:duplicate 4:duplicate 5:invalid_value"},
+
 	"no row wins":       {text: warehouses, want: "b=1 2:duplicate 4:duplicate"},
 	"sum":               {text: warehouses + "a,-3\n", opts: Options{Duplicates: "sum"}, want: "a=45 b=1"},
 	"min":               {text: warehouses, opts: Options{Duplicates: "min"}, want: "a=0 b=1"},
@@ -104,7 +121,7 @@ func TestFilesOfShops(t *testing.T) {
 			}
 			var got []string
 			for _, item := range f.Items {
-				got = append(got, fmt.Sprint(item.SKU, "=", *item.Units))
+				got = append(got, fmt.Sprint(path.Join(item.SKU, item.Variant), "=", *item.Units))
 			}
 			for _, r := range f.Remarks {
 				got = append(got, fmt.Sprint(r.Row, ":", r.Reason))
@@ -112,6 +129,13 @@ func TestFilesOfShops(t *testing.T) {
 			wantLines(t, got, strings.Fields(c.want)...)
 		})
 	}
+}
+
+func TestVariantsShareTheSettingsOfOneRow(t *testing.T) {
+	t.Parallel()
+	wantLines(t, parse(t, "sku,variant,group,on_hand,limit_per_user\na,M,g,1,\na,S,,2,4\n", Options{}), "holdfast",
+		`2 {"limit_per_user":4,"sku":"a","variants":[{"group":"g","stock":1,"variant":"M"}]}`,
+		`3 {"limit_per_user":4,"sku":"a","variants":[{"stock":2,"variant":"S"}]}`)
 }
 
 func TestLongDerivedNamesStayDistinct(t *testing.T) {
@@ -124,7 +148,7 @@ func TestLongDerivedNamesStayDistinct(t *testing.T) {
 
 func TestCountOfRenamedVariants(t *testing.T) {
 	t.Parallel()
-	totals := map[string]Totals{"C": {9, 9}, "cap:M": {2, 1}}
+	totals := map[Name]Totals{{SKU: "C"}: {9, 9}, {SKU: "cap:M"}: {2, 1}}
 	f, err := Parse(strings.NewReader(products), Options{Duplicates: "rename", CountedAt: countedAt, Before: totals, After: totals})
 	if err != nil {
 		t.Fatal(err)

@@ -6,7 +6,7 @@
 // value affects only the rows with that name, which get a Remark instead of an Item.
 //
 // A file passes through table.go (bytes to cells), format.go (the meaning of the columns), row.go
-// (one row) and merge.go (the rows of one name).
+// (one row), variants.go (the rows of one product) and merge.go (the rows of one name).
 //
 // The settings' columns come from the table stock.SKUSettings, so this package names only the
 // settings that an export treats specially.
@@ -49,6 +49,8 @@ type Options struct {
 	Columns map[string]string
 	// Locations are those whose quantities are added up.
 	Locations []string
+	// Variants turns each product of a shop's export into one SKU with variants.
+	Variants bool
 	// Duplicates is "sum", "min" or "rename". Without it, rows that share a name are skipped.
 	Duplicates string
 	// UntrackedStock, unless it is nil, is the quantity of the rows that the shop does not count.
@@ -59,7 +61,7 @@ type Options struct {
 	CountedAt time.Time
 	// Before and After are optional exports around the count. Before fills the empty cells of
 	// sold_seen, and After those of returned_seen.
-	Before, After map[string]Totals
+	Before, After map[Name]Totals
 	// BeforeAt and AfterAt are the times of these exports, or zero if they are unknown.
 	BeforeAt, AfterAt time.Time
 }
@@ -80,16 +82,23 @@ type File struct {
 	// IgnoresSettings is set for an export that is used as a count. Its columns of settings would
 	// undo every change since the export.
 	IgnoresSettings bool
+
+	opts Options
 }
 
 // IsCount reports whether the quantities are for existing SKUs instead of new ones.
 func (f *File) IsCount() bool { return !f.CountedAt.IsZero() }
 
+// Name identifies a SKU without variants, or a variant. A count may have only one of the two names
+// of a variant, in either field, until File.Resolve completes it.
+type Name struct{ SKU, Variant string }
+
 // Item is a row that can be sent.
 type Item struct {
 	// Row counts records, not lines. The header is 1.
 	Row int
-	SKU string
+	Name
+	Group string
 	// Units is nil if the row has only settings, which it never does in a count.
 	Units        *int64
 	SoldSeen     int64
@@ -100,32 +109,58 @@ type Item struct {
 	HasMaxQty   bool
 	// settings is a JSON object, which takes far less memory than a map.
 	settings string
+	// needsSoldSeen and needsReturnedSeen are set if these totals must come from the exports.
+	needsSoldSeen, needsReturnedSeen bool
 }
 
-// JSON returns an item of POST /v1/skus:batch. A count has no stock, so it cannot create a SKU.
-func (f *File) JSON(item Item) (json.RawMessage, error) {
+// JSON returns an item of POST /v1/skus:batch, for one row or for variants of one SKU.
+func (f *File) JSON(items ...Item) (json.RawMessage, error) {
+	first := &items[0]
 	var settings map[string]json.RawMessage
-	if err := json.Unmarshal([]byte(item.settings), &settings); err != nil {
+	if err := json.Unmarshal([]byte(first.settings), &settings); err != nil {
 		return nil, err
 	}
-	members := map[string]any{"sku": item.SKU}
+	members := map[string]any{"sku": first.SKU}
 	for name, value := range settings {
 		members[name] = value
 	}
+	if first.Variant == "" {
+		f.addQuantity(members, first)
+		return json.Marshal(members)
+	}
+	variants := make([]map[string]any, len(items))
+	for i, item := range items {
+		variants[i] = map[string]any{"variant": item.Variant}
+		if item.Group != "" {
+			variants[i]["group"] = item.Group
+		}
+		f.addQuantity(variants[i], &item)
+	}
+	members["variants"] = variants
+	return json.Marshal(members)
+}
+
+// addQuantity gives a count no stock, so that it cannot create anything.
+func (f *File) addQuantity(members map[string]any, item *Item) {
 	switch {
 	case f.IsCount():
 		members["count"] = client.Count{OnHand: *item.Units, SoldSeen: item.SoldSeen, ReturnedSeen: item.ReturnedSeen, CountedAt: f.CountedAt}
 	case item.Units != nil:
 		members["stock"] = item.Units
 	}
-	return json.Marshal(members)
+}
+
+// Remark returns a remark about the item's row.
+func (item *Item) Remark(reason, detail string) Remark {
+	return Remark{item.Row, item.SKU, item.Variant, reason, detail}
 }
 
 // Remark explains why a row was not imported as it was written.
 type Remark struct {
-	Row    int    `json:"row"`
-	SKU    string `json:"sku"`
-	Reason string `json:"reason"`
+	Row     int    `json:"row"`
+	SKU     string `json:"sku"`
+	Variant string `json:"variant,omitempty"`
+	Reason  string `json:"reason"`
 	// Detail names the cause for a person.
 	Detail string `json:"-"`
 }
@@ -143,7 +178,8 @@ type parser struct {
 	*table
 	file    *File
 	entries []entry
-	stocked map[string]bool // by location: whether it carries any variant
+	stocked map[string]bool   // by location: whether it carries any variant
+	parents map[string]string // the SKUs of WooCommerce's products, by names such as id:417
 }
 
 // Parse reads a whole file in one of the formats.
@@ -152,25 +188,34 @@ func Parse(in io.Reader, opts Options) (*File, error) {
 	if err != nil {
 		return nil, err
 	}
-	file := &File{Format: t.format, Columns: t.renamedColumns()}
+	if opts.Variants && t.productField() == "" && !t.has(variantColumn) {
+		return nil, errors.New("--variants needs Shopify's column Handle or WooCommerce's column Parent; " +
+			"for another file, pass --column sku=HEADER --column variant=HEADER instead")
+	}
+	opts.Variants = opts.Variants && !t.has(variantColumn)
+	file := &File{Format: t.format, Columns: t.renamedColumns(opts.Variants), opts: opts}
 	file.CountedAt = opts.CountedAt.UTC().Truncate(time.Millisecond) // the API's precision
 	if file.IsCount() && opts.Before == nil && !t.has(soldSeenColumn) {
 		return nil, fmt.Errorf("%w, and the file has no such column", ErrNoSoldSeen)
 	}
 	file.IgnoresSettings = file.IsCount() && t.has(returnedTotalColumn)
-	p := parser{Options: opts, table: t, file: file, stocked: make(map[string]bool)}
+	p := parser{Options: opts, table: t, file: file, stocked: make(map[string]bool), parents: make(map[string]string)}
 	if err := t.eachRow(p.addRow); err != nil {
 		return nil, err
 	}
 	if err := p.checkLocations(); err != nil {
 		return nil, err
 	}
+	if opts.Variants && t.format == wooCommerce {
+		p.joinParents()
+	}
 	if opts.Duplicates == "rename" {
 		p.eachName(renameVariants)
 	}
 	for i := range p.entries {
-		p.lookUpTotals(&p.entries[i])
+		p.lookUpTotals(&p.entries[i].Item)
 	}
+	p.eachRun(func(a, b Name) bool { return a.SKU == b.SKU }, shareSettings)
 	file.Items = make([]Item, 0, len(p.entries))
 	p.eachName(p.merge)
 	slices.SortFunc(file.Items, func(a, b Item) int { return cmp.Compare(a.Row, b.Row) })
@@ -179,14 +224,14 @@ func Parse(in io.Reader, opts Options) (*File, error) {
 }
 
 func (p *parser) remark(e *entry, reason, detail string) {
-	p.file.Remarks = append(p.file.Remarks, Remark{e.Row, e.SKU, reason, detail})
+	p.file.Remarks = append(p.file.Remarks, e.Remark(reason, detail))
 }
 
-// Totals are the sold_total and returned_total of a SKU.
+// Totals are the sold_total and returned_total of a SKU or a variant.
 type Totals struct{ Sold, Returned int64 }
 
-// ParseTotals reads the totals in an export, by SKU.
-func ParseTotals(in io.Reader) (map[string]Totals, error) {
+// ParseTotals reads the totals in an export.
+func ParseTotals(in io.Reader) (map[Name]Totals, error) {
 	const advice = "use the output of 'holdfast sku export'"
 	t, err := openTable(in, defaultLimits, Options{})
 	if err != nil {
@@ -197,11 +242,11 @@ func ParseTotals(in io.Reader) (map[string]Totals, error) {
 			return nil, fmt.Errorf("the file has no column %s; %s", column, advice)
 		}
 	}
-	totals := make(map[string]Totals)
+	totals := make(map[Name]Totals)
 	err = t.eachRow(func() error {
-		name := t.name()
+		name := t.names()
 		if _, repeated := totals[name]; repeated {
-			return fmt.Errorf("the SKU %.60q is repeated; %s", name, advice)
+			return fmt.Errorf("the SKU %.60q is repeated; %s", name.SKU, advice)
 		}
 		sold, soldErr := parseUnits(soldSeenColumn, t.cell(soldSeenColumn))
 		returned, returnedErr := parseUnits(returnedTotalColumn, t.cell(returnedTotalColumn))
@@ -218,7 +263,7 @@ func ParseTotals(in io.Reader) (map[string]Totals, error) {
 // Parse keeps them, but they are usually mistakes.
 func (f *File) Padded() (items []Item) {
 	for _, item := range f.Items {
-		if strings.TrimSpace(item.SKU) != item.SKU {
+		if strings.TrimSpace(item.SKU) != item.SKU || strings.TrimSpace(item.Variant) != item.Variant {
 			items = append(items, item)
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"time"
 	"unicode/utf16"
 
+	"holdfast/client"
 	"holdfast/stock"
 )
 
@@ -160,7 +161,7 @@ func TestCounts(t *testing.T) {
 	item := func(row int, sku, numbers string) string {
 		return fmt.Sprintf(`%d {"count":{%s,"counted_at":"2030-01-31T10:00:00.001Z"},"sku":%q}`, row, numbers, sku)
 	}
-	opts := Options{CountedAt: countedAt, Before: before, After: map[string]Totals{"a": {9, 9}, "b": {9, 2}}}
+	opts := Options{CountedAt: countedAt, Before: before, After: map[Name]Totals{{SKU: "a"}: {9, 9}, {SKU: "b"}: {9, 2}}}
 	wantLines(t, parse(t, "sku,on_hand,sold_seen,returned_seen,returned_total\na,5,7,4\nb,6\nc,-1,,,1\nd,\ne,1,-1\n", opts), "holdfast",
 		item(2, "a", `"on_hand":5,"sold_seen":7,"returned_seen":4`), item(3, "b", `"on_hand":6,"sold_seen":2,"returned_seen":2`),
 		item(4, "c", `"on_hand":0,"sold_seen":3`), `4 "c" negative`, `5 "d" no_quantity`, `6 "e" invalid_value`)
@@ -177,6 +178,7 @@ func TestUnusableFiles(t *testing.T) {
 		"s\x00k\x00u\x00":                   "UTF-16 without a byte order mark",
 		"SKU,Stock,Name\ra,1,A\r":           "carriage return",
 		"sku,stock\na,1\n":                  `unknown header "sku", "stock"`,
+		"sku,Size,on_hand\n":                "rename it to variant",
 		"sku,on_hand,maxqty\n":              `unknown column "maxqty" at position 3; did you mean max_qty?`,
 		"sku,on_hand,sold_seen,\na,1,0,5\n": "cell 4 has a value, but its column has no header",
 		"SKU,Stock,Stock\n":                 `the column "Stock" twice`,
@@ -318,8 +320,9 @@ func FuzzParse(f *testing.F) {
 		want := []string{"holdfast"}
 		for i, item := range file.Items {
 			var sent struct {
-				SKU   string
-				Stock int64
+				SKU      string
+				Stock    int64
+				Variants []client.Variant
 			}
 			err := json.Unmarshal(jsonOf(t, file, item), &sent)
 			if err != nil || sent.SKU != item.SKU || stock.CheckSKU(sent.SKU) != "" || sent.Stock < 0 || sent.Stock > stock.MaxStock {
@@ -329,10 +332,15 @@ func FuzzParse(f *testing.F) {
 				t.Fatalf("row %d is both sent and skipped", item.Row)
 			}
 			name, _ := json.Marshal(sent.SKU) // a string always has a JSON form
-			if err := export.Add(fmt.Appendf(nil, `{"sku":%s,"available":%d}`, name, sent.Stock)); err != nil {
+			exported := Item{Name: item.Name, Group: item.Group, Units: &sent.Stock, settings: "{}"}
+			for j, v := range sent.Variants {
+				sent.Variants[j].Available = v.Stock
+				exported.Units = &v.Stock
+			}
+			if err := export.Add(fmt.Appendf(nil, `{"sku":%s,"available":%d}`, name, sent.Stock), sent.Variants...); err != nil {
 				t.Fatal(err)
 			}
-			want = append(want, fmt.Sprintf(`%d {"sku":%s,"stock":%d}`, i+2, name, sent.Stock))
+			want = append(want, fmt.Sprintf("%d %s", i+2, jsonOf(t, file, exported)))
 		}
 		var out bytes.Buffer
 		if err := export.WriteCSV(&out); err != nil {

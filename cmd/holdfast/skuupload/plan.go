@@ -4,14 +4,9 @@ import (
 	"context"
 	"fmt"
 	"iter"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
-	"unicode"
-
-	"golang.org/x/text/encoding/charmap"
-	"golang.org/x/text/unicode/norm"
 
 	"holdfast/client"
 	"holdfast/cmd/holdfast/skucsv"
@@ -23,6 +18,7 @@ import (
 const (
 	Lookalike   = "lookalike"
 	NotExported = "not_exported"
+	Ambiguous   = "ambiguous"
 )
 
 // harmless are the reasons that do not stop a count, because a correct file has them too.
@@ -30,8 +26,8 @@ var harmless = []string{skucsv.Untracked, skucsv.ParentStock, stock.StaleCount.S
 
 // Skippable are the values of Options.Skip.
 var Skippable = append([]string{
-	stock.SKUNotFound.String(), stock.SKUExists.String(), stock.InvalidValue.String(),
-	skucsv.Duplicate, skucsv.NoSKU, skucsv.NoQuantity, Lookalike, NotExported,
+	stock.SKUNotFound.String(), stock.VariantNotFound.String(), stock.SKUExists.String(), stock.InvalidValue.String(),
+	skucsv.Duplicate, skucsv.NoSKU, skucsv.NoQuantity, Lookalike, NotExported, Ambiguous,
 }, harmless...)
 
 // Options control a plan.
@@ -51,38 +47,51 @@ type Plan struct {
 	Obstacles []string
 	// Changes are the effects of a count, sorted by name.
 	Changes []Change
-	// Absent is the number of SKUs that the file does not name.
-	Absent int
+	// Absent counts the SKUs without variants that the file does not name. AbsentVariants is the
+	// same for variants.
+	Absent, AbsentVariants int
 	// DefaultMaxQty is the number of new SKUs for which no max_qty is given.
 	DefaultMaxQty int
 
-	trial *upload // the dry run
+	trial       *upload         // the dry run
+	hasVariants map[string]bool // by SKU of the catalogue
+	suspicions  map[int]string  // by row; see suspicion
 }
 
 // Change has the available units before and after a count. A shortfall is negative.
 type Change struct {
-	SKU      string
+	skucsv.Name
 	From, To int64
 	row      int
 }
 
-// NewPlan checks every row of a file against the cluster, and changes nothing.
+// NewPlan checks every row of a file against the cluster, and changes nothing there. It completes
+// the names of the variants that a count has without their SKU.
 func NewPlan(ctx context.Context, c *client.Client, file *skucsv.File, opts Options) (*Plan, error) {
-	return newPlan(ctx, batchSender(c, file, true), listSKUs(ctx, c), file, opts)
+	return newPlan(ctx, batchSender(c, file, true), readCatalogue(ctx, c), file, opts)
 }
 
-func newPlan(ctx context.Context, try sendBatch, skus catalogue, file *skucsv.File, opts Options) (*Plan, error) {
-	p := &Plan{trial: newUpload(file, opts.Progress)}
-	if err := p.trial.run(ctx, try); err != nil {
+func newPlan(ctx context.Context, try sendBatch, existing catalogue, file *skucsv.File, opts Options) (*Plan, error) {
+	p := &Plan{trial: newUpload(file, opts.Progress), hasVariants: make(map[string]bool), suspicions: make(map[int]string)}
+	plain := slices.DeleteFunc(slices.Clone(file.Items), func(item skucsv.Item) bool { return item.Variant != "" })
+	if err := p.trial.run(ctx, try, plain); err != nil {
 		return nil, err
 	}
-	similar, err := p.compare(skus)
-	if err != nil {
+	if err := p.compare(existing.skus); err != nil {
 		return nil, fmt.Errorf("listing the SKUs: %w", err)
 	}
-	for _, item := range file.Items {
-		p.checkItem(item, suspicion(item.SKU, similar), opts.ExactNames)
+	if err := p.tryVariants(ctx, try, existing); err != nil {
+		return nil, err
 	}
+	defaultMaxQty := make(map[string]bool)
+	for _, item := range file.Items {
+		p.checkItem(item, opts.ExactNames)
+		if p.trial.results[item.Row] == client.Created && !item.HasMaxQty && !p.hasVariants[item.SKU] {
+			defaultMaxQty[item.SKU] = true
+		}
+	}
+	p.DefaultMaxQty = len(defaultMaxQty)
+	slices.SortStableFunc(p.Changes, func(a, b Change) int { return strings.Compare(a.SKU, b.SKU) })
 	p.Changes = slices.DeleteFunc(p.Changes, func(c Change) bool { return p.trial.results[c.row] == "" })
 	p.Report = p.trial.report()
 	for _, r := range p.Report.Report {
@@ -109,57 +118,78 @@ func (p *Plan) apply(ctx context.Context, send sendBatch) (Report, error) {
 		return u.report(), nil
 	}
 	u.started = true // The address has worked for the dry run.
-	err := u.run(ctx, send)
+	u.expected = p.trial.expected
+	err := u.run(ctx, send, passed.Items)
 	return u.report(), err
 }
 
-// catalogue yields all SKUs in pages, so that a plan's memory depends only on its file.
-type catalogue iter.Seq2[[]client.SKU, error]
-
-func listSKUs(ctx context.Context, c *client.Client) catalogue {
-	c = c.Retrying(client.RetryPolicy{AttemptTimeout: time.Minute, WaitForLeader: true})
-	return func(yield func([]client.SKU, error) bool) {
-		for cursor := ""; ; {
-			page, err := c.SKUs(ctx, cursor, client.MaxBatchSKUs)
-			cursor = page.NextCursor
-			if !yield(page.SKUs, err) || cursor == "" {
-				return
-			}
-		}
-	}
+// catalogue is read in parts, so that a plan's memory depends mostly on its file.
+type catalogue struct {
+	skus     iter.Seq2[[]client.SKU, error]
+	variants func(sku string) ([]client.Variant, error)
 }
 
-// compare sets Changes and Absent. It returns the absent SKUs that look like an item, by skeleton.
-func (p *Plan) compare(skus catalogue) (similar map[string]string, err error) {
+func readCatalogue(ctx context.Context, c *client.Client) catalogue {
+	retrying := c.Retrying(client.RetryPolicy{AttemptTimeout: time.Minute, WaitForLeader: true})
+	skus := func(yield func([]client.SKU, error) bool) {
+		// This can be the first request of an import, and a wrong address must fail at once.
+		page, err := c.SKUs(ctx, "", client.MaxBatchSKUs)
+		if err != nil && !client.IsUnreachable(err) {
+			page, err = retrying.SKUs(ctx, "", client.MaxBatchSKUs)
+		}
+		for yield(page.SKUs, err) && page.NextCursor != "" {
+			page, err = retrying.SKUs(ctx, page.NextCursor, client.MaxBatchSKUs)
+		}
+	}
+	return catalogue{skus, func(sku string) ([]client.Variant, error) { return retrying.AllVariants(ctx, sku) }}
+}
+
+// compare finds the changes of the SKUs without variants, and the SKUs that the file lacks.
+func (p *Plan) compare(skus iter.Seq2[[]client.SKU, error]) error {
 	file := p.trial.file
-	similar = make(map[string]string)
+	// The two kinds of SKUs are compared separately, because a product is often named like its
+	// only variant.
+	similar := make(lookalikes[bool])
 	named := make(map[string]*skucsv.Item) // nil for a skipped row
 	for _, r := range file.Remarks {
 		named[r.SKU] = nil
 	}
 	for i, item := range file.Items {
 		named[item.SKU] = &file.Items[i]
-		similar[skeleton(item.SKU)] = ""
+		similar.watch(item.Variant != "", item.SKU)
 	}
 	for page, err := range skus {
 		if err != nil {
-			return nil, err
+			return err
 		}
 		for _, s := range page {
-			switch item, inFile := named[s.SKU]; {
+			item, inFile := named[s.SKU]
+			if !inFile {
+				similar.addAbsent(s.VariantCount > 0, s.SKU)
+			}
+			switch {
+			case s.VariantCount > 0:
+				p.hasVariants[s.SKU] = true
+				p.AbsentVariants += s.VariantCount // until tryVariants finds them
 			case !inFile:
 				p.Absent++
-				for _, key := range damagedForms(s.SKU) {
-					if _, wanted := similar[key]; wanted {
-						similar[key] = s.SKU
-					}
-				}
 			case item != nil && file.IsCount() && p.trial.results[item.Row] == client.Updated:
-				p.addChange(item, &s)
+				p.addChange(item, &client.Variant{
+					Stock: s.Stock, Available: s.Available, Held: s.Held, SoldTotal: s.SoldTotal, ReturnedTotal: s.ReturnedTotal, Shortfall: s.Shortfall,
+				})
 			}
 		}
 	}
-	return similar, nil
+	for _, item := range file.Items {
+		p.suspect(item.Row, suspicion(item.SKU, "SKU", similar.find(item.Variant != "", item.SKU)))
+	}
+	return nil
+}
+
+func (p *Plan) suspect(row int, suspicion string) {
+	if suspicion != "" {
+		p.suspicions[row] = suspicion
+	}
 }
 
 // A count that raises an ordinary stock to the size of a UPC or an EAN has a barcode in the wrong
@@ -169,87 +199,38 @@ const (
 	minBarcode       = 10_000_000_000
 )
 
-func (p *Plan) addChange(item *skucsv.Item, s *client.SKU) {
+// addChange records the effect of a count, and returns its result.
+func (p *Plan) addChange(item *skucsv.Item, s *client.Variant) string {
 	if s.Stock <= maxOrdinaryStock && *item.Units >= minBarcode {
 		p.trial.fail(*item, stock.InvalidValue.String(), "the quantity looks like a barcode; if it is right, use 'holdfast sku count'")
-		return
+		return ""
 	}
 	b := balance.Restore(balance.Counters{
 		Available: s.Available, Held: s.Held,
 		Counts: balance.Counts{SoldTotal: s.SoldTotal, ReturnedTotal: s.ReturnedTotal, Shortfall: s.Shortfall},
 	})
 	after := b.NetAfter(&balance.Count{OnHand: *item.Units, SoldSeen: item.SoldSeen, ReturnedSeen: item.ReturnedSeen})
-	if after != b.Net() {
-		p.Changes = append(p.Changes, Change{SKU: item.SKU, From: b.Net(), To: after, row: item.Row})
+	if after == b.Net() {
+		return client.Unchanged
 	}
+	p.Changes = append(p.Changes, Change{Name: item.Name, From: b.Net(), To: after, row: item.Row})
+	return client.Updated
 }
 
 // checkItem adds the checks that the server cannot make to the result of the dry run.
-func (p *Plan) checkItem(item skucsv.Item, suspicion string, exactNames bool) {
+func (p *Plan) checkItem(item skucsv.Item, exactNames bool) {
+	suspicion := p.suspicions[item.Row]
 	u := p.trial
 	failure, failed := u.failures[item.Row]
 	isNew := u.results[item.Row] == client.Created
 	setsStock := isNew || u.file.IsCount()
 	// An unmatched lookalike gets its own reason, so that --skip sku_not_found does not hide it.
-	otherFailure := failed && failure.Reason != stock.SKUNotFound.String()
+	otherFailure := failed && failure.Reason != stock.SKUNotFound.String() && failure.Reason != stock.VariantNotFound.String()
 	switch {
 	case suspicion != "" && setsStock && !exactNames && !otherFailure:
 		u.fail(item, Lookalike, suspicion)
 	case failed:
 	case item.NotExported != "":
 		u.fail(item, NotExported, item.NotExported)
-	case isNew && !item.HasMaxQty:
-		p.DefaultMaxQty++
 	}
-}
-
-var (
-	scientific = regexp.MustCompile(`^\d([.,]\d+)?[Ee]\+\d+$`)
-	decimal    = regexp.MustCompile(`^\d+[.,]\d+$`)
-	longNumber = regexp.MustCompile(`^(\d{15})(\d+)$`)
-)
-
-// damagedForms returns the skeletons that a name can have after a spreadsheet, which may read UTF-8
-// as Windows-1252, and keeps only 15 digits of a number.
-func damagedForms(name string) []string {
-	forms := []string{skeleton(name)}
-	if misread, err := charmap.Windows1252.NewDecoder().String(name); err == nil && misread != name {
-		forms = append(forms, skeleton(misread))
-	}
-	if parts := longNumber.FindStringSubmatch(forms[0]); parts != nil {
-		forms = append(forms, parts[1]+strings.Repeat("0", len(parts[2])))
-	}
-	return forms
-}
-
-// suspicion describes how a spreadsheet seems to have changed a name, or returns "".
-func suspicion(name string, similar map[string]string) string {
-	switch other := similar[skeleton(name)]; {
-	case other != "":
-		return fmt.Sprintf("the name looks like the SKU %q, which the file lacks", other)
-	case scientific.MatchString(name):
-		return "the name looks like a long number that a spreadsheet has rounded"
-	case strings.ContainsRune(name, unicode.ReplacementChar):
-		return "the name has lost a character in a conversion between encodings"
-	}
-	return ""
-}
-
-// skeleton removes what spreadsheets and ERPs change in a name: case, the Unicode form, invisible
-// characters, marks for text such as ="007", leading zeros, and the zeros that end a fraction.
-func skeleton(name string) string {
-	name = strings.Map(func(r rune) rune {
-		if unicode.In(r, unicode.White_Space, unicode.Cf) {
-			return -1
-		}
-		return unicode.ToLower(r)
-	}, norm.NFKC.String(name))
-	if formula, ok := strings.CutPrefix(name, "="); ok {
-		name = strings.Trim(formula, `"`)
-	}
-	name = strings.TrimPrefix(name, "'")
-	if decimal.MatchString(name) {
-		name = strings.TrimSuffix(strings.TrimRight(strings.ReplaceAll(name, ",", "."), "0"), ".")
-	}
-	return strings.TrimLeft(name, "0")
 }

@@ -19,7 +19,7 @@ func planAndApply(t *testing.T, names string, count bool, opts Options) string {
 	var parse skucsv.Options
 	if count {
 		parse.CountedAt = time.UnixMilli(1)
-		parse.Before = map[string]skucsv.Totals{"07": {}, "7": {}, "lamp": {}, "old": {}}
+		parse.Before = map[skucsv.Name]skucsv.Totals{{SKU: "07"}: {}, {SKU: "7"}: {}, {SKU: "lamp"}: {}, {SKU: "old"}: {}}
 	}
 	file, err := skucsv.Parse(strings.NewReader("sku;on_hand\n"+strings.ReplaceAll(names+" ", " ", ";5\n")), parse)
 	if err != nil {
@@ -49,7 +49,7 @@ func planAndApply(t *testing.T, names string, count bool, opts Options) string {
 		}
 	}
 	opts.Progress = func(int, int, bool) {}
-	plan, err := newPlan(t.Context(), send, skus, file, opts)
+	plan, err := newPlan(t.Context(), send, catalogue{skus: skus}, file, opts)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -108,5 +108,32 @@ func TestSkeleton(t *testing.T) {
 			}
 		}
 		seen[want] = true
+	}
+}
+
+func TestCountNeedsAUniqueVariant(t *testing.T) {
+	t.Parallel()
+	file, err := skucsv.Parse(strings.NewReader("variant,on_hand,sold_seen\nXL,5,0\ntee-s,5,0\n"), skucsv.Options{CountedAt: time.UnixMilli(1)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	shop := catalogue{
+		skus: func(yield func([]client.SKU, error) bool) {
+			yield([]client.SKU{{SKU: "cap", VariantCount: 2}, {SKU: "tee", VariantCount: 2}}, nil)
+		},
+		variants: func(sku string) ([]client.Variant, error) {
+			return []client.Variant{{Variant: "XL"}, {Variant: sku + "-s"}}, nil
+		},
+	}
+	accept := func(_ context.Context, items []skucsv.Item, _ bool) ([]client.SKUResult, error) {
+		return slices.Repeat([]client.SKUResult{{Result: client.Updated}}, len(items)), nil
+	}
+	plan, err := newPlan(t.Context(), accept, shop, file, Options{Progress: func(int, int, bool) {}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := []Change{{Name: skucsv.Name{SKU: "tee", Variant: "tee-s"}, To: 5, row: 3}}
+	if !slices.Equal(plan.Obstacles, []string{Ambiguous}) || !slices.Equal(plan.Changes, want) || plan.AbsentVariants != 1 {
+		t.Errorf("%+v", plan)
 	}
 }

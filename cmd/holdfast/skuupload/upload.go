@@ -29,6 +29,7 @@ const (
 	maxIdleRounds = 10
 	firstPause    = 50 * time.Millisecond
 	maxPause      = 5 * time.Second
+	batchRows     = min(client.MaxBatchSKUs, client.MaxVariantsPerRequest)
 	// NotSent is the reason for the rows that remain when an import stops early.
 	NotSent = "not_sent"
 )
@@ -68,29 +69,53 @@ func batchSender(c *client.Client, file *skucsv.File, dryRun bool) sendBatch {
 		if retry {
 			call = c.AsRetry().CallAdmin
 		}
-		skus := make([]json.RawMessage, len(items))
-		for i, item := range items {
+		groups, groupOf := groupBySKU(items)
+		skus := make([]json.RawMessage, len(groups))
+		for i, group := range groups {
 			var err error
-			skus[i], err = file.JSON(item)
+			skus[i], err = file.JSON(group...)
 			if err != nil {
 				return nil, err
 			}
 		}
 		var response struct{ Results []client.SKUResult }
 		err := call(ctx, "POST", path, map[string]any{"skus": skus}, &response)
-		if err == nil && len(response.Results) != len(items) {
-			err = &client.NoResponseError{Sent: true, Err: client.ErrNotHoldfast}
+		if err != nil {
+			return nil, err
 		}
-		return response.Results, err
+		if len(response.Results) != len(groups) {
+			return nil, &client.NoResponseError{Sent: true, Err: client.ErrNotHoldfast}
+		}
+		results := make([]client.SKUResult, len(items))
+		for i, item := range items {
+			results[i] = response.Results[groupOf[item.SKU]]
+		}
+		return results, nil
 	}
+}
+
+// groupBySKU collects the variants of each SKU, because a batch may have a SKU only once.
+func groupBySKU(items []skucsv.Item) (groups [][]skucsv.Item, groupOf map[string]int) {
+	groupOf = make(map[string]int, len(items))
+	for _, item := range items {
+		if i, ok := groupOf[item.SKU]; ok {
+			groups[i] = append(groups[i], item)
+			continue
+		}
+		groupOf[item.SKU] = len(groups)
+		groups = append(groups, []skucsv.Item{item})
+	}
+	return groups, groupOf
 }
 
 // upload sends a file's items in rounds. Each round sends the items that are still undecided, so an
 // unavailable shard does not keep the other shards' rows from being imported. Resending is safe,
-// because an existing SKU ignores stock, and a repeated count changes nothing.
+// because an existing SKU or variant ignores stock, and a repeated count changes nothing.
 type upload struct {
 	file     *skucsv.File
 	progress Progress
+	// expected has the results of variants by row, because a response has only one per SKU.
+	expected map[int]string
 
 	started bool           // a request may have reached the handler of skus:batch
 	decided int            // items with a final result
@@ -107,8 +132,7 @@ func newUpload(file *skucsv.File, progress Progress) *upload {
 	return &upload{file: file, progress: progress, results: make(map[int]string), failures: make(map[int]skucsv.Remark)}
 }
 
-func (u *upload) run(ctx context.Context, send sendBatch) error {
-	pending := u.file.Items
+func (u *upload) run(ctx context.Context, send sendBatch, pending []skucsv.Item) error {
 	for idle := 0; len(pending) > 0; {
 		before := u.decided
 		var err error
@@ -147,32 +171,72 @@ func (u *upload) worthRetrying(err error) bool {
 	return u.started
 }
 
-// round sends each item once. It returns the undecided items, and the last error of one of them.
+// round tries each item once. It returns the undecided items, and the last error of one of them.
 // If a whole request fails, the round ends there.
 func (u *upload) round(ctx context.Context, send sendBatch, items []skucsv.Item) (undecided []skucsv.Item, last error) {
-	for len(items) > 0 {
-		u.progress(u.decided, len(u.file.Items), false)
-		batch := items[:min(len(items), client.MaxBatchSKUs)]
-		results, err := send(ctx, batch, slices.ContainsFunc(batch, u.inDoubt))
-		u.started = u.started || !client.IsNotExecuted(err)
-		if client.IsUnknown(err) {
-			for _, item := range batch {
-				u.doubt(item)
+	// No variant overtakes an undecided one, because any_of picks in the order of creation.
+	waiting := make(map[string]bool)
+	var batch []skucsv.Item
+	for {
+		for ; len(items) > 0 && len(batch) < batchRows; items = items[1:] {
+			if waiting[items[0].SKU] {
+				undecided = append(undecided, items[0])
+			} else {
+				batch = append(batch, items[0])
 			}
 		}
+		if len(batch) == 0 {
+			return undecided, last
+		}
+		results, err := u.attempt(ctx, send, batch)
 		if err != nil {
-			return append(undecided, items...), err
+			return slices.Concat(undecided, batch, items), err
 		}
-		for i, result := range results {
-			final := u.record(batch[i], result)
+		blamed := blamedVariants(batch, results)
+		var again []skucsv.Item
+		for i, item := range batch {
+			if variant, ok := blamed[item.SKU]; ok && variant != item.Variant {
+				again = append(again, item)
+				continue
+			}
+			final := u.record(item, results[i])
 			if !final {
-				undecided = append(undecided, batch[i])
-				last = result.Problem
+				undecided = append(undecided, item)
+				waiting[item.SKU] = item.Variant != ""
+				last = results[i].Problem
 			}
 		}
-		items = items[len(batch):]
+		batch = again
 	}
-	return undecided, last
+}
+
+func (u *upload) attempt(ctx context.Context, send sendBatch, batch []skucsv.Item) ([]client.SKUResult, error) {
+	u.progress(u.decided, len(u.file.Items), false)
+	results, err := send(ctx, batch, slices.ContainsFunc(batch, u.inDoubt))
+	u.started = u.started || !client.IsNotExecuted(err)
+	if client.IsUnknown(err) {
+		for _, item := range batch {
+			u.doubt(item)
+		}
+	}
+	return results, err
+}
+
+// blamedVariants returns the variants that have caused a refusal, by SKU. The server refuses a
+// SKU's rows together, so the others must be sent again.
+func blamedVariants(batch []skucsv.Item, results []client.SKUResult) map[string]string {
+	blamed := make(map[string]string)
+	for i, item := range batch {
+		p := results[i].Problem
+		if p == nil || item.Variant == "" || p.Variant != item.Variant {
+			continue
+		}
+		concernsAll := p.Field == "variants" || strings.HasSuffix(p.Field, "counted_at")
+		if client.IsRefused(p) && !concernsAll {
+			blamed[item.SKU] = item.Variant
+		}
+	}
+	return blamed
 }
 
 // record stores an item's result, and reports whether it is final.
@@ -180,7 +244,7 @@ func (u *upload) record(item skucsv.Item, r client.SKUResult) (final bool) {
 	p := r.Problem
 	switch {
 	case p == nil:
-		u.results[item.Row] = r.Result
+		u.results[item.Row] = cmp.Or(u.expected[item.Row], r.Result)
 		delete(u.failures, item.Row)
 	case client.IsUnknown(p):
 		u.doubt(item)
@@ -199,7 +263,7 @@ func (u *upload) record(item skucsv.Item, r client.SKUResult) (final bool) {
 
 func (u *upload) fail(item skucsv.Item, reason, detail string) {
 	delete(u.results, item.Row)
-	u.failures[item.Row] = skucsv.Remark{Row: item.Row, SKU: item.SKU, Reason: reason, Detail: detail}
+	u.failures[item.Row] = item.Remark(reason, detail)
 }
 
 func (u *upload) doubt(item skucsv.Item) {
@@ -239,7 +303,7 @@ func (u *upload) report() Report {
 		result, imported := u.results[item.Row]
 		totals[result]++
 		if !imported {
-			remarks[item.Row] = skucsv.Remark{Row: item.Row, SKU: item.SKU, Reason: NotSent}
+			remarks[item.Row] = item.Remark(NotSent, "")
 		}
 	}
 	maps.Copy(remarks, u.failures)

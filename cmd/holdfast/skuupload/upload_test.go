@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"testing"
 	"testing/synctest"
 
@@ -65,7 +66,7 @@ func (c uploadCase) run(t *testing.T) string {
 			results[0].Problem = nthOrLast(c.firstRow, attempts)
 		}
 		return results, nil
-	})
+	}, file.Items)
 	report := u.report()
 	reasons := make(map[string]int)
 	for _, remark := range report.Report {
@@ -106,4 +107,37 @@ func TestUploadAccountsForEveryRow(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The first request is shed, and the server refuses every request that has the seat 7.
+func TestVariantsAreCreatedInTheOrderOfTheirRows(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		file := new(skucsv.File)
+		for i := range batchRows + 2 {
+			file.Items = append(file.Items, skucsv.Item{Row: i, Name: skucsv.Name{SKU: "gig", Variant: fmt.Sprint(i)}})
+		}
+		var created []int
+		requests := 0
+		u := newUpload(file, func(int, int, bool) {})
+		err := u.run(t.Context(), func(_ context.Context, items []skucsv.Item, _ bool) ([]client.SKUResult, error) {
+			requests++
+			var result client.SKUResult
+			switch {
+			case requests == 1:
+				result.Problem = overloaded
+			case slices.ContainsFunc(items, func(item skucsv.Item) bool { return item.Row == 7 }):
+				result.Problem = &client.Problem{Status: 400, Code: "invalid_value", Variant: "7"}
+			default:
+				result.Result = client.Created
+				for _, item := range items {
+					created = append(created, item.Row)
+				}
+			}
+			return slices.Repeat([]client.SKUResult{result}, len(items)), nil
+		}, file.Items)
+		if r := u.report(); err != nil || r.Skipped != 1 || len(created) != batchRows+1 || !slices.IsSorted(created) {
+			t.Errorf("%v, %d rows skipped, created %v", err, r.Skipped, created)
+		}
+	})
 }

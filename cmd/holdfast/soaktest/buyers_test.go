@@ -10,10 +10,12 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
+	"holdfast/bench/adapter"
 	"holdfast/bench/sale"
 	"holdfast/client"
 )
@@ -123,8 +125,11 @@ func (b *buyer) visit(open context.Context) (err error) {
 	case percent < 75:
 		err = b.placeCart(client.NewLine{SKU: c.sku("scarce"), Qty: 1, Optional: percent%2 == 0})
 	case percent < 87:
-		seat := c.sku([]string{"stalls", "balcony"}[percent%2])
-		err = b.place("orders with a quota", client.NewOrder{Lines: []client.NewLine{{SKU: seat, Qty: 1}, {SKU: c.sku("venue"), Qty: 1}}})
+		seats := []client.NewLine{{SKU: c.sku("venue"), Qty: 1, Variant: "balcony"}}
+		if percent%2 == 0 {
+			seats = append(b.pickTwoGoods(), client.NewLine{SKU: c.sku("venue"), Qty: 1, AnyOf: []string{"balcony", "stalls"}})
+		}
+		err = b.place("orders with variants", client.NewOrder{Lines: seats})
 	case percent < 94:
 		err = b.placeQuote()
 	default:
@@ -183,20 +188,15 @@ func (b *buyer) place(feature string, o client.NewOrder) error {
 	}
 	cart := sale.Cart{Key: b.key, User: b.user, Lines: requestedLines(o.Lines)}
 	b.request = cart.Order()
-	b.catalogue.log.PlacedCart(cart, reply, linesOf(b.order))
+	b.catalogue.log.PlacedCart(cart, reply, adapter.LinesOfOrder(b.order))
 	return nil
 }
 
 func requestedLines(requested []client.NewLine) (lines []sale.Line) {
 	for _, line := range requested {
-		lines = append(lines, sale.Line{SKU: line.SKU, Qty: line.Qty, Optional: line.Optional})
-	}
-	return lines
-}
-
-func linesOf(o client.Order) (lines []sale.Line) {
-	for _, line := range o.Lines {
-		lines = append(lines, sale.Line{SKU: line.SKU, Qty: line.Qty})
+		lines = append(lines, sale.Line{
+			SKU: line.SKU, Variant: line.Variant, AnyOf: strings.Join(line.AnyOf, ","), Ref: line.Ref, Qty: line.Qty, Optional: line.Optional,
+		})
 	}
 	return lines
 }
@@ -222,7 +222,7 @@ func (b *buyer) placeCart(more ...client.NewLine) error {
 	change := sale.Change{Order: b.request, ID: b.order.ID, Revision: 1, Lines: requestedLines(lines)}
 	switch {
 	case err == nil:
-		b.catalogue.log.Changed(change, sale.Accepted, linesOf(changed))
+		b.catalogue.log.Changed(change, sale.Accepted, adapter.LinesOfOrder(changed))
 		b.soak.counts.add("changed carts", 1)
 	case hasExpired(err): // An earlier attempt may have come in time.
 		b.catalogue.log.Changed(change, sale.Unknown, nil)

@@ -13,6 +13,7 @@ import (
 	"holdfast/api/operator"
 	"holdfast/bench/sale"
 	"holdfast/client"
+	"holdfast/stock"
 	"holdfast/stock/pricing"
 )
 
@@ -56,9 +57,12 @@ func (s *soak) openCatalogue(name string) *catalogue {
 func (s *soak) create(c *catalogue, spec client.SKUSpec) {
 	spec.HoldTTLMS = holdTime.Milliseconds()
 	c.skus = append(c.skus, spec.SKU)
-	c.log.AddSKUs(sale.SKU{
-		Name: spec.SKU, Stock: spec.Stock, LimitPerUser: spec.LimitPerUser, Entries: spec.Allocation != "",
-	})
+	sku := sale.SKU{Name: spec.SKU, Stock: spec.Stock, LimitPerUser: spec.LimitPerUser, Entries: spec.Allocation != ""}
+	for _, v := range spec.Variants {
+		sku.Stock += v.Stock
+		sku.Variants = append(sku.Variants, stock.VariantSpec{Name: v.Variant, Stock: v.Stock})
+	}
+	c.log.AddSKUs(sku)
 	c.log.RequireExpiry(spec.SKU)
 	if spec.SKU == c.sku("counted") {
 		spec.Stock /= deliveries
@@ -76,9 +80,7 @@ func delivery() int64 { return int64(*rate / minRate) }
 func (s *soak) openRound(round int) *catalogue {
 	c, few := s.openCatalogue(fmt.Sprint("round-", round)), int64(*rate)
 	for _, spec := range []client.SKUSpec{
-		{SKU: c.sku("venue"), Stock: 2 * few, LimitPerUser: 2},
-		{SKU: c.sku("stalls"), Stock: 2 * few},
-		{SKU: c.sku("balcony"), Stock: few / 2},
+		{SKU: c.sku("venue"), LimitPerUser: 2, Variants: []client.NewVariant{{Variant: "stalls", Stock: few}, {Variant: "balcony", Stock: few / 2}}},
 		{SKU: c.sku("scarce"), Stock: 4 * few, LimitPerUser: 2, MaxQty: 2},
 		{SKU: c.sku("counted"), Stock: deliveries * delivery()},
 		{SKU: c.sku("coupon"), Stock: few},

@@ -130,9 +130,14 @@ func (c *catalogue) whereClause() string {
 	return " where sku in ('" + strings.Join(c.skus, "', '") + "')"
 }
 
+// orderIDs is a subquery.
+func (c *catalogue) orderIDs() string {
+	return "(select order_id from order_lines" + c.whereClause() + ")"
+}
+
 func (s *soak) readRefunds(c *catalogue) sale.Refunds {
 	refunds := make(sale.Refunds)
-	for _, r := range s.query("select order_id, r.payment_id, reason from refunds r join orders on id = order_id" + c.whereClause()) {
+	for _, r := range s.query("select order_id, payment_id, reason from refunds where order_id in " + c.orderIDs()) {
 		refunds[sale.PaymentKey{Order: r.text(0), Payment: r.text(1)}] = r.text(2)
 	}
 	return refunds
@@ -148,15 +153,17 @@ func (s *soak) checkDatabase(c *catalogue) error {
 	if len(counters) != len(c.skus) {
 		return fmt.Errorf("of the SKUs %v, only %v have a row with the right deleted_at", c.skus, counters)
 	}
+	lines := make(map[string][]sale.Line)
+	for _, r := range s.query("select order_id, sku, variant, ref, qty, returned_qty from order_lines" + c.whereClause()) {
+		line := sale.Line{SKU: r.text(1), Variant: r.text(2), Ref: r.text(3), Qty: r.number(4), Returned: r.number(5)}
+		lines[r.text(0)] = append(lines[r.text(0)], line)
+	}
 	var records []sale.Record
 	expired := 0
-	for _, r := range s.query(`select id, sku, user_id, idempotency_key, qty, returned_qty, state, payment_id,
-		cart_id, cart_rows, revision from orders` + c.whereClause()) {
-		records = append(records, sale.Record{
-			ID: r.text(0), SKU: r.text(1), User: r.text(2), Key: r.text(3), Qty: r.number(4), Returned: r.number(5), State: r.text(6),
-			Payment: r.text(7), Cart: r.text(8), Rows: int(r.number(9)), Revision: r.number(10),
-		})
-		if r.text(6) == "expired" {
+	for _, r := range s.query("select id, user_id, idempotency_key, state, payment_id, revision from orders where id in " + c.orderIDs()) {
+		o := sale.Record{ID: r.text(0), User: r.text(1), Key: r.text(2), State: r.text(3), Payment: r.text(4), Revision: r.number(5)}
+		records = append(records, o.WithLines(lines[o.ID]))
+		if o.State == "expired" {
 			expired++
 		}
 	}

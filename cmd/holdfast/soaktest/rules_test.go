@@ -40,19 +40,18 @@ func TestLevelRule(t *testing.T) {
 
 // A cart with the only units of two SKUs was paid. Each case damages one of the two streams.
 func TestCheckEvents(t *testing.T) {
-	event := func(kind, sku, row string, held, sold int64) client.Event {
-		data := fmt.Sprintf(`{"order":%q,"user":"ann","qty":1,"payment_id":"p","cart_id":%q,"cart_rows":2,"revision":1}`, row, "hnz51z0t111")
+	event := func(kind, sku, order string, held, sold int64) client.Event {
+		data := fmt.Sprintf(`{"order":%q,"user":"ann","payment_id":"p","revision":1,"lines":[{"sku":"c.a","qty":1},{"sku":"c.b","qty":1}]}`, order)
 		balances := client.Balances{Stock: 1, Available: 1 - held - sold, Held: held, Sold: sold}
-		return client.Event{ID: kind + row, Type: kind, SKU: sku, Stock: balances, Data: []byte(data)}
+		return client.Event{ID: kind + order, Type: kind, SKU: sku, Stock: balances, Data: []byte(data)}
 	}
 	const (
-		first  = "hnz51z0t111"
-		second = "hj151z0t111"
-		other  = "hj151z0t112"
+		first = "hnz51z0t111"
+		other = "hj151z0t112"
 	)
 	good := []client.Event{
 		event("order.held", "c.a", first, 1, 0), event("order.confirmed", "c.a", first, 0, 1),
-		event("order.held", "c.b", second, 1, 0), event("order.confirmed", "c.b", second, 0, 1),
+		event("stock.changed", "c.b", first, 1, 0), event("stock.changed", "c.b", first, 0, 1),
 	}
 	after := func(n int, e client.Event) []client.Event { return append(slices.Clone(good[:n]), e) }
 	c := &catalogue{name: "c", skus: []string{"c.a", "c.b"}, log: sale.NewLog(1)}
@@ -74,11 +73,11 @@ func TestCheckEvents(t *testing.T) {
 	}{
 		"intact":     {good, "<nil>"},
 		"lost":       {nil, "lost 1"},
-		"partial":    {after(3, event("order.expired", "c.b", second, 0, 0)), "partial 1"},
-		"duplicated": {after(4, good[2]), "but the orders hold"},
+		"partial":    {after(3, event("stock.changed", "c.b", first, 0, 0)), "partial 1"},
+		"duplicated": {after(4, good[0]), "but the orders hold"},
 		"oversold":   {after(4, event("order.held", "c.b", other, 1, 1)), "Available:-1"},
 		"repeated":   {after(4, good[3]), "differ"},
-		"deleted":    {after(4, event("sku.deleted", "c.b", second, 0, 1)), "deleted 1 times"},
+		"deleted":    {after(4, event("sku.deleted", "c.b", first, 0, 1)), "deleted 1 times"},
 	} {
 		_, inFeed := checkEvents(c, streamOf(test.events), streamOf(good))
 		_, inWebhooks := checkEvents(c, streamOf(good), streamOf(test.events))

@@ -8,7 +8,7 @@ import { duration, millis, number, refusal, saleState } from './format.js';
 const pollMs = 500, minRetryMs = 300, keptCalls = 50;
 
 // The visitor survives a reload, like a shop's session.
-const visitor = JSON.parse(sessionStorage.getItem('visitor')) ?? { user: randomID(), key: null, order: null };
+const visitor = JSON.parse(sessionStorage.getItem('visitor')) ?? { user: randomID(), size: '42', key: null, order: null };
 const state = { status: null, stopped: false, busy: false, problem: null, retry: null, calls: [], killing: false, kill: null };
 let serverOffset = 0;
 
@@ -36,7 +36,7 @@ async function act(action) {
   if (action === 'buy' && (visitor.order || state.problem?.code !== 'no_response')) Object.assign(visitor, { order: null, key: randomID() });
   state.busy = true;
   draw();
-  const reply = await backend(action, { user: visitor.user, key: visitor.key, id: visitor.order?.id })
+  const reply = await backend(action, { user: visitor.user, key: visitor.key, size: visitor.size, id: visitor.order?.id })
     .catch((error) => ({ calls: [], problem: { code: 'no_response', detail: error.message } }));
   visitor.order = reply.order ?? visitor.order;
   sessionStorage.setItem('visitor', JSON.stringify(visitor));
@@ -70,7 +70,7 @@ function offer(sku) {
   const left = order?.state === 'held' ? secondsUntil(order.expires_at) : 0;
   if (order?.state === 'confirmed') return ['✓ The pair is yours', `Order ${order.id} is paid. Even a crash cannot undo that.`, buy('Try to buy another')];
   if (left > 0) {
-    return [`Held for you for ${duration(left)}`, problem?.detail ?? 'Pay in time, or the pair returns to the sale.',
+    return [`Held for you for ${duration(left)}, in size ${order.variant}`, problem?.detail ?? 'Pay in time, or the pair returns to the sale.',
       ['pay', 'Pay', () => act('pay')], ['cancel', 'Cancel', () => act('cancel')]];
   }
   if (state.retry) {
@@ -84,10 +84,25 @@ function offer(sku) {
   if (problem) return [refusal(problem.code), problem.detail, buy('Try again')];
   if (order) return [order.state === 'cancelled' ? 'Order cancelled' : 'Your hold has expired', 'The pair has returned to the sale.', buy('Buy again')];
   if (sku.state === 'sold_out') return ['Sold out', 'Every pair is paid for.', buy('Try anyway')];
-  return ['One pair per buyer', 'Buying holds a pair for you until you pay. The other buyers are simulated.', buy('Buy')];
+  return ['One pair per buyer, across all sizes', 'Buying holds a pair for you until you pay. The other buyers are simulated.', buy(`Buy size ${visitor.size}`)];
 }
 
-function product({ sku }) {
+// A size without units can still be chosen, because the figures lag and holds expire.
+function sizePicker(sizes = {}) {
+  const { order } = visitor;
+  const holds = order?.state === 'held' && secondsUntil(order.expires_at) > 0;
+  const inDoubt = state.busy || state.problem?.code === 'no_response'; // The key covers the size.
+  const onchange = (event) => {
+    visitor.size = event.target.value;
+    stopWaiting();
+  };
+  return h('fieldset.sizes', { disabled: holds || inDoubt, onchange }, h('legend', 'Size'),
+    Object.entries(sizes).map(([size, left]) => h('label', { 'data-gone': left === 0 },
+      h('input', { type: 'radio', name: 'size', value: size, checked: size === visitor.size }),
+      h('b', size), h('span.note', `${number(left)} left`))));
+}
+
+function product({ sku, sizes }) {
   const [colour, symbol, label] = saleState(sku.state);
   const [heading, text, ...choices] = offer(sku);
   const labels = { sold: 'Sold', held: 'Held', available: 'Available' };
@@ -97,6 +112,7 @@ function product({ sku }) {
       h('span.pill', { 'data-colour': colour }, h('span', { 'aria-hidden': 'true' }, symbol), label)),
     stockBar(sku, sku.sold + sku.held + sku.available),
     h('dl.counters', kinds.map((kind) => h('div', h('dt', h(`i.swatch.${kind}`), labels[kind]), h('dd.count', number(sku[kind]))))),
+    sizePicker(sizes),
     h('p.offer', { id: 'offer' }, h('b', heading), h('span', text)),
     h('div.choices', choices.map(([id, text, onclick], i) =>
       h(i || id === 'stop' ? 'button' : 'button.primary', { id, onclick, 'aria-disabled': state.busy && !state.retry && 'true' }, text))));

@@ -66,8 +66,12 @@ func startMySQL(t *testing.T) database {
 			mysqltest.Exec(t, sink, strings.Split("set sql_mode = '';\n"+strings.TrimSpace(dump), ";\n")...)
 		},
 		dump: func() []byte {
-			return runDump(t, programtest.Find(t, "mariadb-dump", "mariadb-client"), "--no-defaults", "--compact", "--hex-blob",
+			// A dump has a view in comments, and with the name of its creator.
+			_, view, _ := strings.Cut(fmt.Sprint(mysqltest.Rows(t, sink, "show create view order_lines")[0][1]), " SQL SECURITY ")
+			tables := runDump(t, programtest.Find(t, "mariadb-dump", "mariadb-client"), "--no-defaults", "--compact", "--hex-blob",
+				"--ignore-table="+name+".order_lines",
 				"--skip-extended-insert", "--host=127.0.0.1", "--port="+server.Port(), "--user=admin", "--password="+mysqltest.Password, name)
+			return fmt.Appendf(tables, "CREATE SQL SECURITY %s;\n", view)
 		},
 	}
 }
@@ -108,10 +112,11 @@ func sqliteRows(t *testing.T, path, query string) (all [][]any) {
 // rowsBesides returns the rows that a sale of the SKU does not change, by query. The queries name
 // their columns, so they give the same result after an upgrade that adds one.
 func (d database) rowsBesides(sku string) map[string][][]any {
-	others := "sku <> '" + sku + "'"
+	others := "coalesce(sku, '') <> '" + sku + "'"
 	all := make(map[string][][]any)
 	for table, filter := range map[string]string{
 		"orders": others + " order by id", "skus": others + " order by sku", "refunds": "true order by payment_id",
+		"order_lines": others + " order by order_id, sku, variant, ref", "variants": "true order by sku, variant",
 	} {
 		var names []string
 		for _, row := range d.rows(fmt.Sprintf(d.columns, table)) {

@@ -26,6 +26,7 @@ func (s *scenario) play(prefix string) {
 	s.orders()
 	s.payments()
 	s.carts()
+	s.variants()
 	s.allocation()
 	s.catalogue()
 	s.queue()
@@ -136,6 +137,27 @@ func (s *scenario) carts() {
 	s.do(s.expand(asShop("PATCH", "orders/"+cart, `{"revision":1,"lines":[{"sku":"@seat","qty":2,"amount":1400},{"sku":"@coupon"}]}`)))
 	s.change(cart, "confirm", `{"payment_id":"@pay-3","revision":2}`)
 	s.keyed(asShop("POST", "orders/"+cart+"/return", `{"sku":"@seat","qty":1}`))
+}
+
+func (s *scenario) variants() {
+	late := `"max_qty":5,"limit_per_user":5,"late_payment_ms":86400000,"closes_at":` + s.in(48*time.Hour) + ","
+	s.create("@gig", late+`"variants":[{"variant":"F1","stock":1,"group":"stalls"},{"variant":"F2","stock":9,"group":"stalls"}]`)
+	s.create("@shirt", late+`"variants":[{"variant":"S","stock":5},{"variant":"M","stock":5}]`)
+	s.operator("POST", "skus/@shirt/variants", `{"variants":[{"variant":"L","stock":5}]}`)
+	s.keyed(asOperator("POST", "skus/@shirt/adjustments", `{"variant":"M","delta":3,"reason":"delivery"}`))
+	s.place(`"sku":"@gig","user":"ada","any_of":["stalls"],"qty":2,"amount":999`)
+	s.place(`"sku":"@shirt","user":"ada","variant":"M"`)
+	s.do(asShop("PATCH", "orders/"+s.place(`"sku":"@shirt","user":"bob","variant":"M","qty":2`), `{"variant":"S"}`))
+	family := s.place(`"user":"cy","hold_ttl_ms":1,"lines":[{"sku":"@gig","variant":"F2","ref":"adult","amount":5000},
+		{"sku":"@gig","variant":"F2","ref":"child","amount":1000},{"sku":"@shirt","any_of":["L","M"]}]`)
+	s.awaitState(family, "expired")
+	s.change(family, "payments", `{"payment_id":"@pay-5"}`)
+	s.keyed(asShop("POST", "orders/"+family+"/return", `{"sku":"@gig","ref":"child"}`))
+	s.operator("POST", "skus/@shirt/counts", `{"variant":"S","on_hand":1,"sold_seen":0,"counted_at":`+s.in(0)+`}`)
+	s.place(`"sku":"@gig","user":"eve","variant":"F1","waitlist":true`)
+	s.keep(asOperator("GET", "skus/@shirt/variants", ""))
+	s.keep(asOperator("GET", "skus/@shirt/shortfall?variant=S", ""))
+	s.keep(asShop("GET", "orders?sku=@shirt&user=cy", ""))
 }
 
 func (s *scenario) allocation() {

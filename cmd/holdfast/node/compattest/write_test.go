@@ -175,7 +175,7 @@ func writePromoted(s *scenario, out string) {
 	open := s.beginCart()
 	catchUp()
 	check(t, standby.Close())
-	s.Inside().Forwarder.Do(ctx, ledger.NewDecide(open, false))
+	s.Inside().Forwarder.Do(ctx, ledger.NewDecide(open, nil))
 
 	next := newConfig(t, s.cfg.World.Now)
 	next.NodeID, next.Site = cfg.NodeID, cfg.Site
@@ -191,7 +191,19 @@ func writePromoted(s *scenario, out string) {
 	promoted.do(asOperator("POST", "cluster/reopen", ""))
 	promoted.play("b-")
 	pack(t, filepath.Dir(next.DataDir), promoted.finish(), out, "promoted")
+	s.forgetCart()
 	s.rareCommands()
+}
+
+// forgetCart logs a Forget. No order of the scenario is old enough for an eviction.
+func (s *scenario) forgetCart() {
+	order := s.place(`"user":"eve","lines":[{"sku":"cap"},{"sku":"scarf"}]`)
+	s.change(order, "confirm", `{"payment_id":"forgotten"}`)
+	waittest.Until(s.t, "the reservation is sold", func() bool { return s.counter("scarf", "sold") == 1 })
+	id, _ := stock.ParseOrderID(order)
+	ctx, forwarder := waittest.Context(s.t), s.Inside().Forwarder
+	number := forwarder.Do(ctx, &ledger.GetSKU{SKU: "scarf"}).SKU.Number
+	forwarder.Do(ctx, &ledger.Forget{To: stock.Address{SKU: "scarf", Number: number}, Order: id})
 }
 
 // beginCart leaves a transaction open, as an entry node does that dies after step 2.
@@ -200,7 +212,7 @@ func (s *scenario) beginCart() *stock.Transaction {
 	for _, sku := range []string{"cap", "scarf"} {
 		s.create(sku, `"stock":5`)
 		number := s.Inside().Forwarder.Do(waittest.Context(s.t), &ledger.GetSKU{SKU: sku}).SKU.Number
-		plan.Parts = append(plan.Parts, stock.Part{Address: stock.Address{SKU: sku, Number: number}, Qty: 1})
+		plan.Parts = append(plan.Parts, stock.WantedPart{Address: stock.Address{SKU: sku, Number: number}, Lines: []ledger.Line{{Qty: 1}}})
 	}
 	begin := &ledger.BeginPlace{Meta: ledger.Meta{Key: "open"}, SKU: "cap", User: "bob", Plan: plan}
 	out := s.Inside().Forwarder.Do(waittest.Context(s.t), begin)

@@ -27,7 +27,7 @@ func fill(v reflect.Value, last *int) {
 	*last++
 	switch {
 	case v.Kind() == reflect.Slice, v.Type() == reflect.TypeFor[*stock.Cart]():
-		// The value stays a single order. TestCartRowsAndEvents follows carts through their forms.
+		// The value stays a single order. See filledCart for its lines.
 	case v.Kind() == reflect.Struct:
 		for i := range v.NumField() {
 			fill(v.Field(i), last)

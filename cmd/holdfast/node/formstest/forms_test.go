@@ -7,7 +7,6 @@ import (
 	"context"
 	"database/sql"
 	"errors"
-	"maps"
 	"net/http"
 	"net/http/httptest"
 	"path/filepath"
@@ -49,10 +48,20 @@ func testRequest(t *testing.T) {
 	sent.Priority = false // a header, which prevents grouping
 	// Only a cart has a coordinator.
 	sent.ChosenCoordinator = ""
+	withRef := *sent
+	sent.Ref = ""
+	picked := *sent
+	picked.Variant, picked.AnyOf = "", []string{"stalls", "balcony"}
+	for _, order := range []*client.NewOrder{&withRef, &picked} { // These need a line.
+		for _, e := range placeAloneAndGrouped(t, order, filled[stock.Order]()) {
+			line := fieldsOf(&e.command.Options.Lines[0]).without("SKU", "Optional", "Had", "HadAmount")
+			mustKeep(t, "the line from "+e.path, line, fieldsOf(order))
+		}
+	}
 	for _, e := range placeAloneAndGrouped(t, sent, filled[stock.Order]()) {
-		want := fieldsOf(sent).without("Ticket", "Priority", "Lines", "ChosenCoordinator")
+		want := fieldsOf(sent).without("Ticket", "Priority", "Lines", "ChosenCoordinator", "Ref", "AnyOf")
 		mustKeep(t, "ledger.Place from "+e.path, want, fieldsOf(&e.command))
-		got := fieldsOf(&e.command).without("Ticket", "Line").without(fieldsOf(&ledger.Meta{}).names()...)
+		got := fieldsOf(&e.command).without("Ticket", "Lines").without(fieldsOf(&ledger.Meta{}).names()...)
 		mustSet(t, "a request to "+e.path, got)
 	}
 }
@@ -128,7 +137,7 @@ func testEntry(t *testing.T) {
 	enter := func(options ledger.PlaceOptions) (*shard, *ledger.Place) {
 		s := newShard(t, "shoe")
 		c := s.createRanked(options)
-		want := fieldsOf(&options).without("Waitlist", "Line")
+		want := fieldsOf(&options).without("Waitlist", "Lines")
 		mustKeep(t, "the first reply", want, fieldsOf(s.apply(c).Order))
 		mustKeep(t, "the replayed reply", want, fieldsOf(s.apply(c).Order))
 		mustKeep(t, "the row", want, fieldsOf(&ordersOf(s.book)[0]))
@@ -175,7 +184,7 @@ func testHash(t *testing.T) {
 
 func testForwardedOutcome(t *testing.T) {
 	sent := stock.Outcome{Code: stock.OK, Order: filled[stock.Order]()}
-	sent.Order.Cart = &stock.Cart{Link: *filled[stock.Link]()}
+	sent.Order.Cart = filledCart()
 	encoder := stock.NewEncoder(nil)
 	encoder.Outcome(&sent)
 	must(t, encoder.End())
@@ -201,7 +210,7 @@ func testResponse(t *testing.T) {
 			want.without("ConfirmedAt", "CancelledAt", "ExpiredAt", "ReturnedAt")
 			mustKeep(t, "client.Order from "+e.path, want, fieldsOf(&e.result))
 			if o == paid {
-				got := fieldsOf(&e.result).without("CartID", "Dropped").
+				got := fieldsOf(&e.result).without("Ref", "Dropped").
 					without("RefundAmount") // only a return has one
 				mustSet(t, "the response of "+e.path, got)
 			}
@@ -209,9 +218,15 @@ func testResponse(t *testing.T) {
 	}
 }
 
-func testSQL(t *testing.T) {
-	o := filled[stock.Order]()
-	o.Cart = &stock.Cart{Link: *filled[stock.Link]()}
+// filledCart returns a cart with one line, whose quantities are consistent.
+func filledCart() *stock.Cart {
+	line := filled[stock.Line]()
+	line.Qty, line.Discarded = line.Discarded, line.Qty
+	return &stock.Cart{Revision: 2, Contents: stock.Contents{Lines: []stock.Line{*line}}}
+}
+
+// flush returns the path of a SQLite file with one order.
+func flush(t *testing.T, o *stock.Order) string {
 	path := filepath.Join(t.TempDir(), "orders.db")
 	flusher, err := storage.Open(storage.Config{
 		Path: path, ClusterID: "cluster", Term: func(uint32) uint64 { return 1 },
@@ -219,12 +234,24 @@ func testSQL(t *testing.T) {
 	})
 	must(t, err)
 	must(t, flusher.Close(waittest.Context(t)))
+	return path
+}
+
+func testSQL(t *testing.T) {
+	o := filled[stock.Order]()
 	want := fieldsOf(o).renamed("User", "user_id").renamed("Key", "idempotency_key").renamed("Caller", "owner").
 		without("UpdatedAt"). // each state has its own time instead
 		without("Scored").    // decides whether the score is NULL
-		without("Cart")       // the lines are other rows
-	maps.Copy(want, fieldsOf(&o.Cart.Link).renamed("Cart", "cart_id").renamed("Rows", "cart_rows"))
-	mustKeep(t, "the table orders", want, selectOrder(t, path))
+		without("Cart")       // see below
+	mustKeep(t, "the table orders", want, selectRow(t, flush(t, o), "orders"))
+
+	o.Cart = filledCart()
+	want = fieldsOf(&o.Cart.Lines[0]).renamed("Returned", "returned_qty").
+		without("Number").   // only the tables below the view have it
+		without("Discarded") // matters only to the counters
+	mustKeep(t, "order_lines of one line", want, selectRow(t, flush(t, o), "order_lines"))
+	o.Cart.Lines = slices.Repeat(o.Cart.Lines, 2)
+	mustKeep(t, "order_lines of two lines", want, selectRow(t, flush(t, o), "order_lines"))
 }
 
 func must(t *testing.T, err error) {
@@ -264,8 +291,10 @@ func newShard(t *testing.T, sku string) *shard {
 	s := &shard{t: t, book: ledger.NewBook(), now: 1_800_000_000_000}
 	partitions := slices.Compact(slices.Sorted(slices.Values([]stock.Partition{stock.PartitionOf(sku), stock.PartitionOf(rankedSKU)})))
 	s.apply(&ledger.Init{Partitions: partitions, Settings: stock.DefaultSettings()})
-	spec := stock.Spec{SKU: sku, Stock: 10_000, Mode: stock.ModeHold, HoldTTLMS: 1000, MaxQty: 1000}
-	s.apply(&ledger.Create{Meta: ledger.Meta{Key: "create"}, Spec: spec})
+	spec := stock.Spec{SKU: sku, Mode: stock.ModeHold, HoldTTLMS: 1000, MaxQty: 1000}
+	s.apply(&ledger.Create{Meta: ledger.Meta{Key: "create"}, Spec: spec, Variants: []stock.VariantSpec{
+		{Name: newPlace().Variant, Stock: 10_000}, {Name: changed(newPlace(), "Variant").Variant, Stock: 10_000},
+	}})
 	return s
 }
 
@@ -313,9 +342,9 @@ func endOrdersInEveryWay(t *testing.T) *ledger.Book {
 	s.apply(&ledger.Return{Meta: meta("return"), Order: returned})
 	s.apply(&ledger.Cancel{Meta: meta("cancel"), Order: place("cancelled")})
 	lowered := place("expired")
-	line := stock.Part{Address: stock.Address{SKU: c.SKU, Number: lowered.SKU}, Qty: 1}
+	line := stock.WantedPart{Address: stock.Address{SKU: c.SKU, Number: lowered.SKU}, Lines: []ledger.Line{{Variant: c.Variant, Qty: 1}}}
 	s.apply(&ledger.BeginChange{
-		Meta: meta("change"), Order: lowered, Revision: 1, Plan: ledger.Plan{Contents: stock.Contents{Parts: []stock.Part{line}}},
+		Meta: meta("change"), Order: lowered, Revision: 1, Plan: ledger.Plan{Parts: []stock.WantedPart{line}},
 	})
 	s.now = s.now.Add(c.HoldTTLMS)
 	s.apply(&ledger.Expire{SKU: c.SKU})
@@ -433,12 +462,12 @@ func (s oneOrder) History(context.Context) (mark, index uint64, known bool, err 
 	return 0, s.order.Version, true, nil
 }
 
-// selectOrder returns the columns of the only order in a SQLite file.
-func selectOrder(t *testing.T, path string) fields {
+// selectRow returns the columns of the first row of a table in a SQLite file.
+func selectRow(t *testing.T, path, table string) fields {
 	db, err := sql.Open("sqlite", path)
 	must(t, err)
 	defer func() { must(t, db.Close()) }()
-	rows, err := db.QueryContext(t.Context(), "select * from orders")
+	rows, err := db.QueryContext(t.Context(), "select * from "+table)
 	must(t, err)
 	defer func() { must(t, rows.Close()) }()
 	if !rows.Next() {

@@ -47,7 +47,7 @@ func (c *client) openOffers(ctx context.Context) {
 func (c *client) offer(spec stock.Spec) {
 	ctx, cancel := within(5 * time.Minute)
 	defer cancel()
-	if !c.create(ctx, spec) {
+	if !c.create(ctx, spec, c.drawVariants(&spec)...) {
 		c.sim.fail("cannot create %s", spec.SKU)
 		return
 	}
@@ -59,6 +59,9 @@ func (c *client) drawOffers(round int) [offersPerRound]stock.Spec {
 	rng := c.rng
 	now := stock.TimeOf(time.Now())
 	base := func(prefix string, allocation stock.Allocation) stock.Spec {
+		if rng.IntN(2) == 0 {
+			prefix += sizedMark
+		}
 		return stock.Spec{
 			SKU: fmt.Sprint(prefix, round), Stock: 1 + rng.Int64N(4), Mode: stock.ModeHold, Allocation: allocation,
 			HoldTTLMS: 500 + rng.Int64N(2500), LatePaymentMS: 5000, MaxQty: 3, LimitPerUser: 4, Hot: rng.IntN(3) == 0,
@@ -126,7 +129,8 @@ func (c *client) entryFor(offer *stock.Spec, user string) ledger.Place {
 		options.Wave = pick(c.rng, waves).Name
 	}
 	order := ledger.Place{Meta: ledger.Meta{Key: c.newKey()}, SKU: offer.SKU, User: user, Qty: 1 + c.rng.Int64N(4)/3}
-	if options != (ledger.PlaceOptions{}) {
+	order.Variant = c.pickVariant(offer.SKU)
+	if options.Waitlist || options.Score != 0 || options.Wave != "" {
 		order.Options = &options
 	}
 	return order
@@ -149,7 +153,7 @@ func (c *client) organize(ctx context.Context) {
 			c.readDraw(ctx, sku)
 		case percent < 70:
 		case percent < 85:
-			c.do(ctx, sku, &ledger.Adjust{Meta: ledger.Meta{Key: c.newKey()}, SKU: sku, Delta: 1})
+			c.do(ctx, sku, &ledger.Adjust{Meta: ledger.Meta{Key: c.newKey()}, SKU: sku, Variant: c.pickVariant(sku), Delta: 1})
 		case percent < 97:
 			c.do(ctx, sku, &ledger.Freeze{SKU: sku, Frozen: true})
 			c.think(ctx, pause)

@@ -18,7 +18,7 @@ var (
 	allocationSituations     = []string{"entries", "draws", "wins", "losses", "wave_entries", "waitlist_entries"}
 	rareAllocationSituations = []string{
 		"cancelled_entries", "public_values", "opened_waves", "deleted_jobs", "not_won", "draw_reads",
-		"called_off_reads", stock.EntriesWaiting.String(), stock.WaveSoldOut.String(),
+		"variant_wins", "called_off_reads", stock.EntriesWaiting.String(), stock.WaveSoldOut.String(),
 	}
 )
 
@@ -99,6 +99,7 @@ func (r *replay) followEntries(e *stock.Event) {
 		count("waitlist_entries", !inDraw)
 	case e.Won:
 		end(stock.ResultWon, "wins")
+		count("variant_wins", len(e.Variants) > 0)
 	case e.Type == stock.EventLost:
 		end(stock.ResultLost, "losses")
 	case e.Type == stock.EventCancelled && h.results[e.Order] == stock.ResultEntered:
@@ -200,7 +201,7 @@ func (r *replay) checkDrawEntries(sku string, d *stock.Draw) {
 		if e.ID != want[i] || wrongResult {
 			r.fail("a client saw the entry %+v, but the log has %v as %v", e, want[i], final)
 		}
-		digest = sha256.Sum256(fmt.Appendf(digest[:], "%v,%d,%d,%s", e.ID, e.Qty, e.Score, e.Wave))
+		digest = sha256.Sum256(fmt.Appendf(digest[:], "%v,%d,%d,%s,%s", e.ID, e.Qty, e.Score, e.Wave, e.Variant))
 	}
 	if digest != d.Digest {
 		r.fail("the entries of %s do not have the digest %v", sku, d.Digest)

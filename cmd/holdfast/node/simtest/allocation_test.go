@@ -288,7 +288,7 @@ func TestDrawOfCancelledEntriesIsFlushed(t *testing.T) {
 		raffle := c.drawOffers(0)[0]
 		raffle.PublicSource = "dice"
 		c.offer(raffle)
-		entry := c.must(&ledger.Place{Meta: ledger.Meta{Key: "k"}, SKU: raffle.SKU, User: "u", Qty: 1}).Order
+		entry := c.must(&ledger.Place{Meta: ledger.Meta{Key: "k"}, SKU: raffle.SKU, Variant: c.pickVariant(raffle.SKU), User: "u", Qty: 1}).Order
 		c.must(&ledger.Cancel{Order: entry.ID})
 		<-time.After(time.Until(raffle.DrawAt.Std().Add(maxClockLead)))
 		if out := c.decide(raffle.SKU, &ledger.SubmitDraw{SKU: raffle.SKU, PublicValue: "6"}); out.Code != stock.OK {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"holdfast/bench/sale"
@@ -18,17 +19,20 @@ import (
 // cartSituations are the counters that prove that a run has tested carts. Only many runs together
 // must have the rareCartSituations.
 var (
-	cartSituations     = []string{"carts", "cart_changes"}
-	rareCartSituations = []string{"cart_aborts", "dropped_lines", "item_carts", "cart_returns", "cart_expiries", "cart_amounts"}
+	cartSituations     = []string{"carts", "cart_changes", "variant_orders", "picks", "carts_paid_late"}
+	rareCartSituations = []string{
+		"cart_aborts", "dropped_lines", "item_carts", "cart_returns", "cart_expiries", "cart_amounts",
+		"one_sku_lines", "late_cart_refunds", "forgotten_orders",
+	}
 )
 
 // quotaPrefix starts the name of the SKU that has a shelf's limit per user.
 const quotaPrefix = "hall"
 
 // openShelf creates a quota and three more SKUs. Carts then order them with the given others.
-func (c *client) openShelf(ctx context.Context, quota, seat, box, plain string, others ...string) bool {
+func (c *client) openShelf(ctx context.Context, quota, seat, box, sized string, others ...string) bool {
 	for _, spec := range []stock.Spec{
-		{SKU: quota, Stock: 8 + c.rng.Int64N(15), LimitPerUser: 5}, {SKU: seat}, {SKU: box}, {SKU: plain},
+		{SKU: quota, Stock: 8 + c.rng.Int64N(15), LimitPerUser: 5}, {SKU: seat}, {SKU: box}, {SKU: sized},
 	} {
 		if spec.Stock == 0 {
 			spec.Stock = 4 + c.rng.Int64N(15)
@@ -38,11 +42,12 @@ func (c *client) openShelf(ctx context.Context, quota, seat, box, plain string, 
 		spec.Hot = c.rng.IntN(3) == 0
 		spec.HoldTTLMS = 300 + c.rng.Int64N(1200)
 		spec.MaxHoldMS = 2 * spec.HoldTTLMS
-		if !c.create(ctx, spec) {
+		spec.LatePaymentMS = 3000 + c.rng.Int64N(7000)
+		if !c.create(ctx, spec, c.drawVariants(&spec)...) {
 			return false
 		}
 	}
-	c.sim.shelves.add(append([]string{quota, seat, box, plain}, others...))
+	c.sim.shelves.add(append([]string{quota, seat, box, sized}, others...))
 	return true
 }
 
@@ -63,9 +68,20 @@ func (c *client) itemLines() []cart.Line {
 	return c.linesOf(pick(c.rng, [][]string{{keptItem, purgedItem}, {seatItem, keptItem}, {seatItem, keptItem, purgedItem}}))
 }
 
+// linesOf draws a line for each SKU, which may have any_of, and sometimes a second one.
 func (c *client) linesOf(skus []string) (lines []cart.Line) {
 	for i, sku := range skus {
-		lines = append(lines, cart.Line{SKU: sku, Qty: 1 + c.rng.Int64N(4)/3, Optional: i > 0 && c.rng.IntN(4) == 0})
+		line := cart.Line{SKU: sku, Variant: c.pickVariant(sku), Qty: 1 + c.rng.Int64N(4)/3, Optional: i > 0 && c.rng.IntN(4) == 0}
+		second := cart.Line{SKU: sku, Variant: c.pickVariant(sku), Ref: "child", Qty: 1, Optional: c.rng.IntN(2) == 0}
+		if line.Variant != "" && c.rng.IntN(2) == 0 {
+			line.AnyOf = pick(c.rng, [][]string{{line.Variant, backGroup}, {frontGroup, backGroup}})
+			line.Variant = ""
+			line.Ref = pickedRef
+		}
+		lines = append(lines, line)
+		if c.rng.IntN(5) == 0 {
+			lines = append(lines, second)
+		}
 	}
 	return lines
 }
@@ -103,7 +119,8 @@ func (c *client) think(ctx context.Context, mean time.Duration) bool {
 	return sleep(ctx, time.Duration(c.rng.Int64N(int64(2*mean))))
 }
 
-// buyCart places an order and may change it. It then pays, cancels, extends or abandons it.
+// buyCart places an order and may change it. It then pays it in time or late, or cancels, extends
+// or abandons it.
 func (c *client) buyCart(ctx context.Context, user string, draw func() []cart.Line, pause time.Duration) {
 	if c.rng.IntN(2) == 0 {
 		draw = withAmounts(draw)
@@ -124,14 +141,16 @@ func (c *client) buyCart(ctx context.Context, user string, draw func() []cart.Li
 	}
 	switch percent := c.rng.IntN(100); {
 	case ctx.Err() != nil:
-	case percent < 45:
+	case percent < 20:
+		c.payLate(ctx, o, revision)
+	case percent < 55:
 		// checkItems compares SoldTotal with the orders, so items have no returns.
 		if c.payCart(ctx, o.ID, revision) && !isItem(o.SKU) && c.think(ctx, pause/2) {
 			c.returnCart(ctx, o)
 		}
-	case percent < 70:
+	case percent < 75:
 		c.do(ctx, "", &ledger.Cancel{Order: o.ID})
-	case percent < 80:
+	case percent < 85:
 		c.do(ctx, "", &ledger.Amend{Order: o.ID, ExpiresAt: o.ExpiresAt.Add(200)})
 	}
 }
@@ -171,7 +190,10 @@ func (c *client) changeCart(ctx context.Context, change cart.Change) bool {
 
 // payCart reports whether the payment for a revision bought the order. It pays a refund back.
 func (c *client) payCart(ctx context.Context, id stock.OrderID, revision int64) bool {
-	payment := fmt.Sprint("pay-", id, "-", revision)
+	return c.report(ctx, id, fmt.Sprint("pay-", id, "-", revision), revision)
+}
+
+func (c *client) report(ctx context.Context, id stock.OrderID, payment string, revision int64) bool {
 	out := c.do(ctx, "", &ledger.Pay{Order: id, PaymentID: payment, Revision: revision})
 	if out.Refund != nil {
 		c.do(ctx, "", &ledger.MarkRefunded{Order: id, PaymentID: payment})
@@ -179,14 +201,68 @@ func (c *client) payCart(ctx context.Context, id stock.OrderID, revision int64) 
 	return out.Code == stock.OK && out.Refund == nil
 }
 
-// returnCart returns the whole order, one unit of its coordinator, or nothing.
+// payLate pays about when the hold ends. At the same time, another node may get the same payment, a
+// second one, or a call that refuses it (R28).
+func (c *client) payLate(ctx context.Context, o *stock.Order, revision int64) {
+	if !sleep(ctx, min(time.Until(o.ExpiresAt.Std()), 2*time.Second)+millis(c.rng, 0, 10)<<c.rng.IntN(6)) {
+		return
+	}
+	payment := "late-" + o.ID.String()
+	rival := c.sim.newClient(c.id)
+	var both sync.WaitGroup
+	both.Go(func() {
+		sleep(ctx, millis(rival.rng, 0, 5))
+		switch rival.rng.IntN(6) {
+		case 0:
+			rival.report(ctx, o.ID, payment, revision)
+		case 1:
+			rival.payCart(ctx, o.ID, revision)
+		case 2:
+			rival.do(ctx, "", &ledger.MarkRefunded{Order: o.ID, PaymentID: payment})
+		case 3:
+			rival.do(ctx, "", &ledger.Confirm{Order: o.ID, PaymentID: payment})
+		}
+	})
+	if !c.report(ctx, o.ID, payment, revision) {
+		c.report(ctx, o.ID, payment, revision)
+	}
+	both.Wait()
+}
+
+// buyLate creates two SKUs with variants, and orders them until a late payment has bought a cart.
+// It outlasts the faults, so every run has that situation.
+func (c *client) buyLate(skus ...string) {
+	ctx, cancel := within(10 * time.Minute)
+	defer cancel()
+	var lines []cart.Line
+	for _, sku := range skus {
+		spec := stock.Spec{SKU: sku, Stock: 100, Mode: stock.ModeHold, HoldTTLMS: 50, MaxQty: 1, LatePaymentMS: 10_000}
+		c.create(ctx, spec, c.drawVariants(&spec)...)
+		lines = append(lines, cart.Line{SKU: sku, AnyOf: []string{frontGroup, backGroup}, Ref: pickedRef, Qty: 1})
+	}
+	for ctx.Err() == nil {
+		o := c.placeCart(ctx, cart.Placement{Meta: ledger.Meta{Key: c.newKey()}, User: "slow", Lines: lines})
+		if !sleep(ctx, 100*time.Millisecond) || o == nil {
+			continue
+		}
+		if paid := c.do(ctx, "", &ledger.Pay{Order: o.ID, PaymentID: "late"}).Order; paid != nil && paid.PaidLate() {
+			return
+		}
+	}
+	c.sim.fail("no late payment has bought a cart")
+}
+
+// returnCart returns the whole order, one unit of a line, or nothing.
 func (c *client) returnCart(ctx context.Context, o *stock.Order) {
 	back := ledger.Return{Order: o.ID, Restock: c.rng.IntN(4) > 0}
 	switch c.rng.IntN(4) {
 	case 0:
 		return
 	case 1:
-		back.SKU = o.SKU
+		line := pick(c.rng, o.Lines())
+		back.SKU = line.SKU
+		back.Variant = line.Variant
+		back.Ref = &line.Ref
 		back.Qty = 1
 	}
 	c.retry(ctx, "", func(m ledger.Meta) ledger.Request {
@@ -197,7 +273,9 @@ func (c *client) returnCart(ctx context.Context, o *stock.Order) {
 
 func saleLines(lines []cart.Line) (list []sale.Line) {
 	for _, line := range lines {
-		list = append(list, sale.Line{SKU: line.SKU, Qty: line.Qty, Optional: line.Optional})
+		list = append(list, sale.Line{
+			SKU: line.SKU, Variant: line.Variant, AnyOf: strings.Join(line.AnyOf, ","), Ref: line.Ref, Qty: line.Qty, Optional: line.Optional,
+		})
 	}
 	return list
 }
@@ -226,21 +304,28 @@ func refusedLater(change *cart.Change, later []call) bool {
 	return false
 }
 
-// countCart counts the situations that the new state of a row shows.
+// hasSeveralSKUs reports whether an order has a line of another SKU than its coordinator.
+func hasSeveralSKUs(o *stock.Order) bool {
+	return slices.ContainsFunc(o.Lines(), func(line stock.Line) bool { return line.SKU != o.SKU })
+}
+
+// countCart counts the situations that the new state of an order shows.
 func (r *replay) countCart(before, o *stock.Order) {
-	if o.Cart == nil {
-		return
-	}
 	first := before.State == 0
-	isOrder := !o.IsParticipant()
+	several := hasSeveralSKUs(o)
+	has := func(match func(stock.Line) bool) bool { return slices.ContainsFunc(o.Lines(), match) }
 	for situation, happened := range map[string]bool{
-		"carts":         first && isOrder && o.Cart.Rows > 1,
-		"item_carts":    first && isOrder && isItem(o.SKU),
-		"dropped_lines": first && len(o.Cart.Dropped) > 0,
-		"cart_changes":  isOrder && o.Cart.Revision > before.Link().Revision,
-		"cart_returns":  !isOrder && o.ReturnedQty > before.ReturnedQty,
-		"cart_amounts":  first && !isOrder && o.Amount.Present(),
-		"cart_expiries": !isOrder && o.State == stock.StateExpired,
+		"carts":           first && several,
+		"one_sku_lines":   first && !several && len(o.Lines()) > 1,
+		"variant_orders":  first && has(func(line stock.Line) bool { return line.Variant != "" }),
+		"picks":           first && has(func(line stock.Line) bool { return line.Ref == pickedRef }),
+		"item_carts":      first && several && isItem(o.SKU),
+		"dropped_lines":   first && o.Cart != nil && len(o.Cart.Dropped) > 0,
+		"cart_changes":    o.Revision() > before.Revision(),
+		"cart_returns":    several && has(func(line stock.Line) bool { return line.Returned > 0 }),
+		"cart_amounts":    first && several && o.Amount.Present(),
+		"cart_expiries":   several && o.State == stock.StateExpired,
+		"carts_paid_late": several && o.PaidLate(),
 	} {
 		if happened {
 			r.stats.counts[situation]++
@@ -248,54 +333,56 @@ func (r *replay) countCart(before, o *stock.Order) {
 	}
 }
 
-// checkAmount requires that a held or sold row has the amount of its line in the order, and that
-// this is the price of its quantity.
-func (r *replay) checkAmount(row *stock.Order) {
-	if row.Amount.Present() && row.Amount != priceOf(row.Qty) {
-		r.fail("%v has the amount %v for %d units", row.ID, row.Amount, row.Qty)
-	}
-	order := r.orders[row.Link().Cart]
-	for _, line := range order.Parts() {
-		if line.SKU == row.SKU && line.Amount != row.Amount {
-			r.fail("%v has the amount %v, but its line in %v has %v", row.ID, row.Amount, order.ID, line.Amount)
-		}
+// countStep counts the situations that a command of a cart shows.
+func (r *replay) countStep(c ledger.Command, out *stock.Outcome) {
+	switch {
+	case out.Code == stock.Aborted:
+		r.stats.counts["cart_aborts"]++
+	case c.Kind() == ledger.KindDecide && out.Refund != nil:
+		r.stats.counts["late_cart_refunds"]++
+	case c.Kind() == ledger.KindForget:
+		r.stats.counts["forgotten_orders"]++
 	}
 }
 
-// checkSettled requires that no transaction or decision is left. Each held or sold unit must then
-// be in a row, and no user may exceed the limit of a quota.
+// checkSettled is for a cluster with one shard.
 func (r *replay) checkSettled() {
+	r.checkDelivered()
+	r.checkForgotten()
+	r.checkLines()
+}
+
+// checkDelivered requires that no transaction or decision is left. A flush mark may have evicted an
+// order just now.
+func (r *replay) checkDelivered() {
 	r.book.Each(func(l *ledger.Ledger) {
-		if l.Prepared() != 0 || len(l.InProgress()) > 0 {
-			r.fail("%s still has %d prepared units and the unresolved orders %v", l.Name(), l.Prepared(), l.InProgress())
+		unresolved := slices.DeleteFunc(l.InProgress(), func(id stock.OrderID) bool {
+			d := l.Decision(id)
+			return d != nil && d.Forget && r.book.Now() < d.Since.Add(recoveryTime.Milliseconds())
+		})
+		if l.Prepared() != 0 || len(unresolved) > 0 {
+			r.fail("%s still has %d prepared units and the unresolved orders %v", l.Name(), l.Prepared(), unresolved)
 		}
 	})
-	type quotaUser struct{ quota, user string }
-	held := map[uint32]int64{}
-	sold := map[uint32]int64{}
-	drawn := map[quotaUser]int64{}
-	for id, o := range r.orders {
-		switch o.State {
-		case stock.StateHeld:
-			held[id.SKU] += o.Qty
-		case stock.StateConfirmed:
-			sold[id.SKU] += o.Qty - o.ReturnedQty
-		default:
-			continue
+}
+
+// checkForgotten requires that no reservation with units has outlived its order (R44).
+func (r *replay) checkForgotten() {
+	inMemory := make(map[stock.OrderID]bool)
+	r.book.Each(func(l *ledger.Ledger) {
+		for _, o := range l.Orders() {
+			inMemory[o.ID] = true
 		}
-		r.checkAmount(&o)
-		if strings.HasPrefix(o.SKU, quotaPrefix) {
-			drawn[quotaUser{o.SKU, o.User}] += o.Qty - o.ReturnedQty
+		for _, id := range l.InProgress() {
+			inMemory[id] = true
 		}
-	}
-	for _, k := range r.skus {
-		if k.Held != held[k.Number] || k.Sold != sold[k.Number] {
-			r.fail("the orders hold %d units and bought %d, but the SKU is %+v", held[k.Number], sold[k.Number], k)
+	})
+	r.book.Each(func(l *ledger.Ledger) {
+		for _, reservation := range l.Reservations() {
+			hasUnits := reservation.State.Pending() || reservation.State.Sold()
+			if hasUnits && !inMemory[reservation.Order] {
+				r.fail("%s keeps %+v, whose order has left memory", l.Name(), reservation)
+			}
 		}
-	}
-	for u, units := range drawn {
-		if limit := r.skus[u.quota].LimitPerUser; limit > 0 && units > limit {
-			r.fail("%s has %d units of the quota %s, whose limit is %d", u.user, units, u.quota, limit)
-		}
-	}
+	})
 }

@@ -27,6 +27,14 @@ var steps = map[ledger.Kind]string{
 	ledger.KindDecide: "decide", ledger.KindResolve: "resolve", ledger.KindDone: "done",
 }
 
+// stepOf distinguishes the votes on a late payment from other votes.
+func stepOf(c ledger.Command) string {
+	if vote, ok := c.(*ledger.Prepare); ok && vote.Late {
+		return "late vote"
+	}
+	return steps[c.Kind()]
+}
+
 // twoShards is a cluster of three nodes in which the SKUs of a cart can have different leaders.
 type twoShards struct {
 	*sim
@@ -62,7 +70,7 @@ func (s *twoShards) configure(m *member) {
 		return func(e raftgroup.LogEntry) raftgroup.LogEntry {
 			if s.trap.Load() != nil && !s.logs[shard].has(e.Index) {
 				for _, c := range commandsOf(e.Data) {
-					s.reach(steps[c.Kind()], shard)
+					s.reach(stepOf(c), shard)
 				}
 			}
 			return observe(e)
@@ -128,7 +136,8 @@ func (s *twoShards) checkShards() stats {
 	for shard, observer := range s.logs {
 		r, log := &replay{fail: s.fail, start: stock.TimeOf(s.started), faults: always}, observer.log()
 		r.run(log, log[len(log)-1].index)
-		r.checkSettled()
+		r.checkDelivered()
+		maps.Copy(both.variants, r.variants)
 		maps.Copy(both.orders, r.orders)
 		maps.Copy(both.skus, r.skus)
 		maps.Copy(both.refunds, r.refunds)
@@ -136,6 +145,7 @@ func (s *twoShards) checkShards() stats {
 		both.stats.add(r.stats)
 		replays[shard] = r
 	}
+	both.checkLines()
 	both.checkSale(nil, s.calls.all())
 	both.checkReturnsAndAdjustments(s.calls.all())
 	for shard, r := range replays {
@@ -175,7 +185,7 @@ type aim struct{ step, victim, fault string }
 func allAims() (aims []aim) {
 	for _, fault := range []string{"kill", "partition"} {
 		for _, victim := range []string{"entry node", "leader of the step", "other leader"} {
-			for _, step := range []string{"check", "begin", "prepare", "decide", "resolve", "done"} {
+			for _, step := range []string{"check", "begin", "prepare", "decide", "resolve", "done", "late vote"} {
 				aims = append(aims, aim{step, victim, fault})
 			}
 		}
@@ -188,7 +198,7 @@ func allAims() (aims []aim) {
 func TestCartsUnderFaults(t *testing.T) {
 	t.Parallel()
 	const aimsPerSeed = 2
-	count, aims := uint64(cmp.Or(*seeds, longtest.Or(20, 6))), allAims()
+	count, aims := uint64(cmp.Or(*seeds, longtest.Or(21, 6))), allAims()
 	var mu sync.Mutex
 	all := newStats()
 	t.Run("seeds", func(t *testing.T) {
@@ -200,6 +210,7 @@ func TestCartsUnderFaults(t *testing.T) {
 				t.Parallel()
 				hits := newStats()
 				r := simulateTwoShards(t, seed, func(s *twoShards) (healed time.Time) {
+					s.newClient(5).buyLate(s.nameOn(1, "left"+sizedMark), s.nameOn(2, "right"+sizedMark))
 					for i := range uint64(aimsPerSeed) {
 						a := aims[(seed*aimsPerSeed+i)%uint64(len(aims))]
 						healed = s.sellUnderFault(int(i), a, hits)
@@ -214,7 +225,7 @@ func TestCartsUnderFaults(t *testing.T) {
 		}
 	})
 	t.Logf("virtual=%v %v", all.virtual.Round(time.Second), all.counts)
-	if all.counts["seeds"] < 20 {
+	if all.counts["seeds"]*aimsPerSeed < len(aims) {
 		return
 	}
 	required := append([]string{"unknown", "cart_returns", "cart_expiries"}, cartSituations...)
@@ -232,7 +243,7 @@ func (s *twoShards) spreadShelf(ctx context.Context, c *client) {
 		return s.nameOn(shard, fmt.Sprint(prefix, len(s.shelves.all())))
 	}
 	either := func() uint32 { return 1 + c.rng.Uint32N(2) }
-	c.openShelf(ctx, name(either(), quotaPrefix), name(1, "seat"), name(2, "box"), name(either(), "cap"))
+	c.openShelf(ctx, name(either(), quotaPrefix), name(1, seatPrefix), name(2, "box"), name(either(), "cap"+sizedMark))
 }
 
 // sellUnderFault sells a new shelf through one entry node, injects a fault when a cart reaches the
@@ -303,16 +314,16 @@ func TestChecksFindWrongCarts(t *testing.T) {
 	if found.Len() > 0 {
 		t.Fatalf("a correct sale: %s", &found)
 	}
-	part := func(sku string) stock.Part {
-		return stock.Part{Address: stock.Address{SKU: sku, Number: r.skus[sku].Number}, Qty: 1}
+	part := func(sku string) stock.WantedPart {
+		return stock.WantedPart{Address: stock.Address{SKU: sku, Number: r.skus[sku].Number}, Lines: []stock.Wanted{{SKU: sku, Qty: 1}}}
 	}
-	plan := ledger.Plan{Contents: stock.Contents{Parts: []stock.Part{part("cap"), part("shoe")}}, HoldTTLMS: 1000, MaxHoldMS: 1000}
+	plan := ledger.Plan{Parts: []stock.WantedPart{part("cap"), part("shoe")}, HoldTTLMS: 1000, MaxHoldMS: 1000}
 	advance(&ledger.BeginPlace{Meta: ledger.Meta{Key: "cart"}, SKU: "cap", User: "ann", Plan: plan})
 	if !strings.Contains(found.String(), "cap still has 1 prepared units") {
 		t.Fatalf("an open transaction: found %q", &found)
 	}
-	advance(&ledger.Decide{Order: r.book.Ledger(part("cap").Number).InProgress()[0], Seq: 1, Commit: true})
-	for _, want := range []string{"unresolved orders", "is partial"} {
+	advance(&ledger.Decide{Order: r.book.Ledger(part("cap").Number).InProgress()[0], Seq: 1, Commit: true, Votes: make([]stock.Vote, 1)})
+	for _, want := range []string{"unresolved orders", "the orders hold 1 units"} {
 		if !strings.Contains(found.String(), want) {
 			t.Errorf("a commit without a vote: found %q, want %q", &found, want)
 		}

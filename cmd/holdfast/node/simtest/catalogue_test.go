@@ -64,7 +64,7 @@ func TestChecksFindWrongCatalogues(t *testing.T) {
 			k.reply(&ledger.EraseUser{Meta: meta, User: "paid"}, stock.OK)
 			k.calls[len(k.calls)-1].SKU = itemPrefix
 		},
-		`as "shoe|@paid|`: func(k *saleFixture) {
+		`as "@paid|`: func(k *saleFixture) {
 			k.log.put(3000, &ledger.EraseUser{Meta: ledger.Meta{Key: "key", Deadline: 3001}, User: "paid"})
 		},
 	} {

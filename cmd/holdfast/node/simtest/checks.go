@@ -200,11 +200,17 @@ func (r *replay) apply(e committed) {
 	for _, c := range p.Commands {
 		r.checkCommand(e.index, c, r.book.Apply(at, c))
 	}
+	earlier := len(r.events)
 	r.recordEvents(at)
+	r.checkReservationLag(e, p.Clock, r.events[earlier:])
 	changes := r.book.Changes(ledger.Span{Since: e.index - 1, Limit: math.MaxInt, Durable: e.index})
 	for _, s := range changes.SKUs {
 		r.checkCounters(e.index, s)
 	}
+	for _, v := range changes.Variants {
+		r.checkVariant(e.index, &v)
+	}
+	r.putVariants(&changes)
 	for _, o := range changes.Orders {
 		r.checkTransition(e, p.Clock, o)
 	}
@@ -217,9 +223,7 @@ func (r *replay) checkCommand(index uint64, c ledger.Command, out stock.Outcome)
 	if out.Code == stock.OK {
 		r.checkCatalogue(index, c, out)
 	}
-	if out.Code == stock.Aborted {
-		r.stats.counts["cart_aborts"]++
-	}
+	r.countStep(c, &out)
 	if key, ok := keyOf(c); ok && out.Code == stock.OK && !out.Replayed {
 		if first := r.effects[key]; first != 0 && !r.forgot(key.scope, first) {
 			r.fail("entry %d: %T with key %s already took effect at %d", index, c, key.key, first)
@@ -231,7 +235,7 @@ func (r *replay) checkCommand(index uint64, c ledger.Command, out stock.Outcome)
 func (r *replay) checkCounters(index uint64, s stock.SKU) {
 	unbalanced := s.Stock != s.Available+s.Held+s.Sold
 	negative := min(s.Available, s.Held, s.Sold, s.Shortfall) < 0
-	availableDespiteShortfall := s.Shortfall > 0 && s.Available > 0
+	availableDespiteShortfall := s.Shortfall > 0 && s.Available > 0 && s.Variants == 0
 	if s.Broken || unbalanced || negative || availableDespiteShortfall {
 		r.fail("entry %d: inconsistent counters: %+v", index, s)
 	}
@@ -246,29 +250,40 @@ func (r *replay) checkTransition(e committed, clock stock.Time, o stock.Order) {
 	to := o.State
 	switch {
 	case from == to, from == stock.StateConfirmed && to == stock.StateReturned:
-	case from == stock.StateExpired && o.PaidLate() && o.ConfirmedAt < o.ExpiresAt.Add(r.skus[o.SKU].LatePaymentMS):
+	case from == stock.StateExpired && o.PaidLate() && o.ConfirmedAt < o.ExpiresAt.Add(r.lateWindow(&o)):
 		r.stats.counts["paid_late"]++
 	case from.Settled(), from != 0 && to == stock.StateEntered:
 		r.fail("entry %d: order %v went from %v to %v", e.index, o.ID, from, to)
 	case to == stock.StateExpired:
-		r.checkExpiryLag(e, clock, o)
+		r.checkExpiryLag(e, clock, o, maxExpiryLag)
 	}
 	r.countCart(new(r.orders[o.ID]), &o)
 	r.orders[o.ID] = o
 }
 
+// checkReservationLag checks the other SKUs of an expired order, which follow one commit later.
+// Only their first release counts, because a late payment can take the units again.
+func (r *replay) checkReservationLag(e committed, clock stock.Time, events []stock.Event) {
+	for _, event := range events {
+		o := r.orders[event.Order]
+		key := commandKey{ledger.KindResolve, event.SKU, o.ID.String()}
+		hasLine := slices.ContainsFunc(o.Lines(), func(line stock.Line) bool { return line.SKU == event.SKU })
+		released := event.Type == stock.EventStockChanged && o.State == stock.StateExpired
+		if released && hasLine && event.SKU != o.SKU && r.effects[key] == 0 {
+			r.effects[key] = e.index
+			r.checkExpiryLag(e, clock, o, 2*maxExpiryLag)
+		}
+	}
+}
+
 // checkExpiryLag applies only if the term started before the deadline and no fault interfered.
-func (r *replay) checkExpiryLag(e committed, clock stock.Time, o stock.Order) {
+func (r *replay) checkExpiryLag(e committed, clock stock.Time, o stock.Order, limit time.Duration) {
 	lag := time.Duration(clock-o.ExpiresAt) * time.Millisecond
 	disturbed := slices.ContainsFunc(r.faults, func(f faultSpan) bool {
 		return f.kind != membershipChange && f.from <= e.at && f.to >= e.at-lag-recoveryTime
 	})
 	if start := r.termStart[e.term]; start == 0 || start >= o.ExpiresAt || lag < 0 || disturbed {
 		return
-	}
-	limit := maxExpiryLag
-	if o.IsParticipant() { // Its row follows one commit later.
-		limit *= 2
 	}
 	r.stats.counts["released"]++
 	r.stats.slowestRelease = max(r.stats.slowestRelease, lag)
@@ -290,7 +305,7 @@ func (r *replay) checkSale(products []product, calls []call) {
 		modeled := slices.ContainsFunc(products, func(p product) bool { return p.SKU == name && p.modeled })
 		log.AddSKUs(sale.SKU{
 			Name: name, Stock: s.Stock, LimitPerUser: s.LimitPerUser, Mode: s.Mode.String(), Mutable: !modeled,
-			Entries: s.Ranked() || strings.HasPrefix(name, waitlistPrefix),
+			Entries: s.Ranked() || strings.HasPrefix(name, waitlistPrefix), Variants: r.variantsOf(name),
 		})
 		if !modeled {
 			log.AllowExpiry(name)
@@ -327,11 +342,11 @@ func logReplies(log *sale.Log, calls []call) {
 		}
 		switch q := c.request.(type) {
 		case *ledger.Place:
-			order := sale.Order{Key: q.Key, SKU: q.SKU, User: q.User, Qty: q.Qty}
+			order := sale.Order{Key: q.Key, SKU: q.SKU, Variant: q.Variant, User: q.User, Qty: q.Qty}
 			log.Placed(order, reply)
 			if o := c.out.Order; o != nil {
 				placed[o.ID] = order
-				if order != (sale.Order{Key: o.Key, SKU: o.SKU, User: o.User, Qty: o.Qty}) {
+				if order != (sale.Order{Key: o.Key, SKU: o.SKU, Variant: o.Variant, User: o.User, Qty: o.Qty}) {
 					log.Contradict("the reply to %+v shows %+v", order, o)
 				}
 			}
@@ -396,6 +411,9 @@ func (r *replay) checkDatabase(db tables) {
 			r.fail("the database has order %+v, want %+v", got, want)
 		}
 	}
+	if !maps.Equal(db.variants, r.variants) {
+		r.fail("the database has the variants %+v, want %+v", db.variants, r.variants)
+	}
 	if !maps.Equal(db.refunds, r.refunds) {
 		r.fail("the database has the refunds %+v, want %+v", db.refunds, r.refunds)
 	}
@@ -431,6 +449,7 @@ func (r *replay) excuseRollbacks(db tables) {
 	for name, want := range r.skus {
 		if isPurged(name) && want.DeletedAt != 0 && lost(want.Version) {
 			db.skus[name] = want
+			db.putVariants(&stock.Changes{DeletedVariants: []stock.Address{{SKU: name, Number: want.Number}}})
 		}
 	}
 }

@@ -248,7 +248,7 @@ func (d *disaster) checkLoss() {
 	}
 	for id, o := range d.old.orders {
 		excused := len(d.loss.Gaps) > 0 && isPurged(o.SKU)
-		if !listed[id] && !excused && !o.IsParticipant() && !same(o, d.kept.orders[id]) {
+		if !listed[id] && !excused && !same(o, d.kept.orders[id]) {
 			d.fail("the list lacks %+v", o)
 		}
 	}
@@ -311,7 +311,7 @@ func (d *disaster) recoverOrders() {
 	}
 	now := stateOf(d.raft)
 	for id, o := range d.kept.orders {
-		if !o.IsParticipant() && now.orders[id].State != o.State {
+		if now.orders[id].State != o.State {
 			d.fail("%+v became %v before the reopening", o, now.orders[id].State)
 		}
 	}

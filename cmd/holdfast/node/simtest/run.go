@@ -65,6 +65,8 @@ func simulateRandom(t *testing.T, seed uint64, duration time.Duration, faults ..
 		for _, c := range []*client{s.newClient(20), s.newClient(21)} {
 			background = append(background, func(ctx context.Context) { c.buyCarts(ctx, 400*time.Millisecond) })
 		}
+		slow := s.newClient(22)
+		background = append(background, func(context.Context) { slow.buyLate("left"+sizedMark, "right"+sizedMark) })
 		if rng.IntN(3) > 0 {
 			background = append(background, s.replaceNodes)
 		}

@@ -21,8 +21,9 @@ func useSQLite(m *member) {
 type sqlRows map[string]string
 
 const selectRows = `
-	select 'order ' || id, concat_ws('|', sku, '@' || user_id, qty, state, coalesce(idempotency_key, ''), version,
-		coalesce(cart_id, ''), cart_rows, revision) from orders
+	select 'order ' || id, concat_ws('|', '@' || user_id, state, '@' || coalesce(idempotency_key, ''), version, revision) from orders
+	union all select concat('line ', order_id, ' ', sku, ' ', variant, ' ', ref), concat_ws('|', qty, returned_qty) from order_lines
+	union all select concat('variant ', sku, ' ', variant), concat_ws('|', stock, available, held, sold, sold_total) from variants
 	union all select 'sku ' || sku,
 		concat_ws('|', stock, available, held, sold, sold_total, shortfall, created_at, coalesce(deleted_at, 0)) from skus
 	union all select 'refund ' || order_id || ' ' || payment_id, concat_ws('|', reason, version) from refunds`
@@ -31,9 +32,13 @@ const selectRows = `
 func (t *tables) sqlRows() sqlRows {
 	rows := make(sqlRows)
 	for id, o := range t.orders {
-		link := o.Link()
-		rows["order "+id.String()] = fmt.Sprintf("%s|@%s|%d|%v|%s|%d|%s|%d|%d",
-			o.SKU, o.User, o.Qty, o.State, o.Key, o.Version, link.CartID(), link.Rows, link.Revision)
+		rows["order "+id.String()] = fmt.Sprintf("@%s|%v|@%s|%d|%d", o.User, o.State, o.Key, o.Version, o.Revision())
+		for _, line := range o.Lines() {
+			rows[fmt.Sprintf("line %v %s %s %s", id, line.SKU, line.Variant, line.Ref)] = fmt.Sprintf("%d|%d", line.Qty, line.Returned)
+		}
+	}
+	for item, v := range t.variants {
+		rows["variant "+item.String()] = fmt.Sprintf("%d|%d|%d|%d|%d", v.Stock, v.Available, v.Held, v.Sold, v.SoldTotal)
 	}
 	for name, k := range t.skus {
 		rows["sku "+name] = fmt.Sprintf("%d|%d|%d|%d|%d|%d|%d|%d",

@@ -107,6 +107,7 @@ type rollback struct{ from, to uint64 }
 type tables struct {
 	orders      map[stock.OrderID]stock.Order
 	skus        map[string]stock.SKU
+	variants    map[sale.Item]stock.Variant
 	refunds     map[sale.PaymentKey]stock.Refund
 	term, index uint64 // the cursor
 }
@@ -114,6 +115,7 @@ type tables struct {
 func newTables() tables {
 	return tables{
 		orders: map[stock.OrderID]stock.Order{}, skus: map[string]stock.SKU{}, refunds: map[sale.PaymentKey]stock.Refund{},
+		variants: map[sale.Item]stock.Variant{},
 	}
 }
 
@@ -182,6 +184,7 @@ func (d *database) commit(b *storage.Batch) error {
 			d.rows.skus[s.SKU] = s
 		}
 	}
+	d.rows.putVariants(&b.Changes)
 	d.rows.putRefunds(b.Refunds)
 	for _, e := range b.Erasures {
 		for id, o := range d.rows.orders {
@@ -199,7 +202,10 @@ func (d *database) commit(b *storage.Batch) error {
 func (d *database) backup() tables {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return tables{maps.Clone(d.rows.orders), maps.Clone(d.rows.skus), maps.Clone(d.rows.refunds), d.rows.term, d.rows.index}
+	return tables{
+		orders: maps.Clone(d.rows.orders), skus: maps.Clone(d.rows.skus), variants: maps.Clone(d.rows.variants),
+		refunds: maps.Clone(d.rows.refunds), term: d.rows.term, index: d.rows.index,
+	}
 }
 
 func (d *database) restore(backup tables) {

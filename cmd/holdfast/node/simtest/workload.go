@@ -67,7 +67,7 @@ func (s *sim) openRound(ctx context.Context, round int) {
 	}
 	s.products.add(products[:]...)
 	name := func(prefix string) string { return fmt.Sprint(prefix, "-", round) }
-	c.openShelf(ctx, name(quotaPrefix), name("seat"), name("box"), name("cap"), name("due"))
+	c.openShelf(ctx, name(quotaPrefix), name(seatPrefix), name("box"), name("cap"+sizedMark), name("due"))
 }
 
 // onSale returns the products of the most recent rounds.
@@ -223,10 +223,13 @@ func resultOf(out stock.Outcome) historytest.Result {
 	return r
 }
 
-// create retries until the SKU exists or ctx ends.
-func (c *client) create(ctx context.Context, spec stock.Spec) bool {
+// create retries until the SKU exists or ctx ends. Variants replace the stock of the spec.
+func (c *client) create(ctx context.Context, spec stock.Spec, variants ...stock.VariantSpec) bool {
+	if len(variants) > 0 {
+		spec.Stock = 0
+	}
 	for {
-		command := &ledger.Create{Spec: spec}
+		command := &ledger.Create{Spec: spec, Variants: variants}
 		if spec.Ranked() { // As in the API, each request has a new seed.
 			binary.BigEndian.PutUint64(command.Seed[:], c.rng.Uint64())
 		}
