@@ -8,8 +8,6 @@ var amounts = []mutant{
 		"stock", "bits.Div64(high, low, uint64(qty))", "bits.Div64(high&0, low, uint64(qty))", "stock/ledger", "TestRefundsAddUp"},
 	{"replay-refunds-earlier-returns", "a repeated return reports the earlier refunds again",
 		"stock/ledger", "previous = l.returns.At(rt.previous - 1)", "", "stock/ledger", "TestRefundsAddUp"},
-	{"participant-keeps-old-amount", "a changed line is refunded at its old price",
-		"stock/ledger", "r.amount = c.Part.Amount", "", "stock/ledger", "TestCarts$"},
 	{"dropped-line-takes-new-amount", "a buyer pays for units that the order did not get",
-		"cluster/cart", "it.Amount = it.heldAmount", "", "cluster/cart", "TestChanges"},
+		"cluster/cart", "Amount: line.HadAmount", "Amount: line.Amount", "cluster/cart", "TestChanges"},
 }

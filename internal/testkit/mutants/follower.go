@@ -51,7 +51,7 @@ var followers = []mutant{
 		"first := *c; first.Retry = false; return new(Admission).decideOrder(l, clock, &Flight{Req: &first}, false)",
 		"stock/ledger", "FollowerLeaves"},
 	{"follower-hides-waiting-user", "the leader does not see that a user with an active ticket waits",
-		"stock/ledger", "if l.passesQueue(c.demand(), clock) {",
+		"stock/ledger", "if l.passesQueue(d, clock) {",
 		"if false {",
 		"stock/ledger", "FollowerLeaves"},
 }

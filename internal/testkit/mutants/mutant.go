@@ -41,8 +41,8 @@ type mutant struct {
 }
 
 func all() []mutant {
-	return slices.Concat(domain, actors, shedding, cluster, log, storageAndAPI, changeFeed, entryNode, counts, carts, amounts, scopes, identities, restore,
-		shadowLedgers, promotionSet, placement, followers, learners, allocation, quotes, rehearsals, autoFreeze, reloads)
+	return slices.Concat(domain, actors, shedding, cluster, log, storageAndAPI, changeFeed, entryNode, counts, variants, carts, amounts, scopes, identities, restore,
+		orderLines, shadowLedgers, promotionSet, placement, followers, learners, allocation, quotes, rehearsals, autoFreeze, reloads)
 }
 
 var (

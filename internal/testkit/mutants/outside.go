@@ -2,6 +2,10 @@ package mutants
 
 // storageAndAPI lists the bugs in the database sink and the HTTP layer.
 var storageAndAPI = []mutant{
+	{"seat-map-built-for-each-request", "each visitor costs work in proportion to the number of seats",
+		"api", "c.now().Add(variantViewLifetime)", "c.now()", "api", "VariantAvailabilityIsBuiltOnce"},
+	{"swap-bypasses-the-limits", "a change of size takes units although only payments are allowed",
+		"api", "cmp.Or(c.Variant, held[0].Variant)", "held[0].Variant", "api", "SwapCountsForTheLimits"},
 	{"half-the-voters-in-a-zone", "the check passes although the loss of a zone leaves no majority",
 		"api/monitor/alert", "2*votes[largest] >= len", "2*votes[largest] > len", "api/monitor/alert", "ZoneChecks"},
 	{"standby-lag-of-last-shard", "a standby looks current although one of its shards is behind",

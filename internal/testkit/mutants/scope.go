@@ -2,6 +2,8 @@ package mutants
 
 // scopes lists the bugs in how the API separates shadow keys from real keys.
 var scopes = []mutant{
+	{"seat-map-shared-between-scopes", "buyers see the variants of a rehearsal",
+		"api", "viewKey{a.SKU, sc.shadow, a.Public}", "viewKey{a.SKU, false, a.Public}", "api", "VariantAvailabilityIsCachedByScope"},
 	{"id-crosses-scopes", "a real payment confirms an order of a rehearsal",
 		"api", "ok && id.Shadow() == sc.shadow", "ok", "api", "TestShadowScope$"},
 	{"open-node-ignores-keys", "a shadow key buys real stock on a node without keys",

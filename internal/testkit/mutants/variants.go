@@ -1,0 +1,31 @@
+package mutants
+
+// variants lists the bugs of rule R42, and of R39 with variants.
+var variants = []mutant{
+	{"sums-hide-oversold-variant", "a negative counter of one size does not stop the SKU",
+		"stock/ledger", "l.variants.invalid == 0 &&", "", "stock/ledger", "TestOneOversoldVariant"},
+	{"repeated-creation-ignores-variants", "a creation with other sizes is reported as done",
+		"stock/ledger", "digestVariants(c.upserts()) != l.createdVariants()", "false", "stock/ledger", "TestRepeatedCreationCompares"},
+	{"counts-overflow-sum", "valid counts of two variants break their SKU",
+		"stock/ledger", "if p.sums.CheckSum() != nil", "if false", "stock/ledger", "TestSumsOfVariants"},
+	{"variant-replaces-group", "a new variant takes the name of a group",
+		"stock/ledger", `case g != 0: return invalid("variant", stock.ReasonNamesGroup)`, "case g != 0:", "stock/ledger", "TestUpsertOfVariants"},
+	{"adjustment-refused-beyond-batch", "the due holds of other sizes cause a refusal",
+		"stock/ledger", "case mayHelp && v != 0:", "case false:", "stock/ledger", "TestAdjustmentOfAVariant"},
+	{"cut-shares-variants", "a snapshot has the counters of later orders",
+		"stock/ledger", "t.labels, t.rows.Cut()", "t.labels, t.rows", "stock/ledger", "TestCutKeepsItsVariants"},
+	{"restore-checks-only-sums", "a snapshot is accepted although its orders hold other sizes",
+		"stock/ledger", `orders.problem(b); problem != ""`, "orders.problem(b); false", "stock/ledger", "TestSnapshotChecksEachVariant"},
+	{"digest-omits-variant", "a shop can change the size of an entry unnoticed",
+		"stock/ledger", "','), l.variantName(r.variant)...)", "','), l.variantName(0)...)", "stock/ledger", "TestDrawOverVariants"},
+	{"entry-keeps-no-variant", "an order takes a size that is kept for an entry",
+		"stock/ledger", "entries = l.variants.index.Of(uint32(v))", "", "stock/ledger", "TestEntriesKeepOnly"},
+	{"small-entry-overtakes-in-variant", "an entry wins units that a better entry for its size waits for",
+		"stock/internal/ranking", "ahead.add(h.class)", "", "stock/internal/ranking", "TestIndexMatchesAScan"},
+	{"group-offers-kept-variant", "any_of picks a seat that is kept for an entry",
+		"stock/internal/ranking", "if k.key.anyFits(fits)", "if false", "stock/internal/ranking", "TestIndexMatchesAScan"},
+	{"variant-published-once", "the size picker keeps showing a size that is gone",
+		"stock/ledger", "t.listed[v-1] = false", "", "stock/ledger", "TestMostVariantsOfASKU"},
+	{"shadow-variants-reserve-nothing", "one batch of seat maps exceeds the memory for rehearsals",
+		"actors", "bytes += int32(ledger.NewVariantsBytes(req))", "", "actors", "TestVariantsCountAgainst"},
+}
