@@ -47,7 +47,7 @@ var carts = []mutant{
 	{"deletion-ignores-votes", "a SKU is deleted between its vote and the commit (R34)",
 		"stock/ledger", "l.waiting > 0 || len(l.records.voted) > 0 ||", "l.waiting > 0 ||", "stock/ledger", "TestCarts$"},
 	{"prepared-units-refuse", "a cart that aborts makes an order fail (R35)",
-		"stock/ledger", "out.Code == stock.Busy || l.waitsForPrepared(&d, l.now)",
+		"stock/ledger", "out.Code == stock.Busy || (out.Code != stock.InvalidValue && l.waitsForPrepared(&d, l.now))",
 		"out.Code == stock.Busy",
 		"stock/ledger", "TestCarts$"},
 	{"admission-refuses-for-prepared", "admission refuses an order for prepared units (R35)",
