@@ -156,8 +156,8 @@ func TestPaymentsWaitBeforeTheyAreRejected(t *testing.T) {
 				defer mu.Unlock()
 				got[fmt.Sprint(resultOf(a.json(t)), " after ", time.Since(start))]++
 			})
+			synctest.Wait() // The first payment would not wait for a repeat that overtook it.
 		}
-		synctest.Wait()
 		if waiting := s.counter("holdfast_limits_waiting_payments"); waiting != 3 {
 			t.Errorf("%v payments wait, want 3", waiting)
 		}
