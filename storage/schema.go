@@ -207,7 +207,9 @@ func (col *column) updated(incoming, kept string) string {
 // upsertSQL returns the statement that writes the rows of source over lower versions only (R26).
 func (t *table) upsertSQL(source string) string {
 	var updates []string
-	for _, c := range t.columns[1:] {
+	// SQLite would delete and insert the row if the statement assigned a column of its key.
+	keyColumns := strings.Count(t.key(), ",") + 1
+	for _, c := range t.columns[keyColumns:] {
 		updates = append(updates, c.name+" = "+c.updated("excluded."+c.name, "kept."+c.name))
 	}
 	const format = "insert into {schema}.%s as kept (%s) %s on conflict (%s) do update set %s " +
