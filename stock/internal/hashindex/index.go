@@ -208,7 +208,8 @@ func (t *indexTable) home(hash uint32) int {
 	if len(t.slots) > indexSlots {
 		return int(uint64(bits.RotateLeft32(hash, 16))*uint64(len(t.slots)/bucketSlots)>>32) * bucketSlots
 	}
-	return int(uint64(hash<<t.depth)*uint64(len(t.slots)/bucketSlots)>>32) * bucketSlots
+	rest := hash << (t.depth % 32) // The remainder saves the check for a larger shift.
+	return int(uint64(rest)*uint64(len(t.slots)/bucketSlots)>>32) * bucketSlots
 }
 
 func (t *indexTable) put(s uint64) {
@@ -220,14 +221,20 @@ func (t *indexTable) put(s uint64) {
 	b[usedSlots(b)] = s
 }
 
-// usedSlots has no early exit, to avoid an unpredictable branch.
-func usedSlots(b *[bucketSlots]uint64) (n int) {
-	for _, s := range b {
-		if s != 0 {
-			n++
-		}
+// usedSlots is a binary search, because a bucket is filled from the front. It has no branch, which
+// would be unpredictable.
+func usedSlots(b *[bucketSlots]uint64) int {
+	n := 4 * oneIfUsed(b[3])
+	n += 2 * oneIfUsed(b[n+1])
+	n += oneIfUsed(b[n])
+	return n + oneIfUsed(b[7])
+}
+
+func oneIfUsed(slot uint64) int {
+	if slot != 0 {
+		return 1
 	}
-	return n
+	return 0
 }
 
 // remove reports whether the entry was present.
@@ -326,7 +333,7 @@ func (x *Index) split(t *indexTable, hash uint32) bool {
 	if t.depth == x.depth && x.n < indexSparse<<(x.depth+1) {
 		return false
 	}
-	bit := 63 - t.depth
+	bit := (63 - t.depth) % 64 // as in home
 	ones := 0
 	for _, s := range t.slots {
 		ones += int(s >> bit & 1)
