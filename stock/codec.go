@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"math/bits"
+	"strings"
 
 	"github.com/vmihailenco/msgpack/v5"
 )
@@ -27,6 +28,9 @@ type Codec struct {
 	in  string
 	off int
 	err error
+	// shared is the value that Shared has decoded last, and sharedText is its encoding.
+	shared     any
+	sharedText string
 }
 
 // NewEncoder returns a Codec that appends to b.
@@ -289,6 +293,28 @@ func Present[T any](c *Codec, p **T) bool {
 		*p = new(T)
 	}
 	return true
+}
+
+// Shared codes a value that the elements of a list often repeat. If the encoding equals that of the
+// previous call, a decoder stores the same pointer again, so the value must never be changed.
+func Shared[T any](c *Codec, p **T, code func(*Codec, *T)) {
+	if !c.decoding {
+		code(c, *p)
+		return
+	}
+	rest := c.in[c.off:]
+	if previous, ok := c.shared.(*T); ok && strings.HasPrefix(rest, c.sharedText) {
+		*p = previous
+		c.off += len(c.sharedText)
+		return
+	}
+	start := c.off
+	*p = new(T)
+	code(c, *p)
+	if c.err == nil {
+		c.shared = *p
+		c.sharedText = c.in[start:c.off]
+	}
 }
 
 // next reads a format code. At the end of the input it returns a code that matches no type.

@@ -48,6 +48,30 @@ func TestIntegersMatchLibrary(t *testing.T) {
 	}
 }
 
+func TestSharedReusesOnlyAnEqualValue(t *testing.T) {
+	code := func(c *Codec, s *string) { c.Text(s, 2) }
+	texts := []string{"a", "a", "ab", "a", "b", "b", ""}
+	enc := NewEncoder(nil)
+	for i := range texts {
+		Shared(enc, new(&texts[i]), code)
+	}
+	dec := NewDecoder(enc.Bytes())
+	got := make([]*string, len(texts))
+	for i, want := range texts {
+		Shared(dec, &got[i], code)
+		if *got[i] != want {
+			t.Errorf("value %d is %q, want %q", i, *got[i], want)
+		}
+	}
+	if got[0] != got[1] || got[4] != got[5] || dec.End() != nil {
+		t.Errorf("pointers %v, error %v", got, dec.End())
+	}
+	Shared(dec, new(*string), code)
+	if dec.End() == nil {
+		t.Error("decoded a value after the end")
+	}
+}
+
 func TestStringsAndArraysMatchLibrary(t *testing.T) {
 	for _, n := range []int{0, 1, 15, 16, 31, 32, 255, 256, math.MaxUint16, math.MaxUint16 + 1} {
 		s := strings.Repeat("x", n)

@@ -132,10 +132,11 @@ func (e *eventBuffer) appendVariants(b []byte, l *Ledger) []byte {
 	}
 	b = appendNumber(b, int64(len(e.moved)))
 	for _, number := range e.moved {
-		v := l.viewVariant(number)
-		b = appendText(appendText(b, v.Name), v.Group)
-		b = appendNumber(appendNumber(b, v.Available), v.Held)
-		b = appendNumber(appendNumber(b, v.Sold), v.Shortfall)
+		label := &l.variants.labels[number-1]
+		units := l.balanceOf(number)
+		b = appendText(appendText(b, label.name), label.groupName)
+		b = appendNumber(appendNumber(b, units.Available()), units.Held())
+		b = appendNumber(appendNumber(b, units.Sold()), units.Shortfall())
 	}
 	e.moved = e.moved[:0]
 	return b

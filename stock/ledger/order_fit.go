@@ -170,6 +170,10 @@ func (l *Ledger) resolveLine(d *demand, line *Line) (name string, found bool) {
 		return line.Variant, found
 	}
 	d.anyOf = line
+	if l.hasVariants() && slices.EqualFunc(l.variants.lastSources, line.AnyOf, l.variants.isNamed) {
+		d.sources = l.variants.lastSources
+		return "", true
+	}
 	d.sources = make([]source, 0, len(line.AnyOf))
 	for _, name := range line.AnyOf {
 		var s source
@@ -181,7 +185,15 @@ func (l *Ledger) resolveLine(d *demand, line *Line) (name string, found bool) {
 			d.sources = append(d.sources, s)
 		}
 	}
+	l.variants.lastSources = d.sources
 	return "", true
+}
+
+func (t *variantTable) isNamed(s source, name string) bool {
+	if s.group != 0 {
+		return t.groups[s.group-1].name == name
+	}
+	return t.labels[s.variant-1].name == name
 }
 
 // needsNothing reports whether the order has all units of the demand, so that no rule refuses it.
@@ -346,9 +358,11 @@ func (l *Ledger) pick(d *demand) stock.Code {
 		}
 	}
 	for _, from := range d.sources {
-		if from.group == 0 {
+		switch {
+		case p.done():
+		case from.group == 0:
 			l.pickFrom(d, &p, from.variant)
-		} else {
+		default:
 			l.pickFromGroup(d, &p, from.group)
 		}
 	}

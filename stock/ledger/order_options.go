@@ -4,7 +4,8 @@ package ledger
 
 import "holdfast/stock"
 
-// PlaceOptions are the fields of a Place that most orders lack.
+// PlaceOptions are the fields of a Place that most orders lack. Orders with equal options can
+// share them, including their Lines, so they are read-only.
 type PlaceOptions struct {
 	// Score ranks an entry under AllocationScore. Otherwise it must be 0.
 	Score int32

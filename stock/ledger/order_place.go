@@ -50,8 +50,8 @@ func (c *Place) fields(codec *stock.Codec) {
 	if stock.Present(codec, &c.Ticket) {
 		codec.Ticket(c.Ticket)
 	}
-	if stock.Present(codec, &c.Options) {
-		codePlaceOptions(codec, c.Options)
+	if !codec.Nil(c.Options == nil) {
+		stock.Shared(codec, &c.Options, codePlaceOptions)
 	}
 }
 

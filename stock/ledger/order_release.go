@@ -10,21 +10,45 @@ import "holdfast/stock"
 type releaseIndex struct{ variants, groups expiringByNumber }
 
 // expiringByNumber ends early if the remaining variants or groups have never had a hold.
-type expiringByNumber []expiringUnits
+type expiringByNumber []releases
 
-func (e *expiringByNumber) add(number int, at stock.Time, units int64) {
+// releases stores one deadline in place, so that the hold of a seat needs no allocation.
+type releases struct {
+	one    expiringAt
+	others expiringUnits // without one.at
+}
+
+// reach adds the missing elements up to a number.
+func (e *expiringByNumber) reach(number int) {
 	if missing := number + 1 - len(*e); missing > 0 {
-		*e = append(*e, make([]expiringUnits, missing)...)
+		*e = append(*e, make([]releases, missing)...)
 	}
-	(*e)[number].add(at, units)
+}
+
+func (r *releases) add(at stock.Time, units int64) {
+	switch {
+	case r.one.at == at:
+		r.one.units += units
+	case r.one.units == 0 && len(r.others) == 0:
+		r.one = expiringAt{at, units}
+	default:
+		r.others.add(at, units)
+	}
 }
 
 // first returns the earliest deadline, or 0.
-func (e expiringByNumber) first(number int) stock.Time {
-	if number >= len(e) || len(e[number]) == 0 {
+func (e expiringByNumber) first(number int) (at stock.Time) {
+	if number >= len(e) {
 		return 0
 	}
-	return e[number][0].at
+	r := &e[number]
+	if r.one.units > 0 {
+		at = r.one.at
+	}
+	if len(r.others) > 0 && (at == 0 || r.others[0].at < at) {
+		at = r.others[0].at
+	}
+	return at
 }
 
 // countReleases is the part of countRow for a held order of a SKU with variants.
@@ -39,9 +63,11 @@ func (l *Ledger) countReleases(r *row, n int64) {
 }
 
 func (l *Ledger) countRelease(v variant, at stock.Time, units int64) {
-	l.releases.variants.add(int(v), at, units)
+	l.releases.variants.reach(l.variantCount())
+	l.releases.variants[v].add(at, units)
 	if g := l.groupOf(v); g != 0 {
-		l.releases.groups.add(int(g), at, units)
+		l.releases.groups.reach(int(g))
+		l.releases.groups[g].add(at, units)
 	}
 }
 

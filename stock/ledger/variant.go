@@ -44,6 +44,8 @@ type variantTable struct {
 	listed      []bool
 	// edited is the row as editBalance has found it.
 	edited variantRow
+	// lastSources is the any_of that was looked up last, because most buyers send the same list.
+	lastSources []source
 }
 
 // variantLabel is the part of a variant that never changes.

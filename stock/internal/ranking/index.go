@@ -25,9 +25,11 @@ type Index struct {
 	// ready has the best entry of each variant and class, if the variant has the units for it.
 	ready trees[condition, Rank]
 	// groups has the variants with takeable units, by the entries that would keep these units.
-	// takeable counts them in the same way, including the variants without a group.
-	groups   []trees[claims, uint32]
-	takeable map[claims]int
+	groups []trees[claims, uint32]
+	// takeable counts them in the same way, including the variants without a group. Most have no
+	// such entries, and unclaimed counts these instead.
+	takeable  map[claims]int
+	unclaimed int
 	// spare counts the variants with takeable > wanted.
 	spare int
 	// classes is the sum of the variants' classes.
@@ -54,6 +56,9 @@ func (s *claims) add(c Class) {
 }
 
 func (s *claims) anyFits(fits Fits) bool {
+	if *s == (claims{}) {
+		return false
+	}
 	for wave, qty := range s {
 		if qty != 0 && fits(Class{uint8(wave), int64(qty)}) {
 			return true
@@ -148,7 +153,7 @@ func (x *Index) file(number uint32) {
 		return
 	}
 	keeping := v.eachReady(func(c condition, entry Rank) { x.ready.add(c, entry, Rank.before) })
-	x.takeable[keeping]++
+	x.count(keeping, 1)
 	if v.group != 0 {
 		x.groups[v.group-1].add(keeping, number, cmp.Less[uint32])
 	}
@@ -161,12 +166,20 @@ func (x *Index) unfile(number uint32) {
 		return
 	}
 	keeping := v.eachReady(x.ready.remove)
-	x.takeable[keeping]--
-	if x.takeable[keeping] == 0 {
-		delete(x.takeable, keeping)
-	}
+	x.count(keeping, -1)
 	if v.group != 0 {
 		x.groups[v.group-1].remove(keeping, number)
+	}
+}
+
+func (x *Index) count(keeping claims, n int) {
+	if keeping == (claims{}) {
+		x.unclaimed += n
+		return
+	}
+	x.takeable[keeping] += n
+	if x.takeable[keeping] == 0 {
+		delete(x.takeable, keeping)
 	}
 }
 
@@ -239,6 +252,9 @@ func (x *Index) NextFree(group, after uint32, fits Fits) (next uint32) {
 
 // AnyFree reports whether any variant has takeable units and no next entry.
 func (x *Index) AnyFree(fits Fits) bool {
+	if x.unclaimed > 0 {
+		return true
+	}
 	for keeping := range x.takeable {
 		if !keeping.anyFits(fits) {
 			return true
