@@ -121,7 +121,12 @@ func (m *outcomeCache) add(owner string, r *remembered) {
 const fewRemembered = 8
 
 func (m *outcomeCache) last(k outcomeKey) *remembered {
-	if m.shares != nil && m.shares.index != nil {
+	switch {
+	case m.shares == nil:
+		return nil
+	case k.Space == spaceRefusals && len(m.shares.callers) == 0:
+		return nil // The outcomes of an import do not slow down the orders that follow it.
+	case m.shares.index != nil:
 		return m.shares.index[k]
 	}
 	for i := len(m.list) - 1; i >= 0; i-- {

@@ -143,7 +143,6 @@ type tables struct {
 	// orphans sorts the paid refunds whose order has left memory by last change, as position + 1.
 	orphans  deadline.Queue
 	expiring expiringUnits
-	releases releaseIndex
 	// deleteRetryAt delays the timed deletion after a refusal. No outcome depends on it.
 	deleteRetryAt stock.Time
 	// buf is scratch space for one command.

@@ -43,11 +43,14 @@ type demand struct {
 
 	// variant is the variant of the only line, or else the variant that was checked last.
 	variant variant
+	// anyOfDigest is keyedLine.anyOf.
+	anyOfDigest uint32
 	// tooManyLines and mixesPrices are the reasons why a pick is invalid.
 	tooManyLines, mixesPrices bool
 	// named has the units of the lines that name their variant. The order lacks a part of them.
 	named, lacks portions
-	// anyOf is the line with any_of, or nil. Its picks are in the order of its sources.
+	// anyOf is the line with any_of, or nil. Its picks are in the order of its sources. They
+	// are nil if onlyPick has set variant instead.
 	anyOf   *Line
 	sources []source
 	picks   []portion

@@ -172,6 +172,7 @@ func (l *Ledger) resolveLine(d *demand, line *Line) (name string, found bool) {
 	d.anyOf = line
 	if l.hasVariants() && slices.EqualFunc(l.variants.lastSources, line.AnyOf, l.variants.isNamed) {
 		d.sources = l.variants.lastSources
+		d.anyOfDigest = l.variants.lastDigest
 		return "", true
 	}
 	d.sources = make([]source, 0, len(line.AnyOf))
@@ -185,7 +186,11 @@ func (l *Ledger) resolveLine(d *demand, line *Line) (name string, found bool) {
 			d.sources = append(d.sources, s)
 		}
 	}
-	l.variants.lastSources = d.sources
+	d.anyOfDigest = keyedLineOf(line).anyOf
+	if len(d.sources) == len(line.AnyOf) { // A repeated name changes only the digest.
+		l.variants.lastSources = d.sources
+		l.variants.lastDigest = d.anyOfDigest
+	}
 	return "", true
 }
 
@@ -206,6 +211,13 @@ func (l *Ledger) needsNothing(d *demand) bool {
 func (l *Ledger) checkUnits(d *demand, inFlight int64) stock.Code {
 	if len(d.lines) == 0 && l.allocation == nil && l.balanceOf(d.variant).Takeable()-inFlight >= d.units {
 		return 0 // the fast path
+	}
+	if d.anyOf != nil && l.balance.Takeable()-inFlight >= d.units {
+		d.variant = l.onlyPick(d)
+		if d.variant != 0 {
+			d.picks = nil
+			return 0
+		}
 	}
 	if code := l.checkStock(d); code != 0 {
 		return code
@@ -346,6 +358,30 @@ type picker struct {
 }
 
 func (p *picker) done() bool { return p.missing <= 0 || p.lines > stock.MaxLines }
+
+// onlyPick is the fast path of pick, for an order of the best available seat. It returns the first
+// free variant if that fills a Place of one line, and otherwise 0.
+func (l *Ledger) onlyPick(d *demand) variant {
+	if d.line || l.allocation != nil || len(d.freed) > 0 || !isSimple(d.options.Lines) {
+		return 0
+	}
+	for _, from := range d.sources {
+		v := from.variant
+		if from.group != 0 && l.groupSums(from.group).Takeable() > 0 {
+			v = l.nextTakeable(from.group, 0, false)
+		}
+		if v == 0 {
+			continue
+		}
+		switch units := l.balanceOf(v).Takeable(); {
+		case units >= d.units:
+			return v
+		case units > 0:
+			return 0
+		}
+	}
+	return 0
+}
 
 // pick sets d.picks. The sources have enough units, so only entries can keep it from finding them.
 func (l *Ledger) pick(d *demand) stock.Code {

@@ -217,16 +217,18 @@ func (l *Ledger) accept(c *Place, d *demand) stock.Outcome {
 // storeLines puts the lines of a Place into its new row. It returns nil if they need no cart, so an
 // order that picks one variant costs about as much as an order that names it.
 func (l *Ledger) storeLines(c *Place, d *demand, r *row) *stock.Cart {
-	request := c.keyed()
-	r.anyOf = request.only.anyOf
-	r.amount = request.only.amount
+	simple := isSimple(c.Options.Lines)
+	if simple {
+		r.anyOf = d.anyOfDigest
+	}
+	r.amount = c.Options.Lines[0].Amount
 	if len(d.picks) > 0 {
 		r.variant = d.picks[0].Variant
 	}
-	if isSimple(c.Options.Lines) && len(d.picks) <= 1 {
+	if simple && len(d.picks) <= 1 {
 		return nil
 	}
-	k := newCart(l.contentsOf(d), request.linesDigest(c.SKU))
+	k := newCart(l.contentsOf(d), c.keyed().linesDigest(c.SKU))
 	r.amount = k.SumOf(l.address()).Amount
 	r.placedQty, r.placedExpires = r.asPlaced()
 	l.setCart(l.rows.len()+1, r, k)

@@ -5,24 +5,19 @@ package ledger
 
 import "holdfast/stock"
 
-// releaseIndex has the held units of each variant and group by their deadline. Like
-// Ledger.expiring, it is derived from the rows and omits reservations, which do not expire here.
-type releaseIndex struct{ variants, groups expiringByNumber }
-
-// expiringByNumber ends early if the remaining variants or groups have never had a hold.
-type expiringByNumber []releases
-
-// releases stores one deadline in place, so that the hold of a seat needs no allocation.
+// releases has the held units of a variant or group by their deadline. Like Ledger.expiring, it is
+// derived from the rows and omits reservations, which do not expire here.
 type releases struct {
+	// One deadline is stored in place, so that the hold of a seat needs no allocation.
 	one    expiringAt
 	others expiringUnits // without one.at
 }
 
-// reach adds the missing elements up to a number.
-func (e *expiringByNumber) reach(number int) {
-	if missing := number + 1 - len(*e); missing > 0 {
-		*e = append(*e, make([]releases, missing)...)
+func (t *variantTable) releasesOf(s source) *releases {
+	if s.group != 0 {
+		return &t.groups[s.group-1].releases
 	}
+	return &t.releases[s.variant-1]
 }
 
 func (r *releases) add(at stock.Time, units int64) {
@@ -37,11 +32,7 @@ func (r *releases) add(at stock.Time, units int64) {
 }
 
 // first returns the earliest deadline, or 0.
-func (e expiringByNumber) first(number int) (at stock.Time) {
-	if number >= len(e) {
-		return 0
-	}
-	r := &e[number]
+func (r *releases) first() (at stock.Time) {
 	if r.one.units > 0 {
 		at = r.one.at
 	}
@@ -63,11 +54,9 @@ func (l *Ledger) countReleases(r *row, n int64) {
 }
 
 func (l *Ledger) countRelease(v variant, at stock.Time, units int64) {
-	l.releases.variants.reach(l.variantCount())
-	l.releases.variants[v].add(at, units)
+	l.variants.releasesOf(source{variant: v}).add(at, units)
 	if g := l.groupOf(v); g != 0 {
-		l.releases.groups.reach(int(g))
-		l.releases.groups[g].add(at, units)
+		l.variants.releasesOf(source{group: g}).add(at, units)
 	}
 }
 
@@ -79,14 +68,13 @@ func (l *Ledger) nextRelease(d *demand) (next stock.Time) {
 		return next
 	case l.expirySuspended():
 		return 0
-	case !d.atAnyOf():
-		return l.releases.variants.first(int(d.variant))
+	case d.variant != 0:
+		return l.variants.releasesOf(source{variant: d.variant}).first()
+	case d.anyOf == nil:
+		return 0
 	}
 	for _, from := range d.sources {
-		at := l.releases.variants.first(int(from.variant))
-		if from.group != 0 {
-			at = l.releases.groups.first(int(from.group))
-		}
+		at := l.variants.releasesOf(from).first()
 		if at != 0 && (next == 0 || at < next) {
 			next = at
 		}

@@ -10,23 +10,22 @@ import (
 
 func TestReleasesFindTheEarliestDeadline(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
-	var index expiringByNumber
-	index.reach(0)
+	var r releases
 	var holds []stock.Time
 	for range 5000 {
 		if i := random.IntN(5); i < len(holds) {
-			index[0].add(holds[i], -1)
+			r.add(holds[i], -1)
 			holds = slices.Delete(holds, i, i+1)
 		} else {
 			at := stock.Time(1 + random.IntN(4))
-			index[0].add(at, 1)
+			r.add(at, 1)
 			holds = append(holds, at)
 		}
 		var want stock.Time
 		if len(holds) > 0 {
 			want = slices.Min(holds)
 		}
-		if got := index.first(0); got != want {
+		if got := r.first(); got != want {
 			t.Fatalf("the first of %v is %d", holds, got)
 		}
 	}

@@ -36,6 +36,8 @@ type variantTable struct {
 	byName map[string]variantOrGroup
 	groups []groupSums
 	index  ranking.Index
+	// releases is parallel to labels.
+	releases []releases
 	// unsold is the sum of Balance.Unsold, and invalid counts the balances that fail their Check.
 	unsold, invalid int64
 	nameBytes       int64
@@ -46,6 +48,7 @@ type variantTable struct {
 	edited variantRow
 	// lastSources is the any_of that was looked up last, because most buyers send the same list.
 	lastSources []source
+	lastDigest  uint32
 }
 
 // variantLabel is the part of a variant that never changes.
@@ -66,8 +69,9 @@ type variantOrGroup struct {
 }
 
 type groupSums struct {
-	name string
-	sums balance.Balance
+	name     string
+	sums     balance.Balance
+	releases releases
 }
 
 func (l *Ledger) hasVariants() bool { return l.variants != nil }
@@ -263,6 +267,7 @@ func (t *variantTable) push(name, groupName string, r variantRow) variant {
 	t.Hash += label.hash(v) + r.hash(v)
 	t.byName[label.name] = variantOrGroup{variant: v}
 	t.nameBytes += int64(len(name))
+	t.releases = append(t.releases, releases{})
 	t.listed = append(t.listed, false)
 	t.index.AddVariant(uint32(label.group))
 	t.follow(v, new(balance.Balance), &r.balance)

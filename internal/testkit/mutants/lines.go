@@ -27,7 +27,7 @@ var orderLines = []mutant{
 		"case false:",
 		"stock/ledger", "TestLinesFitTheStock"},
 	{"key-covers-pick", "the retry of an order with any_of is refused",
-		"stock/ledger", "r.anyOf = request.only.anyOf",
+		"stock/ledger", "r.anyOf = d.anyOfDigest",
 		"",
 		"stock/ledger", "TestLinesAreKeyed"},
 	{"priced-lines-merged", "two prices become one line, whose refunds are wrong",
