@@ -98,6 +98,7 @@ var kernelFaults = []kernelFault{
 // On a mounted file system, each fault must fail the log with its cause and without another fsync.
 // All acknowledged writes must survive.
 func TestFaultsThroughTheKernel(t *testing.T) {
+	longtest.SkipOutsideGate(t, "TestEveryFault injects faults in memory")
 	for _, f := range kernelFaults {
 		t.Run(f.name, func(t *testing.T) {
 			if f.stall && f.cause != nil {

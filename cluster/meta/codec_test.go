@@ -19,6 +19,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"holdfast/internal/testkit/longtest"
 	"holdfast/stock"
 )
 
@@ -464,6 +465,7 @@ func FuzzRestore(f *testing.F) {
 }
 
 func TestTheLargestClusterFits(t *testing.T) {
+	longtest.SkipOutsideGate(t, "encodes the largest state")
 	t.Parallel()
 	w := newSteadyCluster(t, MaxShards, 6)
 	w.send(joining("n7"))

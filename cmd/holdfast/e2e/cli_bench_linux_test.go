@@ -109,6 +109,7 @@ func nodeRunsIn(dir string) bool {
 }
 
 func TestBenchMeasuresOneNode(t *testing.T) {
+	longtest.SkipOutsideGate(t, "runs a benchmark")
 	t.Parallel()
 	dir := t.TempDir()
 	page := filepath.Join(dir, "sale.html")

@@ -178,6 +178,7 @@ func TestRehearseVariants(t *testing.T) {
 }
 
 func TestRehearseRecordedSale(t *testing.T) {
+	longtest.SkipOutsideGate(t, "replays a sale in real time")
 	s := newRehearsalSite(t)
 	s.start("rehearse record sale.json --sku sneaker").exits(1, "raise --since")
 	s.start("rehearse record sale.json --since 25h").exits(2, "--since must be")

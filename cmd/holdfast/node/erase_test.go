@@ -9,12 +9,14 @@ import (
 	"testing"
 
 	"holdfast/client"
+	"holdfast/internal/testkit/longtest"
 	"holdfast/internal/testkit/waittest"
 	"holdfast/storage"
 )
 
 // The cluster is quiet after the erasure, so only the erasure itself can cause its flush marks.
 func TestForgetErasedUser(t *testing.T) {
+	longtest.SkipOutsideGate(t, "waits for snapshots")
 	t.Parallel()
 	const erased, other = "ada@example.com", "bob@example.com"
 	f := fleetOf(t, 3, nil)

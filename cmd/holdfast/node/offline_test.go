@@ -191,6 +191,7 @@ func TestBackupOfADamagedDirectory(t *testing.T) {
 
 // A missing shard is an error, or empty with partial. The newest replica of each shard is used.
 func TestBackupOfSeveralDirectories(t *testing.T) {
+	longtest.SkipOutsideGate(t, "backs up a stopped cluster")
 	t.Parallel()
 	cfg, skus, orders := sold(t)
 	const lost = 3

@@ -183,6 +183,7 @@ func wantReplaced(t *testing.T, when string, cfg Config) {
 }
 
 func TestSitePromotionStopsARunningOldSite(t *testing.T) {
+	longtest.SkipOutsideGate(t, "starts two sites")
 	t.Parallel()
 	f := withStandby(t)
 	f.stopCaughtUp("n2", "n1")

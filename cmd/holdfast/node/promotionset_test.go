@@ -10,6 +10,7 @@ import (
 
 	"holdfast/api/operator"
 	"holdfast/client"
+	"holdfast/internal/testkit/longtest"
 	"holdfast/internal/testkit/waittest"
 	"holdfast/stock/pricing"
 )
@@ -54,6 +55,7 @@ func wantPromotions(t *testing.T, when string, c *client.Client, want operator.P
 }
 
 func TestPromotionsSurviveRestartAndRestore(t *testing.T) {
+	longtest.SkipOutsideGate(t, "restarts and restores a cluster")
 	t.Parallel()
 	cfg := config(t.TempDir())
 	n := open(t, cfg)

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"holdfast/client"
+	"holdfast/internal/testkit/longtest"
 	"holdfast/internal/testkit/waittest"
 )
 
@@ -18,6 +19,7 @@ func reopen(t *testing.T, n *Node) client.Reopened {
 }
 
 func TestRecoverySurvivesASecondRestore(t *testing.T) {
+	longtest.SkipOutsideGate(t, "restores twice")
 	t.Parallel()
 	o := &boxOffice{t: t, n: open(t, config(t.TempDir()))}
 	o.create("cap", 9, `"hot":true,"max_qty":2`)
