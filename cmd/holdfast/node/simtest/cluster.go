@@ -273,6 +273,11 @@ func (s *sim) addMember() *member {
 			m.gaps.applied.Store(0)
 			return func(e raftgroup.LogEntry) raftgroup.LogEntry {
 				m.gaps.applied.Store(e.Index)
+				if m.process.Load() == nil {
+					// A killed process runs on its discarded disk until it has shut down. As the
+					// only voter, it then commits entries that the power cut has lost.
+					return e
+				}
 				return hook(e)
 			}
 		},

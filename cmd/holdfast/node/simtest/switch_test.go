@@ -17,6 +17,8 @@ import (
 	"holdfast/cluster/meta"
 	"holdfast/cmd/holdfast/node"
 	"holdfast/internal/testkit/longtest"
+	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 // switchFaults interrupt a switch. A switch between sites of three nodes has 15 points before and
@@ -293,4 +295,29 @@ func (s *sim) expectExit(cfg node.Config, code int, text string) {
 	if node.ExitCode(err) != code || !strings.Contains(fmt.Sprint(err), text) {
 		s.fail("exit code %d after %v, want %d and %q", node.ExitCode(err), err, code, text)
 	}
+}
+
+// During a switch, a shard can have one voter. What it was writing at a power cut is not committed.
+func TestPowerCutOfTheOnlyVoter(t *testing.T) {
+	t.Parallel()
+	inVirtualTime(t, func(t *testing.T) {
+		s := newSim(t, 1, 1, nil)
+		defer s.report(t)
+		defer s.close()
+		if !s.awaitStable() {
+			return
+		}
+		c := s.newClient(10)
+		c.must(&ledger.Create{Spec: stock.Spec{SKU: "shoe", Stock: 1, Mode: stock.ModeOnOrder, HoldTTLMS: 1000, MaxQty: 1}})
+		m := s.leader()
+		m.currentDisk().stall()
+		ctx, cancel := within(100 * time.Millisecond)
+		defer cancel()
+		m.node().Gateway().Do(ctx, &ledger.Place{Meta: ledger.Meta{Key: "k"}, SKU: "shoe", User: "ada", Qty: 1})
+		before := len(s.raft.log())
+		m.kill(true)
+		if after := len(s.raft.log()); after != before {
+			t.Errorf("the log grew from %d to %d entries after the power cut", before, after)
+		}
+	})
 }
