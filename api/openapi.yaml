@@ -4655,6 +4655,7 @@ components:
             score: {$ref: '#/components/schemas/Score', description: 0 without a score.}
             wave: {$ref: '#/components/schemas/WaveName'}
             incentive: {$ref: '#/components/schemas/Incentive', description: Present with wave.}
+            variants: {$ref: '#/components/schemas/EventVariants', description: The counters of the entry's variant.}
     ConfirmedOrderData:
       allOf:
         - $ref: '#/components/schemas/OrderData'

@@ -28,6 +28,7 @@ type Event struct {
 	// The balances are those directly after the event.
 	Stock, Available, Held, Sold, Shortfall int64
 	// Variants has the new counters of the SKU's variants that the event has moved or created.
+	// For EventEntered, it has those of the entry's variant.
 	Variants []EventVariant
 
 	Order OrderID

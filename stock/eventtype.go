@@ -103,7 +103,7 @@ var eventTypes = [...]EventTypeInfo{
 	},
 	EventEntered: {
 		Name: "order.entered", payload: orderPayload, State: StateEntered,
-		Data: []EventField{FieldOrder, FieldUser, FieldClientRef, FieldQty, FieldAmount, FieldScore, FieldWave, FieldIncentive, FieldLines},
+		Data: []EventField{FieldOrder, FieldUser, FieldClientRef, FieldQty, FieldAmount, FieldScore, FieldWave, FieldIncentive, FieldLines, FieldVariants},
 		Help: "an order became an entry of a draw or a waitlist, and holds no units",
 	},
 	EventLost: {

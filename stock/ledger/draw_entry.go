@@ -182,6 +182,9 @@ func (l *Ledger) checkEntrants(next *stock.Spec, now stock.Time) stock.Outcome {
 // enter follows the storing of a new entry.
 func (l *Ledger) enter(counter uint64, r *row) {
 	l.transitions().Entered++
+	if r.variant != 0 { // A cart may have prepared the last units, which had no event.
+		l.reportVariant(r.variant)
+	}
 	if l.entering(l.now) {
 		l.addToDraw(counter, r)
 	}

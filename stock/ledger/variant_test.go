@@ -218,6 +218,27 @@ func TestSumsOfVariantsDoNotOverflow(t *testing.T) {
 	}
 }
 
+func TestEntryReportsThePreparedUnitsOfItsVariant(t *testing.T) {
+	w := warehouseOf(t, teaInSizes())
+	w.RecordEvents()
+	ask := Ask{Order: stock.OrderID{SKU: 9, Counter: 1}, User: "ada", Lines: []Line{{SKU: "tea", Variant: "S", Qty: 2}}}
+	w.do(&Prepare{To: w.tea.address(), Ask: ask, Seq: 1, Until: 5000})
+	entry := teaOfSize("S", "bob", 1)
+	entry.Options = &PlaceOptions{Waitlist: true}
+	w.do(entry)
+	var got []stock.EventVariant
+	err := stock.ReadEvents(w.TakeEvents(), stock.Position{}, 0, func(e *stock.Event) bool {
+		if e.Type == stock.EventEntered {
+			got = slices.Clone(e.Variants)
+		}
+		return true
+	})
+	want := []stock.EventVariant{{Name: "S", Group: "tins", Stock: 2, Held: 2}}
+	if err != nil || !slices.Equal(got, want) {
+		t.Errorf("the event has %+v, want %+v; error %v", got, want, err)
+	}
+}
+
 func TestEntriesKeepOnlyTheirVariant(t *testing.T) {
 	w := warehouseOf(t, teaInSizes())
 	first := w.do(teaOfSize("S", "ada", 2)).Order.ID

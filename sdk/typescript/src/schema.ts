@@ -3464,6 +3464,8 @@ export interface components {
             wave?: components["schemas"]["WaveName"];
             /** @description Present with wave. */
             incentive?: components["schemas"]["Incentive"];
+            /** @description The counters of the entry's variant. */
+            variants?: components["schemas"]["EventVariants"];
         };
         ConfirmedOrderData: components["schemas"]["OrderData"] & {
             /** @description Absent in mode on_order. */

@@ -1198,6 +1198,8 @@ class EnteredOrderData(EntryData):
     wave: NotRequired[str]
     incentive: NotRequired[int]
     """Present with wave."""
+    variants: NotRequired[list[EventVariant]]
+    """The counters of the entry's variant."""
 
 
 class OrderEnteredEvent(EventBase):
