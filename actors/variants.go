@@ -15,6 +15,9 @@ import (
 // publishedVariants has the state after a whole log entry. The actor can wait for a reader only
 // while that copies 8 bytes per variant.
 type publishedVariants struct {
+	// secret keeps single-use codes out of state, which order keys and browsers can read.
+	secret bool
+
 	mu sync.RWMutex
 	// state.Names is append-only, so readers share it.
 	state stock.VariantAvailability
@@ -26,7 +29,7 @@ func (e *directoryRecord) publishVariants(l *ledger.Ledger, count int64) {
 	p := e.variants.Load()
 	switch {
 	case count > 0 && p == nil:
-		p = &publishedVariants{state: stock.VariantAvailability{Number: l.Number()}}
+		p = &publishedVariants{secret: l.View().Codes, state: stock.VariantAvailability{Number: l.Number()}}
 		p.update(l)
 		e.variants.Store(p)
 	case count > 0:
@@ -37,6 +40,9 @@ func (e *directoryRecord) publishVariants(l *ledger.Ledger, count int64) {
 }
 
 func (p *publishedVariants) update(l *ledger.Ledger) {
+	if p.secret {
+		return
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s := &p.state

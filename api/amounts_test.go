@@ -19,7 +19,7 @@ func TestAmountOfASingleOrder(t *testing.T) {
 			s.wantMembers(s.want(s.public("PATCH "+path, `{"qty":3}`), 400, "missing_field"), `{"field":"amount"}`)
 			s.wantMembers(s.want(s.public("PATCH "+path, `{"qty":3,"amount":900}`), 200, ""), `{"qty":3,"amount":900}`)
 			s.wantMembers(s.want(s.public("PATCH "+path, `{"revision":2,"amount":1000}`), 200, ""), `{"qty":3,"amount":1000,"revision":3}`)
-			s.wantMembers(s.want(s.public("POST "+path+"/confirm", `{"payment_id":"p"}`), 200, ""), `{"refund_amount":null}`)
+			s.wantMembers(s.want(s.public("POST "+path+"/confirm", `{"payment_id":"p","revision":3}`), 200, ""), `{"refund_amount":null}`)
 			for _, step := range []struct{ key, refund string }{{"a", "333"}, {"b", "333"}, {"c", "334"}, {"a", "333"}} {
 				o := s.want(s.public("POST "+path+"/return", `{"qty":1}`, "Idempotency-Key: "+step.key), 200, "")
 				s.wantMembers(o, `{"amount":1000,"refund_amount":`+step.refund+`}`)
@@ -35,7 +35,7 @@ func TestAmountsOfACart(t *testing.T) {
 	s.want(s.postCart("k", `[{"sku":"cap","amount":0},{"sku":"cap"}]`), 400, "invalid_value")
 	s.want(s.postCart("k", `[{"sku":"cap","amount":5},{"sku":"cap","amount":2}]`), 400, "invalid_value")
 	o := s.want(s.postCart("k", `[{"sku":"hat"},{"sku":"cap","qty":2,"amount":7}]`), 201, "")
-	s.wantMembers(o, `{"amount":null,"lines":[{"sku":"cap","qty":2,"amount":7},{"sku":"hat","qty":1}]}`)
+	s.wantMembers(o, `{"amount":null,"lines":[{"sku":"cap","kind":"goods","qty":2,"amount":7},{"sku":"hat","kind":"goods","qty":1}]}`)
 
 	patch := "PATCH /v1/orders/" + o["id"].(string)
 	s.wantMembers(s.want(s.public(patch, `{"amount":1}`), 400, "invalid_value"), `{"field":"amount"}`)

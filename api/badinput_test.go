@@ -422,7 +422,7 @@ func clusterCases() []badCase {
 		publicCase("quote-decimal-price", postQuote, `{"user":"ann","lines":[{"sku":"a","unit_price":9.99}]}`),
 		publicCase("quote-two-prices", postQuote, `{"user":"ann","lines":[{"sku":"a","unit_price":1},{"sku":"a","unit_price":2}]}`),
 		publicCase("quote-overflow", postQuote, `{"user":"ann","lines":[{"sku":"a","qty":4294967296,"unit_price":4294967296}]}`),
-		publicCase("quote-empty-code", postQuote, `{"user":"ann","codes":[""],"lines":[{"sku":"a","unit_price":1}]}`),
+		publicCase("quote-code-is-a-number", postQuote, `{"user":"ann","codes":[7],"lines":[{"sku":"a","unit_price":1}]}`),
 		adminCase("limits-negative-rate", "PATCH /v1/cluster/limits", `{"reject_rps":-1}`),
 		adminCase("limits-unknown-degradation", "PATCH /v1/cluster/limits", `{"degradation":"read_only"}`),
 		adminCase("limits-url-with-password", "PATCH /v1/cluster/limits", `{"report_url":"http://a:b@gateway"}`),

@@ -17,7 +17,7 @@ import (
 )
 
 // typicalResultBytes is the estimated response size per order, used to preallocate.
-const typicalResultBytes = 320
+const typicalResultBytes = 336
 
 // maxLargeResponseBytes holds the results of 1,024 orders.
 const maxLargeResponseBytes = 1024 * typicalResultBytes
@@ -54,7 +54,8 @@ func (req *request) placeBatch() *problem {
 		return req.outOfMemory()
 	}
 	req.items = len(items)
-	outcomes := req.doAll(req.admitItems(items, retry, recovery))
+	prices := req.preparePrices(items)
+	outcomes := req.doAll(req.admitItems(items, retry, recovery), items, prices)
 	req.hintRoute(items[0].SKU, anyCannotSell(outcomes))
 	return req.writeBatch(items, outcomes)
 }
@@ -74,7 +75,7 @@ func (req *request) admitItems(items []orderBody, retry, recovery bool) []ledger
 			o.Ticket = stock.RecoveryTicket()
 		}
 		if o.rejection == nil && o.Options != nil {
-			o.rejection = req.reservePicks(o.Options.Lines)
+			o.rejection = req.reservePicks(o.Options.Lines, o.priced != nil)
 		}
 		if o.rejection == nil && l.restrictsOrders() {
 			o.rejection = req.limitOrder(l, o)
@@ -88,21 +89,26 @@ func (req *request) admitItems(items []orderBody, retry, recovery bool) []ledger
 
 // reservePicks reserves the response memory for the further lines that any_of can give an item.
 // Without it, each small item could add 100 lines to the response, even as a replay.
-func (req *request) reservePicks(lines []ledger.Line) *problem {
+func (req *request) reservePicks(lines []ledger.Line, priced bool) *problem {
 	// lineBytes excludes the SKU and the ref, which escapes can double.
-	const lineBytes = 96 + stock.MaxNameBytes
+	const lineBytes = 112 + stock.MaxNameBytes
 	if len(lines) == 0 || !lines[0].Picks() || lines[0].Qty <= 1 {
 		return nil
 	}
 	line := &lines[0]
 	further := min(line.Qty, stock.MaxLines) - 1
-	if !req.reserve(further * int64(lineBytes+len(line.SKU)+2*len(line.Ref))) {
+	each := lineBytes + len(line.SKU) + 2*len(line.Ref)
+	if priced {
+		each += maxPriceBytes
+	}
+	if !req.reserve(further * int64(each)) {
 		return req.outOfMemory()
 	}
 	return nil
 }
 
-func (req *request) doAll(orders []ledger.Request) (outcomes []stock.Outcome) {
+// doAll executes the admitted items, which orders lists. prices is the result of preparePrices.
+func (req *request) doAll(orders []ledger.Request, items []orderBody, prices *terms) (outcomes []stock.Outcome) {
 	s := req.server
 	ctx, cancel := req.context()
 	defer cancel()
@@ -113,7 +119,9 @@ func (req *request) doAll(orders []ledger.Request) (outcomes []stock.Outcome) {
 		defer s.diversion.count(-1, orders...)
 	}
 	req.coreStart = s.cfg.Now()
-	if len(orders) > 0 {
+	if prices != nil {
+		outcomes = req.doPriced(ctx, items, prices)
+	} else if len(orders) > 0 {
 		outcomes = req.scope.core.DoAll(ctx, orders)
 	}
 	req.coreEnd = s.cfg.Now()
@@ -154,16 +162,16 @@ func (req *request) writeBatch(items []orderBody, outcomes []stock.Outcome) *pro
 		case len(outcomes) == 0: // a bug in the Core
 			b = req.appendItemProblem(b, &problem{code: stock.Internal})
 		default:
-			b = req.appendItem(b, &outcomes[0])
+			b = req.appendItem(b, &items[i], &outcomes[0])
 			outcomes = outcomes[1:]
 		}
 	}
 	return req.writeJSON(http.StatusOK, append(b, `]}`...))
 }
 
-func (req *request) appendItem(b []byte, out *stock.Outcome) []byte {
+func (req *request) appendItem(b []byte, o *orderBody, out *stock.Outcome) []byte {
 	if p := outcomeProblem(out, out.Order != nil); p != nil {
-		return req.appendItemProblem(b, p)
+		return req.appendItemProblem(b, req.explainOrder(p, o))
 	}
 	b = append(b, `{"status":201`...)
 	if out.Replayed {

@@ -9,6 +9,7 @@ import (
 	"math"
 	"net/http"
 	"slices"
+	"strings"
 
 	"holdfast/api/waitingroom"
 	"holdfast/cluster/cart"
@@ -18,22 +19,16 @@ import (
 
 // scanLines reads the lines of a placement, and sets SKU to their coordinator.
 func (o *orderBody) scanLines(s *scanner) (p *problem) {
-	o.lines, p = scanLines(s)
+	o.lines, p = scanLines(s, lineFields)
 	if p != nil {
 		return p
+	}
+	if asksForPrice(o.lines) {
+		o.markPriced()
 	}
 	o.SKU = (&cart.Placement{Lines: o.lines}).Coordinator()
 	if o.SKU == "" {
 		return invalid("lines", "must have a line that is not optional")
-	}
-	return nil
-}
-
-// chooseCoordinator replaces the default coordinator, after the whole body has been read.
-func (o *orderBody) chooseCoordinator(sku string) *problem {
-	o.SKU = (&cart.Placement{Lines: o.lines, ChosenCoordinator: sku}).Coordinator()
-	if sku == "" || o.SKU == "" {
-		return invalid("coordinator", "must be the SKU of a line that is not optional")
 	}
 	return nil
 }
@@ -45,18 +40,40 @@ func hasTicket(lines []cart.Line) bool {
 // hasTicket reports whether the body has a ticket, valid or not.
 func (o *orderBody) hasTicket() bool { return o.ticket != "" || hasTicket(o.lines) }
 
-// place executes an order with lines.
+// place executes an order with lines or prices.
 func (req *request) place(ctx context.Context, o *orderBody) stock.Outcome {
-	p := &cart.Placement{
+	return req.scope.core.Place(ctx, new(req.placement(o)))
+}
+
+func (req *request) placement(o *orderBody) cart.Placement {
+	p := cart.Placement{
 		Meta: o.Meta, User: o.User, ClientRef: o.ClientRef, HoldTTLMS: o.HoldTTLMS, Lines: o.lines, Verify: req.server.verify,
-		ChosenCoordinator: o.SKU, Recovery: o.Ticket.IsRecovery(),
+		Recovery: o.Ticket.IsRecovery(),
 	}
 	if o.Options != nil {
 		p.Score = o.Options.Score
 		p.Wave = o.Options.Wave
 		p.Waitlist = o.Options.Waitlist
 	}
-	return req.scope.core.Place(ctx, p)
+	if o.priced != nil {
+		p.Pricing = &o.priced.Pricing
+		if o.lines == nil {
+			p.Lines = o.priced.only[:]
+		}
+	}
+	return p
+}
+
+// explainOrder relates the problem of an outcome to the body that the client has sent. p may be
+// nil.
+func (req *request) explainOrder(p *problem, o *orderBody) *problem {
+	if p == nil || o.priced == nil {
+		return withinLine(p, o.lines)
+	}
+	if name, ok := strings.CutPrefix(p.details().Field, "lines[0]."); ok && o.lines == nil {
+		p.detail = edited(p.detail, func(d *stock.Detail) { d.Field = name })
+	}
+	return req.withQuote(withinLine(p, o.lines), &o.priced.terms)
 }
 
 // updateOrder sends a change of the lines to package cart. A new deadline alone is one command.
@@ -65,6 +82,7 @@ func (req *request) updateOrder() *problem {
 	var lines []cart.Line
 	var variant *string
 	var qty, amount, revision *int64
+	var t terms
 	if p := req.decode(requiredBody,
 		field{name: "expires_at", dst: &extend.ExpiresAt},
 		revisionField(&revision),
@@ -72,6 +90,7 @@ func (req *request) updateOrder() *problem {
 		field{name: "variant", dst: &variant},
 		field{name: "qty", dst: &qty, min: 1, max: math.MaxInt64},
 		field{name: "amount", dst: &amount, max: stock.MaxAmount},
+		t.field("codes"), t.field("exclude"), t.field("expected_total"),
 	); p != nil {
 		return p
 	}
@@ -80,6 +99,10 @@ func (req *request) updateOrder() *problem {
 		return p
 	}
 	retry, p := req.isRetry()
+	priced := t.sent != "" || asksForPrice(lines)
+	if priced {
+		p = cmp.Or(p, t.checkLines(lines))
+	}
 	switch {
 	case p != nil:
 		return p
@@ -108,13 +131,26 @@ func (req *request) updateOrder() *problem {
 	if amount != nil {
 		c.Amount = stock.AmountOf(*amount)
 	}
+	if priced {
+		c.Pricing = &t.Pricing
+	}
+	return req.change(c, &t)
+}
+
+// change executes c. t has its terms, if it is priced.
+func (req *request) change(c *cart.Change, t *terms) *problem {
 	if l := req.server.limiter.Load(); l.restrictsOrders() {
 		if p := req.limitChange(l, c); p != nil {
 			return p
 		}
 	}
+	if c.Pricing != nil {
+		if p := req.completeTerms(t, len(c.Lines)); p != nil {
+			return p
+		}
+	}
 	out := req.call(func(ctx context.Context) stock.Outcome { return req.scope.core.Change(ctx, c) })
-	return explainChange(withinLine(req.writeOrder(http.StatusOK, &out), lines))
+	return req.withQuote(explainChange(withinLine(req.writeOrder(http.StatusOK, &out), c.Lines)), t)
 }
 
 func besideLines(name string) *problem {
@@ -122,7 +158,8 @@ func besideLines(name string) *problem {
 }
 
 // limitChange counts each rising SKU as an order. A change that only gives units back, or that
-// repeats an accepted change, passes at every rate and degradation level.
+// repeats an accepted change, passes at every rate and degradation level. Only goods count, both
+// as wanted and as held.
 func (req *request) limitChange(l *limiter, c *cart.Change) *problem {
 	found := req.do(&ledger.GetOrder{Order: c.Order, Caller: c.Caller})
 	req.timeout -= req.coreEnd.Sub(req.coreStart)
@@ -136,7 +173,7 @@ func (req *request) limitChange(l *limiter, c *cart.Change) *problem {
 	case order.State.Settled() || order.Revision() > c.Revision: // It can take no units.
 		return nil
 	}
-	held := order.Lines()
+	held := slices.DeleteFunc(slices.Clone(order.Lines()), func(line stock.Line) bool { return line.Kind != stock.KindGoods })
 	wanted := c.Lines
 	if (c.Qty > 0 || c.Variant != "") && len(held) > 0 {
 		wanted = []cart.Line{{SKU: held[0].SKU, Variant: cmp.Or(c.Variant, held[0].Variant), Qty: cmp.Or(c.Qty, held[0].Qty)}}

@@ -61,32 +61,13 @@ func (s *fixture) wantHeld(sku string, units int64) {
 	}
 }
 
-func TestChosenCoordinatorScopesTheKey(t *testing.T) {
-	t.Parallel()
-	s := newShop(t)
-	const lines = `[{"sku":"shoe"},{"sku":"cap"},{"sku":"socks","optional":true}]`
-	for _, members := range []string{
-		`"coordinator":"socks","lines":` + lines,
-		`"coordinator":"belt","lines":` + lines,
-		`"coordinator":"","lines":` + lines,
-		`"coordinator":"cap","sku":"cap"`,
-	} {
-		refusal := s.public(postOrder, `{"user":"ann",`+members+`}`, "Idempotency-Key: k")
-		s.wantMembers(s.want(refusal, 400, "invalid_value"), `{"field":"coordinator"}`)
-	}
-	s.want(s.public(postOrder, `{"user":"ann","coordinator":"shoe","lines":`+lines+`}`, "Idempotency-Key: k"), 201, "")
-	s.want(s.postCart("k", `[{"sku":"shoe"}]`), 422, "idempotency_key_reused")
-	s.want(s.public("GET /v1/skus/cap/outcomes/k", ""), 404, "outcome_not_seen")
-	s.wantHeld("cap", 1)
-}
-
 func TestCartIsPlacedAndReplayed(t *testing.T) {
 	t.Parallel()
 	s := newShop(t, func(c *Config) { c.PublicAddr = func(string) string { return "n1:1" } })
 	first := s.postCart("k", `[{"sku":"shoe"},{"sku":"cap"},{"sku":"socks","optional":true},{"sku":"cap","optional":true}]`)
 	order := s.want(first, 201, "")
 	s.wantMembers(order, `{"sku":null,"qty":null,"revision":1,
-		"lines":[{"sku":"cap","qty":2},{"sku":"shoe","qty":1}],"dropped":[{"sku":"socks","code":"sold_out"}]}`)
+		"lines":[{"sku":"cap","kind":"goods","qty":2},{"sku":"shoe","kind":"goods","qty":1}],"dropped":[{"sku":"socks","kind":"goods","code":"sold_out"}]}`)
 	if first.header.Get("Holdfast-Leader") != "n1:1" || first.header.Get("Location") != "/v1/orders/"+order["id"].(string) {
 		t.Errorf("headers %v", first.header)
 	}
@@ -165,7 +146,7 @@ func TestPatchChangesByRevision(t *testing.T) {
 
 	// The order stays with its coordinator, but shows only its new line.
 	replaced := s.want(s.public(patch, `{"revision":2,"lines":[{"sku":"shoe"}]}`), 200, "")
-	s.wantMembers(replaced, `{"sku":"shoe","qty":1,"revision":3,"lines":[{"sku":"shoe","qty":1}],"expires_at":"2026-11-11T12:10:00.000Z"}`)
+	s.wantMembers(replaced, `{"sku":"shoe","qty":1,"revision":3,"lines":[{"sku":"shoe","kind":"goods","qty":1}],"expires_at":"2026-11-11T12:10:00.000Z"}`)
 	s.wantHeld("cap", 0)
 	s.wantHeld("shoe", 1)
 }
@@ -182,7 +163,7 @@ func TestCartIsPaidByRevisionAndReturnedByLine(t *testing.T) {
 
 	s.wantMembers(s.want(s.public(post+"/return", `{"qty":1}`, "Idempotency-Key: r"), 400, "missing_field"), `{"field":"sku"}`)
 	s.wantMembers(s.want(s.public(post+"/return", `{"sku":"shoe"}`, "Idempotency-Key: r"), 200, ""),
-		`{"state":"confirmed","returned_qty":null,"lines":[{"sku":"cap","qty":2},{"sku":"shoe","qty":1,"returned_qty":1}]}`)
+		`{"state":"confirmed","returned_qty":null,"lines":[{"sku":"cap","kind":"goods","qty":2},{"sku":"shoe","kind":"goods","qty":1,"returned_qty":1}]}`)
 	s.wantMembers(s.want(s.public(post+"/return", `{}`, "Idempotency-Key: all"), 200, ""), `{"state":"returned"}`)
 }
 
@@ -324,9 +305,10 @@ func everyRefusedLine() stock.Outcome {
 
 // changeProvokers replace provokers for updateOrder, whose order has one unit of shoe.
 var changeProvokers = map[stock.Code]func(a *attempt){
-	missingField:      func(a *attempt) { a.body = `{"lines":[{}]}` },
-	stock.SKUNotFound: func(a *attempt) { a.body = `{"lines":[{"sku":"cup"}]}` },
-	stock.QtyAboveMax: func(a *attempt) { a.body = `{"qty":6}` },
+	missingField:       func(a *attempt) { a.body = `{"lines":[{}]}` },
+	stock.SKUNotFound:  func(a *attempt) { a.body = `{"lines":[{"sku":"cup"}]}` },
+	stock.PriceChanged: func(a *attempt) { a.body = `{"lines":[{"sku":"shoe","unit_price":9}],"expected_total":8}` },
+	stock.QtyAboveMax:  func(a *attempt) { a.body = `{"qty":6}` },
 	stock.LimitExceeded: func(a *attempt) {
 		a.s.place("more", `{"sku":"shoe","user":"ann","qty":4}`)
 	},
@@ -358,6 +340,8 @@ func (a *attempt) provoke(t *testing.T, code stock.Code) {
 		a.inject(code)
 	case id == "returnOrder" && code == missingField:
 		a.path = strings.Replace(a.op.path, "{id}", a.placeCart(), 1)
+	case id == "createQuote" && code == stock.OrderNotFound:
+		a.body = withField(a.body, "order_id", quoted(someID))
 	case id == "getShortfall" && code == missingField:
 		a.useSizes()
 	default:

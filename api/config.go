@@ -41,9 +41,10 @@ type Core interface {
 	Do(ctx context.Context, r ledger.Request) stock.Outcome
 	// DoAll executes independent requests and returns their outcomes in the same order.
 	DoAll(ctx context.Context, rs []ledger.Request) []stock.Outcome
-	// Place and Change are those of cart.EntryNode.
+	// Place, Change and Quote are those of cart.EntryNode.
 	Place(ctx context.Context, p *cart.Placement) stock.Outcome
 	Change(ctx context.Context, c *cart.Change) stock.Outcome
+	Quote(ctx context.Context, q *cart.Inquiry) stock.Outcome
 	// Availability returns the local replica's view of a SKU, if there is one. It does not block.
 	Availability(sku string) (stock.Availability, bool)
 	// RemoteAvailability queries other nodes. The code is OK, SKUNotFound or NoLeader.
@@ -53,7 +54,7 @@ type Core interface {
 	// PublicAvailability is like RemoteAvailability, but a follower may decide SKUNotFound.
 	PublicAvailability(ctx context.Context, sku string) (stock.Availability, stock.Code)
 	// VariantAvailability reads the local replica, or else another node. The code is as for
-	// RemoteAvailability.
+	// RemoteAvailability. It never returns single-use codes.
 	VariantAvailability(ctx context.Context, sku string) (stock.VariantAvailability, stock.Code)
 	// SKUs returns up to limit SKUs that match the filter, after the given name, in byte order.
 	SKUs(ctx context.Context, after string, limit int, filter stock.SKUFilter) (skus []stock.SKU, more bool, err error)

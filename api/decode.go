@@ -117,6 +117,8 @@ func (f *field) scan(s *scanner) (p *problem) {
 		}
 	case *bool:
 		*dst, p = s.boolean(f.name)
+	case *stock.Amount:
+		*dst, p = scanValidAmount(s, f.name)
 	case *stock.Time:
 		*dst, p = f.scanTime(s)
 	case **stock.Time:
@@ -139,7 +141,7 @@ func (f *field) scan(s *scanner) (p *problem) {
 		}
 	case *[]cart.Line:
 		if !s.literal("null") {
-			*dst, p = scanLines(s)
+			*dst, p = scanLines(s, lineFields)
 		}
 	case scanFunc:
 		p = dst(s)

@@ -249,6 +249,12 @@ func FuzzOrderBody(f *testing.F) {
 		f.Add([]byte(`{"lines":[{"sku":"s"}],"user":"u",` + options + `}`))
 		f.Add([]byte(`{"user":"u","lines":[{"sku":"s",` + options + `}]}`))
 	}
+	for _, price := range []string{`"unit_price":5,"shop":"a","tags":["b"]`, `"unit_price":-1`, `"unit_price":5,"amount":5`, `"tags":[""]`, `"ref":"r"`} {
+		for _, rest := range []string{`"codes":["","\n"],"exclude":["p"],"expected_total":0`, `"codes":[7]`, `"exclude":[""]`, `"score":1`} {
+			f.Add([]byte(`{"user":"u","sku":"s",` + price + `,` + rest + `}`))
+			f.Add([]byte(`{"user":"u","lines":[{"sku":"s",` + price + `}],` + rest + `}`))
+		}
+	}
 	f.Add([]byte(` { "qty" : 1 , "user":"u" , "sku":"s" } `))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		want, v := refOrder(body)
@@ -309,7 +315,7 @@ func decodeOther(s *fixture, call string, b []byte) (any, *problem) {
 	}[call], b)
 	switch c := decoded.(type) {
 	case *ledger.Confirm:
-		return confirmBody{c.PaymentID, c.Revision}, p
+		return confirmBody{c.PaymentID, c.Revision, c.Amount}, p
 	case *ledger.Cancel:
 		return c.Reason, p
 	case *ledger.Return:

@@ -123,6 +123,10 @@ func appendEventField(b []byte, f stock.EventField, e *stock.Event) []byte {
 		return amountField(b, name, e.Amount)
 	case stock.FieldRefundAmount:
 		return amountField(b, name, e.RefundAmount)
+	case stock.FieldTotal:
+		return amountField(b, name, e.Total)
+	case stock.FieldPaidAmount:
+		return amountField(b, name, e.PaidAmount)
 	case stock.FieldExpiresAt:
 		return timeField(b, name, e.ExpiresAt)
 	case stock.FieldPaymentID:
@@ -175,7 +179,8 @@ func eventLinesField(b []byte, name string, lines []stock.EventLine) []byte {
 	for _, line := range lines {
 		b = appendString(append(b, `{"sku":`...), line.SKU)
 		b = optionalStringField(optionalStringField(b, "variant", line.Variant), "ref", line.Ref)
-		b = amountField(intField(b, "qty", line.Qty), "amount", line.Amount)
+		b = intField(constField(b, "kind", line.Kind.String()), "qty", line.Qty)
+		b = amountField(priceFields(b, line.UnitPrice, line.Discounts), "amount", line.Amount)
 		b = append(amountField(b, "refund_amount", line.RefundAmount), "},"...)
 	}
 	return append(bytes.TrimSuffix(b, []byte(",")), ']')

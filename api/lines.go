@@ -14,14 +14,15 @@ import (
 	"holdfast/stock"
 )
 
-var lineFields = []string{"sku", "qty", "variant", "any_of", "ref", "amount", "ticket", "optional"}
+var lineFields = []string{skuAt: "sku", "qty", "unit_price", "variant", "any_of", "ref", "amount", "ticket", "optional", "shop", "tags"}
 
-func scanLines(s *scanner) (lines []cart.Line, p *problem) {
+// scanLines reads lines with the given members, of which sku is the first.
+func scanLines(s *scanner, names []string) (lines []cart.Line, p *problem) {
 	p = s.array("lines", func() *problem {
 		if len(lines) == stock.MaxLines {
 			return invalid("lines", fmt.Sprintf("must have at most %d lines", stock.MaxLines))
 		}
-		line, p := scanLine(s)
+		line, p := scanLine(s, names)
 		if p != nil {
 			return p.within(linePath(len(lines))).ofVariant(line.Variant)
 		}
@@ -36,18 +37,20 @@ func scanLines(s *scanner) (lines []cart.Line, p *problem) {
 
 func linePath(i int) string { return fmt.Sprintf("lines[%d]", i) }
 
-func scanLine(s *scanner) (line cart.Line, p *problem) {
+func scanLine(s *scanner, names []string) (line cart.Line, p *problem) {
 	line.Qty = 1
 	var chosen choice
-	seen, p := s.object(lineFields, func(i int) (p *problem) {
-		switch name := lineFields[i]; name {
+	seen, p := s.object(names, func(i int) (p *problem) {
+		switch name := names[i]; name {
 		case "sku":
 			line.SKU, p = s.text(name)
 		case "qty":
 			qty := field{name: name, min: 1, max: math.MaxInt64}
 			line.Qty, p = qty.scanInt(s)
 		case "amount":
-			line.Amount, p = scanLineAmount(s)
+			line.Amount, p = scanValidAmount(s, name)
+		case "unit_price", "shop", "tags":
+			p = eitherProblem(scanPrice(s, name, &line))
 		case "ticket":
 			line.Ticket, p = s.text(name)
 		case "optional":
@@ -63,7 +66,7 @@ func scanLine(s *scanner) (line cart.Line, p *problem) {
 	switch {
 	case p != nil:
 		return line, p
-	case !seen.has(slices.Index(lineFields, "sku")):
+	case !seen.has(skuAt):
 		return line, fieldProblem(missingField, "sku", "")
 	}
 	return line, invalidIf("sku", stock.CheckSKU(line.SKU))
@@ -96,12 +99,7 @@ func (c *choice) scan(s *scanner, name string) (rejection, p *problem) {
 }
 
 func (c *choice) scanValid(s *scanner, name string) *problem {
-	rejection, p := c.scan(s, name)
-	return cmp.Or(p, rejection)
-}
-
-func (c *choice) field(name string) field {
-	return field{name: name, dst: scanFunc(func(s *scanner) *problem { return c.scanValid(s, name) })}
+	return eitherProblem(c.scan(s, name))
 }
 
 // scanAnyOf reads the whole array even if there is a reason to reject it. Orders with the same text
@@ -132,13 +130,9 @@ func scanAnyOf(s *scanner) (names []string, reason string, p *problem) {
 	return names, reason, p
 }
 
-func scanLineAmount(s *scanner) (stock.Amount, *problem) {
-	amount := field{name: "amount", max: stock.MaxAmount}
-	n, p := amount.scanInt(s)
-	if p != nil {
-		return stock.NoAmount, p
-	}
-	return stock.AmountOf(n), nil
+func scanValidAmount(s *scanner, name string) (stock.Amount, *problem) {
+	a, rejection, p := scanAmount(s, name)
+	return a, cmp.Or(p, rejection)
 }
 
 // withinLine puts the path of the line at fault before the field of an outcome's problem. The
@@ -172,7 +166,9 @@ func appendLines(b []byte, lines []stock.Line) []byte {
 		line := &lines[i]
 		b = appendString(append(b, `{"sku":`...), line.SKU)
 		b = variantAndRef(b, line.Variant, line.Ref)
+		b = constField(b, "kind", line.Kind.String())
 		b = intField(b, "qty", line.Qty)
+		b = priceFields(b, line.UnitPrice, line.Discounts)
 		b = amountField(b, "amount", line.Amount)
 		if line.Returned != 0 {
 			b = intField(b, "returned_qty", line.Returned)
@@ -185,6 +181,7 @@ func appendLines(b []byte, lines []stock.Line) []byte {
 func appendDroppedLine(b []byte, line *stock.DroppedLine) []byte {
 	b = appendString(append(b, `{"sku":`...), line.SKU)
 	b = variantAndRef(b, line.Variant, line.Ref)
+	b = constField(b, "kind", line.Kind.String())
 	return append(constField(b, "code", problemTypeOf(line.Code).name), '}')
 }
 

@@ -247,6 +247,7 @@ func appendDueRefund(b []byte, f *dueRefund) []byte {
 	b = appendString(append(b, `{"order_id":`...), f.Order.String())
 	b = stringField(b, "sku", f.sku)
 	b = stringField(b, "payment_id", f.PaymentID)
+	b = amountField(b, "amount", f.Amount)
 	b = constField(b, "reason", f.Reason.String())
 	return append(timeField(b, "due_at", f.DueAt), '}')
 }

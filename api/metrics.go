@@ -23,7 +23,6 @@ type metrics struct {
 	requests                           *prometheus.CounterVec
 	seconds                            *prometheus.HistogramVec
 	received, sent, panics, suppressed prometheus.Counter
-	failedQuoteLookups                 prometheus.Counter
 	inFlight, waitingBatches, draining prometheus.Gauge
 	problems                           [numCodes]prometheus.Counter
 	overloaded                         map[string]prometheus.Counter // by bound
@@ -100,8 +99,6 @@ func newMetrics(reg prometheus.Registerer, bodyMemory *share.Pool, queues *waiti
 	f.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "body_memory_bytes", Help: "Memory reserved for large request bodies, batch responses and pages (max-body-memory).",
 	}, func() float64 { return float64(bodyMemory.Used()) })
-	m.failedQuoteLookups = f.counter("quote_lookup_failures_total",
-		"Coupons and gifts that a quote treated as unavailable, because their shard did not respond.")
 	problems := f.counters("problems_total", "Error responses and failed batch items, by problem code.", "code")
 	for code := range numCodes {
 		m.problems[code] = problems.WithLabelValues(problemTypeOf(code).name)

@@ -83,6 +83,23 @@ func wrongRole(have, need access.Role) *problem {
 // variantSynonyms are the fields that callers send instead of variant.
 var variantSynonyms = []string{"size", "seat", "color", "colour", "warehouse", "option", "name", "variant_id", "variants"}
 
+const sendCodes = "Send what the buyer has typed as the list codes. Promotions add the coupons."
+
+// priceHints explains unknown fields about prices, in objects that can have the field beside.
+var priceHints = map[string]struct{ beside, text string }{
+	"code":           {"exclude", sendCodes},
+	"coupon":         {"exclude", sendCodes},
+	"coupons":        {"exclude", sendCodes},
+	"order_lines":    {"exclude", "Send the goods as lines, each with its unit_price. Promotions add coupons and gifts."},
+	"coordinator":    {"client_ref", "The first required SKU of the goods, in byte order, scopes the key."},
+	"kind":           {"unit_price", "Send only the goods. Promotions add coupons and gifts."},
+	"discounts":      {"unit_price", "Send only unit_price. Promotions determine the discounts."},
+	"price":          {"unit_price", "Send the price of one unit as unit_price."},
+	"unit_price":     {"lines", "Send all goods as lines, each with its unit_price."},
+	"total":          {"expected_total", "Send the total of the quote as expected_total."},
+	"expected_total": {"order_id", "Send the total of this quote as expected_total with the order."},
+}
+
 // unknownName lists the fields that the object may have.
 func unknownName(name string, known []string) *problem {
 	text := "This call takes no fields."
@@ -95,11 +112,14 @@ func unknownName(name string, known []string) *problem {
 	if slices.Contains(variantSynonyms, name) && slices.Contains(known, "variant") {
 		text = "A size, a seat or the like is a variant of the SKU. Send its name as variant. " + text
 	}
-	if (name == "lines" || name == "coordinator") && slices.Equal(known, batchItemFields) {
+	if name == "lines" && slices.Equal(known, batchItemFields) {
 		text = "Lines " + stock.FeatureLines.Conflict(stock.FeatureBatch).Reason + "."
 	}
 	if name == "lines" && slices.Contains(known, "restock") {
 		text = "Send one return for each line, with its sku, variant and ref. " + text
+	}
+	if hint, ok := priceHints[name]; ok && slices.Contains(known, hint.beside) {
+		text = hint.text + " " + text
 	}
 	if name == "group" && slices.Contains(known, "any_of") {
 		text = "To order from a group, list it in any_of. " + text

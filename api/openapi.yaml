@@ -97,14 +97,14 @@ paths:
                  client_ref: 'basket 7', expires_at: '2026-11-11T12:02:00.000Z',
                  created_at: '2026-11-11T12:00:00.000Z', updated_at: '2026-11-11T12:00:00.000Z',
                  as_of_index: 4,
-                 revision: 1, lines: [{sku: sneaker, qty: 2}]}
+                 revision: 1, lines: [{sku: sneaker, kind: goods, qty: 2}]}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
       x-problem-codes:
         [sku_not_found, idempotency_key_reused, fenced, frozen, not_started, ended, qty_above_max,
          hold_above_max, limit_exceeded, sold_out, sold_out_pending, insufficient_stock, degraded,
          diverted, ticket_required, ticket_not_active, ticket_used, too_many_unpaid, rate_limited,
-         entries_waiting, wave_sold_out, variant_not_found]
+         entries_waiting, wave_sold_out, variant_not_found, price_changed]
     get:
       operationId: listOrders
       summary: List a user's orders of a SKU
@@ -172,7 +172,7 @@ paths:
                        expires_at: '2026-11-11T12:02:00.000Z', as_of_index: 8,
                        created_at: '2026-11-11T12:00:00.000Z',
                        updated_at: '2026-11-11T12:00:00.000Z',
-                       revision: 1, lines: [{sku: sneaker, qty: 1}]}
+                       revision: 1, lines: [{sku: sneaker, kind: goods, qty: 1}]}
                   - status: 422
                     problem:
                       {type: 'urn:holdfast:problem:qty_above_max', code: qty_above_max, status: 422,
@@ -206,7 +206,7 @@ paths:
                  client_ref: 'basket 7', expires_at: '2026-11-11T12:02:00.000Z',
                  created_at: '2026-11-11T12:00:00.000Z', updated_at: '2026-11-11T12:00:00.000Z',
                  as_of_index: 4,
-                 revision: 1, lines: [{sku: sneaker, qty: 2}]}
+                 revision: 1, lines: [{sku: sneaker, kind: goods, qty: 2}]}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
       x-problem-codes: [order_not_found]
@@ -239,14 +239,15 @@ paths:
                 {id: 'hmmk7m2q114', sku: sneaker, user: joe, qty: 1, state: held, mode: hold,
                  expires_at: '2026-11-11T12:02:00.000Z', created_at: '2026-11-11T12:00:00.000Z',
                  updated_at: '2026-11-11T12:00:00.000Z', as_of_index: 24,
-                 revision: 2, lines: [{sku: sneaker, qty: 1}]}
+                 revision: 2, lines: [{sku: sneaker, kind: goods, qty: 1}]}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
       x-problem-codes:
         [order_not_found, invalid_state, revision_mismatch, missing_field, sku_not_found, frozen,
          not_started, ended, qty_above_max, hold_above_max, limit_exceeded, sold_out,
          sold_out_pending, insufficient_stock, degraded, ticket_required, ticket_not_active,
-         ticket_used, too_many_unpaid, rate_limited, entries_waiting, variant_not_found]
+         ticket_used, too_many_unpaid, rate_limited, entries_waiting, variant_not_found,
+         price_changed]
 
   /v1/orders/{id}/confirm:
     servers: *public
@@ -278,12 +279,12 @@ paths:
                  client_ref: 'basket 7', payment_id: pay-1, expires_at: '2026-11-11T12:02:00.000Z',
                  created_at: '2026-11-11T12:00:00.000Z', updated_at: '2026-11-11T12:00:00.000Z',
                  as_of_index: 6,
-                 revision: 1, lines: [{sku: sneaker, qty: 2}]}
+                 revision: 1, lines: [{sku: sneaker, kind: goods, qty: 2}]}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
       x-problem-codes:
         [order_not_found, frozen, order_expired, invalid_state, duplicate_payment, sold_out,
-         insufficient_stock, payment_refused, too_many_refunds, revision_mismatch]
+         insufficient_stock, payment_refused, too_many_refunds, revision_mismatch, underpaid]
 
   /v1/orders/{id}/payments:
     servers: *public
@@ -317,7 +318,7 @@ paths:
                          mode: hold, expires_at: '2026-11-11T12:02:00.000Z', as_of_index: 10,
                          created_at: '2026-11-11T12:00:00.000Z',
                          updated_at: '2026-11-11T12:00:00.000Z',
-                         revision: 1, lines: [{sku: sneaker, qty: 1}]}}
+                         revision: 1, lines: [{sku: sneaker, kind: goods, qty: 1}]}}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
       x-problem-codes: [order_not_found, frozen, too_many_refunds]
@@ -381,7 +382,7 @@ paths:
                 {id: 'hmmk7m2q112', sku: sneaker, user: bob, qty: 1, state: cancelled, mode: hold,
                  expires_at: '2026-11-11T12:02:00.000Z', created_at: '2026-11-11T12:00:00.000Z',
                  updated_at: '2026-11-11T12:00:00.000Z', as_of_index: 10,
-                 revision: 1, lines: [{sku: sneaker, qty: 1}]}
+                 revision: 1, lines: [{sku: sneaker, kind: goods, qty: 1}]}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
       x-problem-codes: [order_not_found, invalid_state, frozen]
@@ -420,7 +421,7 @@ paths:
                  client_ref: 'basket 7', payment_id: pay-1, expires_at: '2026-11-11T12:02:00.000Z',
                  returned_qty: 1, created_at: '2026-11-11T12:00:00.000Z',
                  updated_at: '2026-11-11T12:00:00.000Z', as_of_index: 7,
-                 revision: 1, lines: [{sku: sneaker, qty: 2, returned_qty: 1}]}
+                 revision: 1, lines: [{sku: sneaker, kind: goods, qty: 2, returned_qty: 1}]}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
       x-problem-codes: [order_not_found, invalid_state, idempotency_key_reused, frozen, missing_field]
@@ -450,7 +451,7 @@ paths:
                  state: held, mode: hold, client_ref: 'basket 7',
                  expires_at: '2026-11-11T12:02:00.000Z', created_at: '2026-11-11T12:00:00.000Z',
                  updated_at: '2026-11-11T12:00:00.000Z', as_of_index: 4,
-                         revision: 1, lines: [{sku: sneaker, qty: 2}]}}
+                         revision: 1, lines: [{sku: sneaker, kind: goods, qty: 2}]}}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
       x-problem-codes: [sku_not_found, outcome_not_seen, idempotency_key_invalid]
@@ -521,6 +522,7 @@ paths:
       description: |
         For a size picker or a seat map. A node builds the response at most every 250 ms. The
         waiting-room listener serves it for SKUs with the setting `public`, as for getAvailability.
+        The list is empty for a SKU with the setting `codes`, whose variants are secret.
       tags: [orders]
       parameters:
         - $ref: '#/components/parameters/sku'
@@ -573,8 +575,8 @@ paths:
       summary: Apply the promotions to a cart
       description: |
         A quote reserves nothing and is not stored, so it is safe to repeat. Any node responds, from
-        its own copy of the promotions. It reads the availability of coupons and gifts, and does not
-        look up the SKUs of the lines.
+        its own copy of the promotions. It checks the stock and the user's limits for coupons and
+        gifts. The SKUs of the lines need not exist. placeOrder accepts the same body.
       tags: [promotions]
       requestBody:
         required: true
@@ -584,7 +586,7 @@ paths:
             example: {user: ann, lines: [{sku: sneaker, qty: 2, unit_price: 6000}]}
       responses:
         '200':
-          description: The amounts, and the lines to order.
+          description: The amounts. Send total with the order as expected_total.
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
             Holdfast-Shadow: {$ref: '#/components/headers/Holdfast-Shadow'}
@@ -597,12 +599,12 @@ paths:
                 discount: 1200
                 total: 10800
                 lines:
-                  - {sku: sneaker, qty: 2, amount: 10800, discounts: [{promotion: shoes-10, amount: 1200}]}
+                  - {sku: sneaker, kind: goods, qty: 2, unit_price: 6000, amount: 10800,
+                     discounts: [{promotion: shoes-10, amount: 1200}]}
                 applied: [shoes-10]
                 skipped: [{promotion: spend, reason: below_minimum, missing: 9100}]
-                order_lines: [{sku: sneaker, qty: 2, amount: 10800}]
         default: {$ref: '#/components/responses/Problem'}
-      x-problem-codes: [no_leader, deadline_exceeded, degraded]
+      x-problem-codes: [no_leader, deadline_exceeded, degraded, order_not_found]
 
   /v1/refunds:
     servers: *public
@@ -723,7 +725,7 @@ paths:
                  hold_ttl_ms: 120000, limit_per_user: 2, max_qty: 2, opens_at: null,
                  closes_at: null, frozen: false, hot: false, queue: false, think_ms: 0,
                  max_unpaid: 0, public: false, allocation: first_come, draw_at: null,
-                 window_ms: 0, public_source: '', waves: [], delete_after_ms: 0, auto_freeze: {},
+                 window_ms: 0, public_source: '', waves: [], delete_after_ms: 0, auto_freeze: {}, codes: false,
                  entries: 0,
                  shard: 1, leader: n1, as_of_index: 2}]}
         default: {$ref: '#/components/responses/Problem'}
@@ -794,7 +796,7 @@ paths:
                  hold_ttl_ms: 120000, limit_per_user: 2, max_qty: 2, opens_at: null,
                  closes_at: null, frozen: false, hot: false, queue: false, think_ms: 0,
                  max_unpaid: 0, public: false, allocation: first_come, draw_at: null,
-                 window_ms: 0, public_source: '', waves: [], delete_after_ms: 0, auto_freeze: {},
+                 window_ms: 0, public_source: '', waves: [], delete_after_ms: 0, auto_freeze: {}, codes: false,
                  entries: 0,
                  shard: 1, leader: n1, as_of_index: 2}
         default: {$ref: '#/components/responses/Problem'}
@@ -934,7 +936,7 @@ paths:
                  hold_ttl_ms: 120000, limit_per_user: 2, max_qty: 1, opens_at: null,
                  closes_at: null, frozen: false, hot: false, queue: false, think_ms: 0,
                  max_unpaid: 0, public: false, allocation: first_come, draw_at: null,
-                 window_ms: 0, public_source: '', waves: [], delete_after_ms: 0, auto_freeze: {},
+                 window_ms: 0, public_source: '', waves: [], delete_after_ms: 0, auto_freeze: {}, codes: false,
                  entries: 0,
                  shard: 1, leader: n1, as_of_index: 13}
         default: {$ref: '#/components/responses/Problem'}
@@ -2154,7 +2156,9 @@ components:
       minItems: 1
       maxItems: 16
     LineRef:
-      description: The shop's label of a line. sku, variant and ref together identify the line.
+      description: >-
+        The shop's label of a line, or the promotion of a gift or a coupon. sku, variant, kind and
+        ref together identify the line.
       type: string
       maxLength: 64
       x-max-bytes: 64
@@ -2215,6 +2219,36 @@ components:
       format: int64
       minimum: 0
       maximum: 1000000000000000
+    LineKind:
+      description: Promotions add the lines of the kinds gift and coupon. A budget has the kind coupon.
+      type: string
+      enum: [goods, gift, coupon]
+    LineTags:
+      description: Labels that promotions can match, such as a category. Only with unit_price.
+      type: array
+      items: {$ref: '#/components/schemas/PromotionLabel'}
+      maxItems: 20
+    Codes:
+      description: >-
+        The codes as the buyer has typed them. No text fails the call, and only the first 20 count.
+        Only with unit_price.
+      type: array
+      items: {type: string}
+    ExcludedPromotions:
+      description: The ids of promotions that must not apply. Only with unit_price.
+      type: array
+      items: {$ref: '#/components/schemas/PromotionLabel'}
+      maxItems: 100
+    Discount:
+      type: object
+      required: [promotion, amount]
+      properties:
+        promotion: {$ref: '#/components/schemas/PromotionId'}
+        amount: {$ref: '#/components/schemas/Amount'}
+    Discounts:
+      description: What each promotion took off. The line's amount is qty times unit_price, less these.
+      type: array
+      items: {$ref: '#/components/schemas/Discount'}
     HoldTtl:
       description: >-
         Time until this order expires, at most max_hold_ms. Not in mode on_order, and not for an
@@ -2229,7 +2263,7 @@ components:
       type: string
       enum:
         [sold_out, limit_exceeded, duplicate, returned, cancelled, too_late, unreported, changed,
-         not_won]
+         not_won, underpaid]
     Mode:
       description: When an order takes stock.
       type: string
@@ -2302,6 +2336,12 @@ components:
         user: {$ref: '#/components/schemas/Name', description: The buyer.}
         qty: {$ref: '#/components/schemas/PositiveCount', description: The default is 1.}
         amount: {$ref: '#/components/schemas/Amount', description: What the buyer pays for all units.}
+        unit_price: {$ref: '#/components/schemas/Amount', description: The price before promotions. Not with amount.}
+        shop: {$ref: '#/components/schemas/PromotionLabel', description: The seller. Only with unit_price.}
+        tags: {$ref: '#/components/schemas/LineTags'}
+        codes: {$ref: '#/components/schemas/Codes'}
+        exclude: {$ref: '#/components/schemas/ExcludedPromotions'}
+        expected_total: {$ref: '#/components/schemas/Amount', description: Any other total is refused with price_changed.}
         client_ref: {$ref: '#/components/schemas/ClientRef'}
         hold_ttl_ms: {$ref: '#/components/schemas/HoldTtl'}
         ticket: {$ref: '#/components/schemas/Ticket'}
@@ -2323,17 +2363,16 @@ components:
         lines:
           description: >-
             Lines with the same sku, variant and ref are added up, and must then have no amount. At
-            least one line must not be optional.
+            least one line must not be optional. If one line has unit_price, all need it, and the
+            order is priced like a quote.
           type: array
           items: {$ref: '#/components/schemas/NewLine'}
           minItems: 1
           maxItems: 100
           contains: {properties: {optional: {const: false}}}
-        coordinator:
-          $ref: '#/components/schemas/SkuName'
-          description: >-
-            The SKU of the required line that scopes the idempotency key. The default is the first
-            required SKU in byte order.
+        codes: {$ref: '#/components/schemas/Codes'}
+        exclude: {$ref: '#/components/schemas/ExcludedPromotions'}
+        expected_total: {$ref: '#/components/schemas/Amount', description: Any other total is refused with price_changed.}
         user: {$ref: '#/components/schemas/Name', description: The buyer.}
         client_ref: {$ref: '#/components/schemas/ClientRef'}
         hold_ttl_ms: {$ref: '#/components/schemas/HoldTtl'}
@@ -2352,11 +2391,15 @@ components:
         ref: {$ref: '#/components/schemas/LineRef'}
         qty: {$ref: '#/components/schemas/PositiveCount', description: The default is 1.}
         amount: {$ref: '#/components/schemas/Amount', description: What the buyer pays for all units.}
+        unit_price: {$ref: '#/components/schemas/Amount', description: The price before promotions. Not with amount.}
+        shop: {$ref: '#/components/schemas/PromotionLabel', description: The seller. Only with unit_price.}
+        tags: {$ref: '#/components/schemas/LineTags'}
         ticket: {$ref: '#/components/schemas/Ticket'}
         optional:
           type: boolean
           description: >-
-            If the line is refused, the order succeeds and lists it in dropped. The default is false.
+            If the line is refused, the order succeeds and lists it in dropped. Not with unit_price.
+            The default is false.
     BatchItem:
       type: object
       additionalProperties: false
@@ -2371,6 +2414,12 @@ components:
         user: {$ref: '#/components/schemas/Name', description: The buyer.}
         qty: {$ref: '#/components/schemas/PositiveCount', description: The default is 1.}
         amount: {$ref: '#/components/schemas/Amount', description: What the buyer pays for all units.}
+        unit_price: {$ref: '#/components/schemas/Amount', description: The price before promotions. Not with amount.}
+        shop: {$ref: '#/components/schemas/PromotionLabel', description: The seller. Only with unit_price.}
+        tags: {$ref: '#/components/schemas/LineTags'}
+        codes: {$ref: '#/components/schemas/Codes'}
+        exclude: {$ref: '#/components/schemas/ExcludedPromotions'}
+        expected_total: {$ref: '#/components/schemas/Amount', description: Any other total is refused with price_changed.}
         client_ref: {$ref: '#/components/schemas/ClientRef'}
         hold_ttl_ms: {$ref: '#/components/schemas/HoldTtl'}
         ticket: {$ref: '#/components/schemas/Ticket'}
@@ -2445,13 +2494,17 @@ components:
           minimum: 1
         lines:
           description: >-
-            The complete new lines. A line that has an amount needs a new one if its quantity
-            changes. An optional line that cannot rise keeps its quantity and its amount. Name the
+            The complete new lines. No price is inherited: a priced order needs all its goods with
+            unit_price, and its codes, and an order with amounts needs all amounts. An optional line
+            that cannot rise keeps its quantity and its amount. Name the
             variants that the order keeps, and use any_of only for new units.
           type: [array, 'null']
           items: {$ref: '#/components/schemas/NewLine'}
           minItems: 1
           maxItems: 100
+        codes: {$ref: '#/components/schemas/Codes'}
+        exclude: {$ref: '#/components/schemas/ExcludedPromotions'}
+        expected_total: {$ref: '#/components/schemas/Amount', description: Any other total is refused with price_changed.}
         variant: {$ref: '#/components/schemas/NullableVariantName', description: The new variant of an order with one line.}
         qty:
           description: The new quantity of an order with one line.
@@ -2460,8 +2513,7 @@ components:
           minimum: 1
         amount:
           description: >-
-            The new amount of an order with one line. Required if the order has an amount and its
-            quantity changes.
+            The new amount of an order with one line. Required if the order has an amount.
           type: [integer, 'null']
           format: int64
           minimum: 0
@@ -2474,7 +2526,14 @@ components:
         payment_id: {$ref: '#/components/schemas/Name'}
         revision:
           $ref: '#/components/schemas/Revision'
-          description: The revision that the user was charged for. The payment buys no other.
+          description: >-
+            The revision that the user was charged for. The payment buys no other. Required if the
+            order was changed.
+        amount:
+          $ref: '#/components/schemas/Amount'
+          description: >-
+            Everything that was paid for this order, including gift cards. Less than the order's
+            total does not buy it. Payments never add up.
     MarkRefunded:
       type: object
       additionalProperties: false
@@ -2489,7 +2548,7 @@ components:
     ReturnOrder:
       description: >-
         sku, variant and ref select one line; omit those that are not needed. Without all three, the
-        whole order is returned.
+        whole order is returned. Coupons and budgets come back with the last goods.
       type: object
       additionalProperties: false
       properties:
@@ -2503,13 +2562,16 @@ components:
           description: Defaults to all remaining units. With several lines, select one.
         restock: {type: boolean, description: Put the units on sale again. The default is true.}
     CreateSku:
-      description: Has either stock or variants. Orders are accepted while opens_at <= time < closes_at.
+      description: >-
+        Has either stock or variants; with codes, it needs neither.
+        Orders are accepted while opens_at <= time < closes_at.
       type: object
       additionalProperties: false
       not: # A oneOf would repeat all settings.
         allOf:
           - not: {required: [stock], not: {required: [variants]}}
           - not: {required: [variants], not: {required: [stock]}}
+          - not: {required: [codes], properties: {codes: {const: true}}, not: {required: [stock]}}
       properties:
         stock: {type: integer, format: int64, minimum: 0, maximum: 9007199254740991}
         variants: {$ref: '#/components/schemas/NewVariants'}
@@ -2594,6 +2656,11 @@ components:
         public_source: {$ref: '#/components/schemas/PublicSource'}
         waves: {$ref: '#/components/schemas/NewWaves'}
         auto_freeze: {$ref: '#/components/schemas/AutoFreeze'}
+        codes:
+          type: boolean
+          description: >-
+            The variants are single-use codes of a coupon. Their names are normalised, and only read
+            and admin keys see them. The SKU cannot be ordered as goods. The default is false.
         delete_after_ms:
           type: integer
           format: int64
@@ -2620,11 +2687,16 @@ components:
     NewVariant:
       type: object
       additionalProperties: false
-      required: [variant, stock]
+      required: [variant]
       properties:
         variant: {$ref: '#/components/schemas/VariantName'}
         group: {$ref: '#/components/schemas/VariantName', description: A name for any_of. It never changes.}
-        stock: {type: integer, format: int64, minimum: 0, maximum: 9007199254740991}
+        stock:
+          type: integer
+          format: int64
+          minimum: 0
+          maximum: 9007199254740991
+          description: Required unless the SKU has the setting codes, where the default is 1.
     AddVariants:
       type: object
       additionalProperties: false
@@ -2801,6 +2873,7 @@ components:
           $ref: '#/components/schemas/NullablePublicSource'
           description: Must match an existing SKU.
         waves: {$ref: '#/components/schemas/NewWaves', description: Must match an existing SKU.}
+        codes: {type: [boolean, 'null'], description: Must match an existing SKU.}
         hold_ttl_ms: {type: [integer, 'null'], format: int64, minimum: 1, maximum: 31536000000}
         max_hold_ms: {type: [integer, 'null'], format: int64, minimum: 0, maximum: 31536000000}
         late_payment_ms: {type: [integer, 'null'], format: int64, minimum: 0, maximum: 315360000000}
@@ -2844,7 +2917,9 @@ components:
           format: int64
           minimum: 0
           maximum: 9007199254740991
-          description: Required for a new variant, and ignored for an existing variant.
+          description: >-
+            Required for a new variant, and ignored for an existing variant. If the item has
+            the setting codes, the default is 1.
         count:
           $ref: '#/components/schemas/CountSku'
           description: Applied to an existing variant. A new variant only stores it as its last count.
@@ -3036,6 +3111,8 @@ components:
         user: {type: string, description: Empty if the user was erased.}
         qty: {$ref: '#/components/schemas/Count'}
         amount: {$ref: '#/components/schemas/Amount'}
+        total: {$ref: '#/components/schemas/LineSum', description: What the order costs. Present if all its lines have amounts.}
+        paid_amount: {$ref: '#/components/schemas/Amount', description: The amount that the order's payment has named.}
         state: {$ref: '#/components/schemas/OrderState'}
         mode: {$ref: '#/components/schemas/Mode'}
         client_ref: {$ref: '#/components/schemas/ClientRef'}
@@ -3049,7 +3126,7 @@ components:
         as_of_index: {$ref: '#/components/schemas/LogIndex'}
         revision: {$ref: '#/components/schemas/Revision'}
         lines:
-          description: Sorted by sku, variant and ref.
+          description: Sorted by sku, variant, kind and ref.
           type: array
           items: {$ref: '#/components/schemas/Line'}
           minItems: 1
@@ -3072,21 +3149,25 @@ components:
             returnOrder, and only if a returned line has an amount.
     Line:
       type: object
-      required: [sku, qty]
+      required: [sku, kind, qty]
       properties:
         sku: {$ref: '#/components/schemas/SkuName'}
         variant: {$ref: '#/components/schemas/VariantName'}
         ref: {$ref: '#/components/schemas/LineRef'}
+        kind: {$ref: '#/components/schemas/LineKind'}
         qty: {$ref: '#/components/schemas/Count'}
+        unit_price: {$ref: '#/components/schemas/Amount', description: Only for the goods of a priced order.}
+        discounts: {$ref: '#/components/schemas/Discounts', description: Present with unit_price.}
         amount: {$ref: '#/components/schemas/Amount', description: 'For all units, even after a return.'}
         returned_qty: {$ref: '#/components/schemas/PositiveCount'}
     DroppedLine:
       type: object
-      required: [sku, code]
+      required: [sku, kind, code]
       properties:
         sku: {$ref: '#/components/schemas/SkuName'}
         variant: {$ref: '#/components/schemas/VariantName'}
         ref: {$ref: '#/components/schemas/LineRef'}
+        kind: {$ref: '#/components/schemas/LineKind'}
         code: {$ref: '#/components/schemas/ProblemCode', description: Why the line was refused.}
     Payment:
       oneOf:
@@ -3112,6 +3193,7 @@ components:
       required: [result, reason, payment_id, order]
       properties:
         result: {type: string, const: refund_due}
+        amount: {$ref: '#/components/schemas/Amount', description: The amount that the payment has named.}
         reason: {$ref: '#/components/schemas/RefundReason'}
         refunded_at: {$ref: '#/components/schemas/Time'}
         payment_id: {$ref: '#/components/schemas/Name'}
@@ -3130,6 +3212,7 @@ components:
       required: [payment_id, reason, refunded_at]
       properties:
         payment_id: {$ref: '#/components/schemas/Name'}
+        amount: {$ref: '#/components/schemas/Amount', description: The amount that the payment has named.}
         reason: {$ref: '#/components/schemas/RefundReason'}
         refunded_at: {$ref: '#/components/schemas/Time'}
     SkuSettings:
@@ -3138,7 +3221,7 @@ components:
       required:
         [mode, hold_ttl_ms, max_hold_ms, late_payment_ms, limit_per_user, max_qty, opens_at,
          closes_at, hot, queue, think_ms, max_unpaid, public, allocation, draw_at,
-         window_ms, public_source, waves, delete_after_ms, auto_freeze]
+         window_ms, public_source, waves, delete_after_ms, auto_freeze, codes]
       properties:
         mode: {$ref: '#/components/schemas/Mode'}
         hold_ttl_ms: {$ref: '#/components/schemas/PositiveCount'}
@@ -3160,6 +3243,7 @@ components:
         window_ms: {$ref: '#/components/schemas/Count'}
         public_source: {$ref: '#/components/schemas/PublicSource'}
         waves: {type: array, maxItems: 8, items: {$ref: '#/components/schemas/Wave'}}
+        codes: {type: boolean}
         delete_after_ms: {$ref: '#/components/schemas/Count'}
         auto_freeze: {$ref: '#/components/schemas/AutoFreeze'}
     Wave:
@@ -3377,6 +3461,7 @@ components:
         order_id: {$ref: '#/components/schemas/OrderId'}
         sku: {$ref: '#/components/schemas/SkuName'}
         payment_id: {$ref: '#/components/schemas/Name'}
+        amount: {$ref: '#/components/schemas/Amount', description: The amount that the payment has named.}
         reason: {$ref: '#/components/schemas/RefundReason'}
         due_at: {$ref: '#/components/schemas/Time'}
     Position:
@@ -3491,7 +3576,7 @@ components:
          ticket_used, too_many_unpaid, rate_limited,
          payment_refused, payment_bought_order, too_many_refunds, diverted, degraded,
          entries_waiting, wave_sold_out, draw_expired, precondition_failed, sku_replaced, sku_id_required,
-         variant_not_found]
+         variant_not_found, price_changed, underpaid]
     ProblemStatus:
       type: integer
       enum: [307, 400, 401, 403, 404, 405, 408, 409, 410, 412, 413, 415, 422, 423, 429, 500, 503, 504]
@@ -3582,6 +3667,8 @@ components:
         revision:
           $ref: '#/components/schemas/Revision'
           description: The order's current revision. With revision_mismatch.
+        quote: {$ref: '#/components/schemas/Quote', description: The current price. With price_changed.}
+        total: {$ref: '#/components/schemas/LineSum', description: What the order costs. With underpaid.}
         ready: {type: boolean, enum: [false], description: Only from getReady.}
         checks:
           type: array
@@ -4010,6 +4097,8 @@ components:
         qty: {$ref: '#/components/schemas/Count'}
         expires_at: {$ref: '#/components/schemas/Time'}
         payment_id: {type: string}
+        total: {$ref: '#/components/schemas/LineSum'}
+        paid_amount: {$ref: '#/components/schemas/Amount', description: The amount that the payment has named.}
         owner: {type: string, description: The key name that a refund belongs to.}
         late: {type: boolean}
         reason: {type: string}
@@ -4060,16 +4149,17 @@ components:
       maxLength: 64
       x-max-bytes: 64
       pattern: *noControlCharacters
+    PromotionUnits: {type: integer, format: int64, minimum: 1, maximum: 9007199254740991}
     PromotionScope:
       description: >-
-        item is each line of skus by itself, bundle the complete sets of one unit of each of skus,
+        item is each SKU by itself, bundle the complete sets of one unit of each of skus,
         shop the lines of shop, and platform all lines. Scopes apply in this order.
       type: string
       enum: [item, bundle, shop, platform]
     PromotionType:
       description: Within a scope, types apply in this order.
       type: string
-      enum: [discount, threshold, gift]
+      enum: [buy_get, discount, threshold, gift]
     Promotion:
       description: >-
         Promotions of the same scope and type exclude each other on a line. Others stack. A field
@@ -4082,35 +4172,82 @@ components:
         scope: {$ref: '#/components/schemas/PromotionScope'}
         type: {$ref: '#/components/schemas/PromotionType'}
         skus:
-          description: Required for the scopes item and bundle. Narrows the lines of the others.
+          description: Narrows the lines. Required for the scope bundle, and for item without tags or exclude_tags.
           type: array
           items: {$ref: '#/components/schemas/SkuName'}
           minItems: 1
           uniqueItems: true
         shop: {$ref: '#/components/schemas/PromotionLabel', description: Required for the scope shop.}
+        tags:
+          description: Only lines with one of these tags count.
+          type: array
+          items: {$ref: '#/components/schemas/PromotionLabel'}
+          minItems: 1
+          uniqueItems: true
+        exclude_tags:
+          description: Lines with one of these tags do not count.
+          type: array
+          items: {$ref: '#/components/schemas/PromotionLabel'}
+          minItems: 1
+          uniqueItems: true
+        min_amount:
+          $ref: '#/components/schemas/Amount'
+          description: What the lines must cost after the earlier promotions.
+        min_qty:
+          $ref: '#/components/schemas/PromotionUnits'
+          description: The units that the lines must have.
+        buy:
+          $ref: '#/components/schemas/PromotionUnits'
+          description: Required for buy_get. The units of a set that are paid in full.
+        get:
+          $ref: '#/components/schemas/PromotionUnits'
+          description: Required for buy_get. The units of a set that have percent_off. They are the cheapest.
+        get_skus:
+          description: For buy_get. The reduced units come from these SKUs, which must not be in skus.
+          type: array
+          items: {$ref: '#/components/schemas/SkuName'}
+          minItems: 1
+          uniqueItems: true
         percent_off:
-          type: integer
-          format: int64
-          minimum: 1
+          type: number
+          minimum: 0.01
           maximum: 100
-          description: Required for a discount. The saving is rounded down.
-        max_off: {$ref: '#/components/schemas/Saving', description: Limits the saving of a discount.}
+          description: >-
+            At most two decimals. The saving is rounded down. A discount needs this or amount_off.
+            For buy_get, the default is 100.
+        amount_off:
+          $ref: '#/components/schemas/Saving'
+          description: What a discount takes from its lines together.
+        per_unit: {type: boolean, description: Takes amount_off from each unit.}
+        max_off:
+          $ref: '#/components/schemas/Saving'
+          description: Limits the saving of a discount or of buy_get.
+        max_units:
+          $ref: '#/components/schemas/PromotionUnits'
+          description: A discount or buy_get reduces only this many units, the cheapest.
         tiers:
           description: Required for a threshold. The highest tier that is reached applies.
           type: array
           items: {$ref: '#/components/schemas/PromotionTier'}
           minItems: 1
           maxItems: 20
-        min_amount: {$ref: '#/components/schemas/Amount', description: A gift applies from this amount.}
         gift: {$ref: '#/components/schemas/SkuName', description: Required for a gift.}
         starts_at: {type: string, format: date-time, pattern: *timeWithZone}
         ends_at: {type: string, format: date-time, pattern: *timeWithZone}
         code:
           $ref: '#/components/schemas/PromotionLabel'
-          description: The promotion applies only if the request lists this code. Case is ignored.
+          description: The promotion applies only if the request lists this code. Case and spaces are ignored.
         coupon:
           $ref: '#/components/schemas/SkuName'
-          description: Each order with this promotion takes one unit of this SKU.
+          description: >-
+            Each order with this promotion takes one unit of this SKU. If the SKU has the setting
+            codes, the request must list one of its unused codes.
+        budget:
+          $ref: '#/components/schemas/SkuName'
+          description: Each order takes one unit of this SKU for each minor unit saved. Not for a gift.
+        exclusive:
+          type: boolean
+          description: The promotion applies alone, and only if it saves more than the others together.
         rollout_percent:
           type: integer
           format: int64
@@ -4158,16 +4295,11 @@ components:
           items: {$ref: '#/components/schemas/QuoteRequestLine'}
           minItems: 1
           maxItems: 100
-        codes:
-          description: The codes that the buyer has entered.
-          type: array
-          items: {$ref: '#/components/schemas/PromotionLabel'}
-          maxItems: 20
-        exclude:
-          description: The ids of promotions that must not apply.
-          type: array
-          items: {$ref: '#/components/schemas/PromotionId'}
-          maxItems: 100
+        codes: {$ref: '#/components/schemas/Codes'}
+        exclude: {$ref: '#/components/schemas/ExcludedPromotions'}
+        order_id:
+          type: string
+          description: The order that is to be changed. Its coupons and gifts count as available.
     QuoteRequestLine:
       type: object
       additionalProperties: false
@@ -4181,15 +4313,18 @@ components:
         qty: {type: integer, format: int64, minimum: 1, maximum: 9007199254740991, description: The default is 1.}
         unit_price: {$ref: '#/components/schemas/Amount'}
         shop: {$ref: '#/components/schemas/PromotionLabel'}
+        tags: {$ref: '#/components/schemas/LineTags'}
+        ticket: {$ref: '#/components/schemas/Ticket', description: 'Ignored, so that an order can have the same lines.'}
     Quote:
       type: object
-      required: [version, subtotal, discount, total, lines, applied, skipped, order_lines]
+      required: [version, subtotal, discount, total, lines, applied, skipped]
       properties:
         version: {$ref: '#/components/schemas/Count', description: The version of the promotions.}
         subtotal: {$ref: '#/components/schemas/Amount'}
         discount: {$ref: '#/components/schemas/Amount'}
         total: {$ref: '#/components/schemas/Amount', description: The sum of the lines' amounts.}
         lines:
+          description: The goods, and then the gifts.
           type: array
           items: {$ref: '#/components/schemas/QuoteLine'}
         applied:
@@ -4203,37 +4338,21 @@ components:
           description: The codes that match no promotion.
           type: array
           items: {type: string}
-        coupons:
-          description: >-
-            The coupons of the applied promotions. If the order is refused because of one, quote
-            again with its promotion in exclude.
-          type: array
-          items: {$ref: '#/components/schemas/QuoteCoupon'}
-        order_lines:
-          description: The lines for placeOrder, with gifts and coupons.
-          type: array
-          items: {$ref: '#/components/schemas/QuoteOrderLine'}
     QuoteLine:
       type: object
-      required: [sku, qty, amount, discounts]
+      required: [sku, kind, qty, unit_price, amount, discounts]
       properties:
         sku: {$ref: '#/components/schemas/SkuName'}
         variant: {$ref: '#/components/schemas/VariantName'}
         any_of: {$ref: '#/components/schemas/AnyOf'}
         ref: {$ref: '#/components/schemas/LineRef'}
+        kind: {$ref: '#/components/schemas/LineKind'}
         qty: {$ref: '#/components/schemas/PositiveCount'}
+        unit_price: {$ref: '#/components/schemas/Amount'}
         amount: {$ref: '#/components/schemas/Amount', description: What the buyer pays for all units.}
-        discounts:
-          type: array
-          items: {$ref: '#/components/schemas/QuoteDiscount'}
-    QuoteDiscount:
-      type: object
-      required: [promotion, amount]
-      properties:
-        promotion: {$ref: '#/components/schemas/PromotionId'}
-        amount: {$ref: '#/components/schemas/Amount'}
+        discounts: {$ref: '#/components/schemas/Discounts'}
     SkipReason:
-      description: unavailable means that the coupon or gift is unknown, not open or unreachable, or has variants.
+      description: unavailable means that this order cannot take the coupon, the budget or the gift, or that the code is used.
       type: string
       enum: [outranked, below_minimum, not_started, ended, not_in_rollout, excluded, unavailable]
     SkippedPromotion:
@@ -4242,24 +4361,7 @@ components:
       properties:
         promotion: {$ref: '#/components/schemas/PromotionId'}
         reason: {$ref: '#/components/schemas/SkipReason'}
-        missing: {$ref: '#/components/schemas/Amount', description: Only for below_minimum.}
-    QuoteCoupon:
-      type: object
-      required: [promotion, sku]
-      properties:
-        promotion: {$ref: '#/components/schemas/PromotionId'}
-        sku: {$ref: '#/components/schemas/SkuName'}
-    QuoteOrderLine:
-      type: object
-      required: [sku, qty, amount]
-      properties:
-        sku: {$ref: '#/components/schemas/SkuName'}
-        variant: {$ref: '#/components/schemas/VariantName'}
-        any_of: {$ref: '#/components/schemas/AnyOf'}
-        ref: {$ref: '#/components/schemas/LineRef'}
-        qty: {$ref: '#/components/schemas/PositiveCount'}
-        amount: {$ref: '#/components/schemas/Amount'}
-        optional: {type: boolean, description: Set for a gift.}
+        missing: {$ref: '#/components/schemas/Amount', description: Only for below_minimum if the lines cost too little.}
 
     # The change feed
     FeedPage:
@@ -4449,7 +4551,7 @@ components:
           required: [type, data]
           properties:
             type: {type: string, const: payment.recorded}
-            data: {$ref: '#/components/schemas/PaymentData'}
+            data: {$ref: '#/components/schemas/RecordedPaymentData'}
     PaymentRefundDueEvent:
       description: A payment bought nothing, so the shop must refund it.
       allOf:
@@ -4578,12 +4680,15 @@ components:
             data: {$ref: '#/components/schemas/WaveOpenedData'}
     EventLine:
       type: object
-      required: [sku, qty]
+      required: [sku, kind, qty]
       properties:
         sku: {$ref: '#/components/schemas/SkuName'}
         variant: {$ref: '#/components/schemas/VariantName'}
         ref: {$ref: '#/components/schemas/LineRef'}
+        kind: {$ref: '#/components/schemas/LineKind'}
         qty: {$ref: '#/components/schemas/Count', description: 'In order.returned, the units of this return.'}
+        unit_price: {$ref: '#/components/schemas/Amount', description: Only for the goods of a priced order.}
+        discounts: {$ref: '#/components/schemas/Discounts', description: Present with unit_price.}
         amount: {$ref: '#/components/schemas/Amount', description: For all units of the line.}
         refund_amount: {$ref: '#/components/schemas/Amount', description: Only in order.returned. Present with amount.}
     EventLines:
@@ -4605,7 +4710,7 @@ components:
       description: The new counters of the variants of the event's sku that it has moved or created.
       type: array
       items: {$ref: '#/components/schemas/EventVariant'}
-    LineSum: {type: integer, format: int64, minimum: 0, description: The sum over the event's lines.}
+    LineSum: {type: integer, format: int64, minimum: 0, description: A sum over lines.}
     OrderData:
       description: The fields of the order events, except those of entries.
       type: object
@@ -4616,6 +4721,7 @@ components:
         client_ref: {$ref: '#/components/schemas/ClientRef'}
         qty: {$ref: '#/components/schemas/LineSum'}
         amount: {$ref: '#/components/schemas/LineSum'}
+        total: {$ref: '#/components/schemas/LineSum', description: What the order costs. Present if all its lines have amounts.}
         revision: {$ref: '#/components/schemas/Revision'}
         lines: {$ref: '#/components/schemas/EventLines'}
         variants: {$ref: '#/components/schemas/EventVariants'}
@@ -4645,6 +4751,7 @@ components:
         client_ref: {$ref: '#/components/schemas/ClientRef'}
         qty: {$ref: '#/components/schemas/Count'}
         amount: {$ref: '#/components/schemas/Amount'}
+        total: {$ref: '#/components/schemas/LineSum', description: What the order costs. Present if all its lines have amounts.}
         lines: {$ref: '#/components/schemas/EventLines'}
     EnteredOrderData:
       allOf:
@@ -4663,6 +4770,7 @@ components:
           required: [late]
           properties:
             payment_id: {$ref: '#/components/schemas/Name', description: Absent in mode on_order.}
+            paid_amount: {$ref: '#/components/schemas/Amount', description: The amount that the order's payment has named.}
             late: {type: boolean, description: The payment bought an expired order.}
             wave: {$ref: '#/components/schemas/WaveName'}
             incentive: {$ref: '#/components/schemas/Incentive', description: Present with wave.}
@@ -4680,6 +4788,7 @@ components:
           required: [restocked]
           properties:
             restocked: {$ref: '#/components/schemas/Count', description: Units of the event's sku that became available.}
+            paid_amount: {$ref: '#/components/schemas/Amount', description: The amount that the order's payment has named.}
             refund_amount:
               $ref: '#/components/schemas/LineSum'
               description: What to pay back for the units of this event. Present with amount.
@@ -4693,6 +4802,13 @@ components:
           description: Absent if the user was erased, or if the order has left memory.
         client_ref: {$ref: '#/components/schemas/ClientRef'}
         payment_id: {$ref: '#/components/schemas/Name'}
+    RecordedPaymentData:
+      allOf:
+        - $ref: '#/components/schemas/PaymentData'
+        - type: object
+          properties:
+            total: {$ref: '#/components/schemas/LineSum', description: What the order costs.}
+            paid_amount: {$ref: '#/components/schemas/Amount', description: The amount that the order's payment has named.}
     RefundData:
       allOf:
         - $ref: '#/components/schemas/PaymentData'
@@ -4700,6 +4816,7 @@ components:
           required: [reason]
           properties:
             reason: {$ref: '#/components/schemas/RefundReason'}
+            amount: {$ref: '#/components/schemas/Amount', description: The amount that the payment has named.}
             owner:
               type: string
               description: The key name that the refund belongs to. Absent without API keys.

@@ -67,7 +67,7 @@ func (s *fixture) decodeBody(name string, body []byte) (decoded ledger.Request, 
 	req := rt.newRequest(httptest.NewRecorder(), r)
 	defer req.finish()
 	p = rt.dispatch(req)
-	if p == nil || p.code == stock.NoLeader || p.code == nodeNotFound || p.code == stock.RateLimited {
+	if p == nil || p.code == stock.NoLeader || p.code == nodeNotFound || p.code == stock.OrderNotFound || p.code == stock.RateLimited {
 		return decoded, nil
 	}
 	return nil, p
@@ -80,6 +80,7 @@ func (s *fixture) compareDecoder(c *contract, name, body string) error {
 	switch {
 	case p == nil && err != nil:
 		return fmt.Errorf("%s %.200s: only the document rejects it: %w", name, body, err)
+	case p != nil && strings.HasPrefix(p.details().Field, "exclude["): // Pricing checks the IDs.
 	case p != nil && err == nil && !beyondSchema.MatchString(p.details().Reason):
 		return fmt.Errorf("%s %.200s: only the decoder rejects it: %s", name, body, problemText(p))
 	}
@@ -89,8 +90,9 @@ func (s *fixture) compareDecoder(c *contract, name, body string) error {
 // beyondSchema matches the rules that the document states only in words: the notation of integers,
 // and rules that relate the values of two fields.
 var beyondSchema = regexp.MustCompile("decimal point|after opens_at|or hold_ttl_ms to|requires limit_per_user|in mode on_payment|requires mode hold|with late_payment_ms|the SKU itself|" +
-	"requires the allocation|requires closes_at|requires draw_at|with draw_at|with ranks or waves|either opens_at or after_ms|" +
-	"a promotion with scope|is required for|beside max_abandoned_percent|beside min_orders|must be the SKU of a line|" +
+	"requires the allocation|requires closes_at|requires draw_at|with draw_at|ranks or waves|either opens_at or after_ms|" +
+	"must not repeat one of|must not be the coupon|a buyer can see|" +
+	"a promotion with scope|is required for|beside max_abandoned_percent|beside min_orders|unit_price|" +
 	"in the count of a batch|cannot be combined with variants|several SKUs")
 
 func operationsWithBody(t *testing.T) []operation {

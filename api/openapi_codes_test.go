@@ -400,6 +400,13 @@ var provokers = map[stock.Code]func(t *testing.T, a *attempt){
 		}
 		a.s.cluster.Refuse = meta.Refusal{Code: meta.LastVoter, Text: "that is the last voter of shard 1", Hint: "add a node"}
 	},
+	stock.PriceChanged: func(_ *testing.T, a *attempt) {
+		a.body = `{"sku":"shoe","user":"bob","unit_price":9,"expected_total":8}`
+	},
+	stock.Underpaid: func(_ *testing.T, a *attempt) {
+		a.path = strings.Replace(a.op.path, "{id}", a.s.place("dear", `{"sku":"shoe","user":"bob","amount":9}`), 1)
+		a.body = withField(a.body, "amount", "8")
+	},
 	stock.RevisionMismatch: func(_ *testing.T, a *attempt) { a.body = withField(a.body, "revision", "2") },
 	stock.DuplicatePayment: func(_ *testing.T, a *attempt) { a.confirm("another") },
 	stock.SKUInUse:         func(_ *testing.T, a *attempt) { a.path = "/v1/skus/shoe" },

@@ -361,7 +361,7 @@ func runScenario(t *testing.T) (all []exchange) {
 	late := "/v1/orders/" + all[len(all)-1].json(t)["id"].(string)
 	do("PATCH "+late, "")
 	s.clock.advance(2 * time.Minute)
-	do("POST "+late+"/payments", "")
+	do("POST "+late+"/payments", `{"payment_id":"pay-2","revision":2}`)
 	do("POST /v1/skus/sneaker/counts", "")
 	do("GET /v1/skus/sneaker/shortfall", "")
 	do("POST /v1/skus:batch?dry_run=true", "")
@@ -411,6 +411,12 @@ func (s *fixture) runQuotes(do func(call, body string, headers ...string)) {
 	do(putPromotions, couponAndGift)
 	do(postQuote, withField(cartWithCode, "codes", `["hello","bye"]`))
 	do(postQuote, withField(cartWithCode, "exclude", `["welcome"]`))
+	s.sku("scarf", `{"stock":1}`)
+	post := "POST /v1/orders/" + s.place("priced", strings.Replace(cartWithCode, "boot", "scarf", 1))
+	do(post+"/payments", `{"payment_id":"little","amount":1}`)
+	do("GET /v1/refunds", "")
+	do(post+"/refunds", `{"payment_id":"little"}`)
+	do(post+"/confirm", `{"payment_id":"enough","amount":950}`)
 }
 
 // runDispatch is the part of the scenario in which one entry wins and another loses.

@@ -283,6 +283,9 @@ func fullProblem(code stock.Code) (p *problem, fields []string) {
 	if code == stock.InvalidValue {
 		p.promotion = "p"
 	}
+	if code == stock.PriceChanged { // appendProblem adds it, beyond the size limit.
+		fields = append(fields, "quote")
+	}
 	for _, match := range memberName.FindAllSubmatch(appendProblemFields(nil, p), -1) {
 		fields = append(fields, string(match[1]))
 	}

@@ -23,24 +23,35 @@ type orderBody struct {
 	ticket string // not yet verified
 	// lines is nil unless the body has lines. Place.SKU is then their coordinator.
 	lines []cart.Line
+	// priced is nil unless the body requests a price.
+	priced *pricedOrder
 	// rejection reports the first value that is out of range, or a limit. In a batch it fails only
 	// this order.
 	rejection *problem
+}
+
+// pricedOrder is the part of an orderBody that plain orders do not pay for.
+type pricedOrder struct {
+	terms
+	// only is the line of a body without lines.
+	only [1]cart.Line
 }
 
 // The positions of the members whose presence matters, in singleOrderFields and batchItemFields.
 const (
 	skuAt = iota
 	userAt
-	keyAt         // only in a batch
-	coordinatorAt = keyAt
+	keyAt // only in a batch
 )
 
 var (
 	// orderFields has the frequent members first, because the scanner searches it.
-	orderFields = []string{"qty", "variant", "client_ref", "amount", "any_of", "ticket", "hold_ttl_ms", "ref", "score", "wave", "waitlist"}
+	orderFields = []string{
+		"qty", "variant", "client_ref", "amount", "unit_price", "expected_total", "any_of", "ticket", "hold_ttl_ms", "ref",
+		"codes", "exclude", "shop", "tags", "score", "wave", "waitlist",
+	}
 	// A single order has its key in a header, and only a single order can have lines.
-	singleOrderFields = slices.Concat([]string{skuAt: "sku", userAt: "user", coordinatorAt: "coordinator", "lines"}, orderFields)
+	singleOrderFields = slices.Concat([]string{skuAt: "sku", userAt: "user", "lines"}, orderFields)
 	batchItemFields   = slices.Concat([]string{skuAt: "sku", userAt: "user", keyAt: "key"}, orderFields)
 )
 
@@ -58,7 +69,6 @@ func decodeOrder(body []byte, o *orderBody) *problem {
 // scan reads one order. It returns structural errors and stores range errors in o.rejection.
 func (o *orderBody) scan(s *scanner, names []string) *problem {
 	o.Qty = 1
-	var coordinator string
 	var chosen choice
 	seen, p := s.object(names, func(i int) (p *problem) {
 		switch name := names[i]; name {
@@ -89,12 +99,10 @@ func (o *orderBody) scan(s *scanner, names []string) *problem {
 			o.ticket, p = s.text(name)
 		case "key":
 			o.Key, p = s.text(name)
-		case "amount":
-			p = o.scanAmount(s)
+		case "amount", "unit_price", "shop", "tags", "codes", "exclude", "expected_total":
+			p = o.scanMoney(s, name)
 		case "lines":
 			p = o.scanLines(s)
-		case "coordinator":
-			coordinator, p = s.text(name)
 		default:
 			p = o.scanOption(s, name)
 		}
@@ -103,18 +111,21 @@ func (o *orderBody) scan(s *scanner, names []string) *problem {
 	if p != nil {
 		return p
 	}
-	if p := o.checkMembers(names, seen, coordinator); p != nil {
+	if p := o.checkMembers(names, seen); p != nil {
 		return p
 	}
 	o.Variant = chosen.variant
 	if chosen.anyOf != nil || chosen.ref != "" {
 		o.SetLines([]ledger.Line{{SKU: o.SKU, Variant: o.Variant, AnyOf: chosen.anyOf, Ref: chosen.ref, Qty: o.Qty, Amount: o.Amount}})
 	}
+	if o.priced != nil {
+		o.rejection = cmp.Or(o.rejection, o.completePriced(&chosen))
+	}
 	return nil
 }
 
 // checkMembers checks which members the order has, and its texts. It reports errors like scan.
-func (o *orderBody) checkMembers(names []string, seen fieldSet, coordinator string) *problem {
+func (o *orderBody) checkMembers(names []string, seen fieldSet) *problem {
 	inBatch := names[keyAt] == "key"
 	switch {
 	case !seen.has(skuAt) && o.lines == nil:
@@ -125,8 +136,6 @@ func (o *orderBody) checkMembers(names []string, seen fieldSet, coordinator stri
 		return fieldProblem(missingField, "key", "")
 	case inBatch:
 		o.rejection = cmp.Or(o.rejection, checkKey("key", o.Key))
-	case seen.has(coordinatorAt):
-		o.rejection = cmp.Or(o.rejection, o.chooseCoordinator(coordinator))
 	}
 	if o.lines != nil {
 		for i, name := range names {
@@ -235,6 +244,8 @@ func beginOrder(b []byte, o *stock.Order) []byte {
 		b = intField(b, "qty", lines[0].Qty)
 		b = amountField(b, "amount", lines[0].Amount)
 	}
+	b = amountField(b, "total", o.Total())
+	b = amountField(b, "paid_amount", o.PaidAmount)
 	b = constField(b, "state", o.State.String())
 	b = constField(b, "mode", o.Mode.String())
 	if o.ClientRef != "" {
@@ -273,16 +284,41 @@ func appendEntryFields(b []byte, e *stock.Entry) []byte {
 	return timeField(b, "lost_at", e.LostAt)
 }
 
-// scanAmount reads the amount of a single order. Like the quantity, an amount that is out of range
-// fails only its order of a batch.
-func (o *orderBody) scanAmount(s *scanner) *problem {
-	n, fits, p := s.integer("amount")
-	if !fits || n < 0 || n > stock.MaxAmount {
-		o.rejection = outOfRange("amount", 0, stock.MaxAmount)
-		return p
+// scanMoney reads amount, or a member that requests a price. Like the quantity, a value that is out
+// of range fails only its order of a batch.
+func (o *orderBody) scanMoney(s *scanner, name string) (p *problem) {
+	var rejection *problem
+	switch name {
+	case "amount":
+		o.Amount, rejection, p = scanAmount(s, name)
+	case "unit_price", "shop", "tags":
+		o.markPriced()
+		rejection, p = scanPrice(s, name, &o.priced.only[0])
+	default:
+		o.markPriced()
+		rejection, p = o.priced.scan(s, name)
 	}
-	o.Amount = stock.AmountOf(n)
-	return nil
+	o.rejection = cmp.Or(rejection, o.rejection)
+	return p
+}
+
+func (o *orderBody) markPriced() {
+	if o.priced == nil {
+		o.priced = new(pricedOrder)
+	}
+}
+
+// completePriced builds the line of a body without lines, and checks that all goods can be priced.
+func (o *orderBody) completePriced(chosen *choice) *problem {
+	if o.lines != nil {
+		return o.priced.checkLines(o.lines)
+	}
+	line := &o.priced.only[0]
+	*line = cart.Line{
+		SKU: o.SKU, Variant: chosen.variant, AnyOf: chosen.anyOf, Ref: chosen.ref, Qty: o.Qty, Amount: o.Amount, Ticket: o.ticket,
+		UnitPrice: line.UnitPrice, Shop: line.Shop, Tags: line.Tags,
+	}
+	return checkPricedLine(line)
 }
 
 // amountField omits the field if a is absent, which differs from 0, the amount of a gift.

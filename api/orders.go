@@ -8,6 +8,7 @@ import (
 	"context"
 	"math"
 	"net/http"
+	"slices"
 	"strconv"
 
 	"holdfast/api/access"
@@ -65,13 +66,18 @@ func (req *request) placeOrder() *problem {
 			defer req.server.diversion.count(-1, &o.Place)
 		}
 	}
+	if o.priced != nil {
+		if p := req.completeTerms(&o.priced.terms, max(1, len(o.lines))); p != nil {
+			return p
+		}
+	}
 	out := req.call(func(ctx context.Context) stock.Outcome {
-		if o.lines != nil {
+		if o.lines != nil || o.priced != nil {
 			return req.place(ctx, o)
 		}
 		return req.scope.core.Do(ctx, &o.Place)
 	})
-	if len(o.lines) > 1 {
+	if len(o.lines) > 1 || hasDerivedLines(out.Order) {
 		req.countCart(o.User, o.lines, &out)
 	} else {
 		req.countOrders([]ledger.Request{&o.Place}, []stock.Outcome{out})
@@ -81,7 +87,11 @@ func (req *request) placeOrder() *problem {
 		req.w.Header()["Location"] = []string{"/v1/orders/" + out.Order.ID.String()}
 		req.markReplay(&out)
 	}
-	return withinLine(req.writeOrder(http.StatusCreated, &out), o.lines)
+	return req.explainOrder(req.writeOrder(http.StatusCreated, &out), o)
+}
+
+func hasDerivedLines(o *stock.Order) bool {
+	return o != nil && o.Cart != nil && slices.ContainsFunc(o.Cart.Lines, func(l stock.Line) bool { return l.Kind != stock.KindGoods })
 }
 
 // do sends r to the Core and waits for the outcome, at most until the client's timeout.
@@ -136,7 +146,7 @@ func (req *request) getOrder() *problem {
 
 func (req *request) confirmOrder() *problem {
 	c := &ledger.Confirm{Meta: req.commandMeta()}
-	if p := req.decode(requiredBody, paymentField(&c.PaymentID), revisionField(&c.Revision)); p != nil {
+	if p := req.decode(requiredBody, paymentField(&c.PaymentID), revisionField(&c.Revision), field{name: "amount", dst: &c.Amount}); p != nil {
 		return p
 	}
 	if p := req.pacePayment(); p != nil {

@@ -60,7 +60,7 @@ func TestOrderLifecycle(t *testing.T) {
 	id := m["id"].(string)
 	want := `{"id":"` + id + `","sku":"shoe","user":"ann","qty":2,"state":"held","mode":"hold","client_ref":"basket 7",` +
 		`"expires_at":"2026-11-11T12:10:00.000Z","created_at":"2026-11-11T12:00:00.000Z","updated_at":"2026-11-11T12:00:00.000Z","as_of_index":3,` +
-		`"revision":1,"lines":[{"sku":"shoe","qty":2}]}`
+		`"revision":1,"lines":[{"sku":"shoe","kind":"goods","qty":2}]}`
 	if a.body != want {
 		t.Errorf("got  %s\nwant %s", a.body, want)
 	}

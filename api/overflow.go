@@ -33,6 +33,9 @@ func (req *request) limitSingleOrder(l *limiter, o *orderBody) *problem {
 	if p == nil || p.code != stock.Overloaded || !req.diverts(l) || o.Retry || o.hasTicket() {
 		return p
 	}
+	if o.priced != nil { // The other cluster has other promotions, coupons and budgets.
+		return p
+	}
 	if o.Options != nil && o.Options.Waitlist {
 		return p
 	}

@@ -67,12 +67,12 @@ var features = map[string]feature{
 	"swap":         {bit: stock.FeatureSwap, brings: "variants"},
 	"shadow":       {bit: stock.FeatureShadow},
 	"batch":        {bit: stock.FeatureBatch},
-	"coordinator":  {brings: "several_skus"},
+	"codes":        {brings: "coupon"},
 	"optional":     {brings: "lines"},
-	"coupon":       {brings: "quote several_skus"},
+	"coupon":       {brings: "priced"},
 	"variants":     {},
 	"ref":          {},
-	"quote":        {},
+	"priced":       {},
 	"freeze":       {},
 	"recovery":     {bit: stock.FeatureRecovery},
 	"count":        {},
@@ -84,8 +84,9 @@ var features = map[string]feature{
 var commonSettings = jsonObject{"max_qty": 4, "hold_ttl_ms": 60_000, "max_hold_ms": 90_000}
 
 func TestEveryFeatureIsPaired(t *testing.T) {
-	var covered stock.Features
+	covered := stock.FeatureCodes // A trial gives it to the coupon, and not to the goods.
 	settings := maps.Clone(commonSettings)
+	settings["codes"] = true
 	for _, f := range features {
 		covered |= f.bit
 		settings[f.setting] = f.value
@@ -116,6 +117,9 @@ func TestAllPairsOfFeatures(t *testing.T) {
 			if !tr.add(a) || !tr.add(b) {
 				continue // They are two values of one setting.
 			}
+			if tr.uses["priced"] && tr.uses["optional"] {
+				continue // See TestBadPricedOrders.
+			}
 			t.Run(a+"+"+b, tr.run)
 			if tr.refused {
 				refused++
@@ -143,6 +147,8 @@ type trial struct {
 	path  string       // of the order
 	lines []jsonObject // that the order must have
 	total int          // what the user pays
+	// coupon is the derived line that the order must have, or nil.
+	coupon jsonObject
 }
 
 // add returns false if the trial has another value of the feature's setting.
@@ -303,15 +309,16 @@ func (tr *trial) fillCart() {
 	if tr.uses["lines"] {
 		tr.lines = append(tr.lines, tr.withVariant(jsonObject{"sku": tr.sku, "qty": 1, "ref": "child"}, "b"))
 	}
-	if tr.uses["several_skus"] && !tr.uses["coupon"] {
+	if tr.uses["several_skus"] {
 		tr.lines = append(tr.lines, jsonObject{"sku": tr.other, "qty": 1})
 	}
-	for _, line := range tr.lines {
-		line["amount"] = 100 * qtyOf(line)
-		tr.total += 100 * qtyOf(line)
+	each := listPrice
+	if tr.uses["priced"] && tr.promote() {
+		each /= 2
 	}
-	if tr.uses["quote"] {
-		tr.quote()
+	for _, line := range tr.lines {
+		line["amount"] = each * qtyOf(line)
+		tr.total += each * qtyOf(line)
 	}
 	if tr.uses["queue"] {
 		text := tr.must("POST /v1/queues/"+tr.sku+"/tickets", jsonObject{"user": "ann"})["ticket"].(string)
@@ -322,38 +329,51 @@ func (tr *trial) fillCart() {
 	}
 }
 
-func qtyOf(line jsonObject) int {
-	if n, decoded := line["qty"].(float64); decoded {
-		return int(n)
-	}
-	return line["qty"].(int)
-}
+func qtyOf(line jsonObject) int { return line["qty"].(int) }
 
-// quote replaces the lines with those of a quote at half the price.
-func (tr *trial) quote() {
+const listPrice = 100
+
+// promote sets a promotion that halves the price, and reports whether it must apply.
+func (tr *trial) promote() bool {
 	half := jsonObject{"id": "half", "scope": "platform", "type": "discount", "percent_off": 50}
 	if tr.uses["coupon"] {
-		half["coupon"] = tr.other
+		half["coupon"] = "coupon-" + tr.sku
+		spec := jsonObject{"stock": 1}
+		tr.coupon = jsonObject{"sku": half["coupon"], "ref": "half", "qty": 1, "amount": 0}
+		if tr.uses["codes"] {
+			spec = jsonObject{"codes": true, "variants": []jsonObject{{"variant": "half"}}}
+			tr.coupon["variant"] = "HALF"
+		}
+		tr.must("PUT /v1/skus/coupon-"+tr.sku, spec)
+		if tr.bits.Conflict(stock.FeatureSeveralSKUs) != nil {
+			tr.coupon = nil
+		}
 	}
 	tr.must(putPromotions, jsonObject{"promotions": []any{half}})
-	for _, line := range tr.lines {
-		delete(line, "amount")
-		line["unit_price"] = 100
+	return tr.coupon != nil || !tr.uses["coupon"]
+}
+
+// bodyWith returns the members that ask for the lines at their amounts.
+func (tr *trial) bodyWith(lines []jsonObject) jsonObject {
+	if !tr.uses["priced"] {
+		return jsonObject{"lines": lines}
 	}
-	quoted := tr.must(postQuote, jsonObject{"user": "ann", "lines": tr.lines})["order_lines"].([]any)
-	tr.total /= 2
-	tr.lines = nil
-	for _, line := range quoted {
-		tr.lines = append(tr.lines, line.(jsonObject))
-	}
-	slices.SortStableFunc(tr.lines, func(a, b jsonObject) int { return qtyOf(b) - qtyOf(a) })
+	total := 0
+	priced := editedAll(lines, func(line *jsonObject) {
+		total += (*line)["amount"].(int)
+		*line = maps.Clone(*line)
+		delete(*line, "amount")
+		(*line)["unit_price"] = listPrice
+	})
+	return jsonObject{"lines": priced, "codes": []string{"half"}, "expected_total": total}
 }
 
 // order sends the order, and returns it or its problem.
 func (tr *trial) order(headers ...string) jsonObject {
-	body := maps.Clone(tr.lines[0])
-	if len(tr.lines) > 1 {
-		body = jsonObject{"lines": tr.lines}
+	body := tr.bodyWith(tr.lines)
+	if len(tr.lines) == 1 {
+		maps.Copy(body, body["lines"].([]jsonObject)[0])
+		delete(body, "lines")
 	}
 	if tr.uses["optional"] {
 		tooMany := tr.withVariant(jsonObject{"sku": tr.sku, "ref": "more", "qty": trialStock + 1, "optional": true}, "c")
@@ -362,7 +382,7 @@ func (tr *trial) order(headers ...string) jsonObject {
 	body["user"] = "ann"
 	for name, members := range map[string]jsonObject{
 		"own_hold": {"hold_ttl_ms": 90_000}, "score": {"score": 7}, "wave": {"wave": "fans"}, "waitlist": {"waitlist": true},
-		"coordinator": {"coordinator": tr.sku}, "batch": {"key": "order"},
+		"batch": {"key": "order"},
 	} {
 		if tr.uses[name] {
 			maps.Copy(body, members)
@@ -446,7 +466,13 @@ func (tr *trial) change() {
 		lines := slices.Clone(tr.lines)
 		lines[0] = maps.Clone(lines[0])
 		maps.Copy(lines[0], map[string]jsonObject{"swap": {"variant": "c"}, "rise": {"qty": 3}}[name])
-		if tr.accepts(tr.send("PATCH"+tr.path, jsonObject{"revision": revision, "lines": lines}).json(tr.t)) {
+		before := tr.lines[0]["amount"].(int)
+		after := before / qtyOf(tr.lines[0]) * qtyOf(lines[0])
+		lines[0]["amount"] = after
+		body := tr.bodyWith(lines)
+		body["revision"] = revision
+		if tr.accepts(tr.send("PATCH"+tr.path, body).json(tr.t)) {
+			tr.total += after - before
 			tr.lines = lines
 		}
 		tr.check(tr.unpaidState())
@@ -465,7 +491,8 @@ func (tr *trial) pay() {
 	if tr.uses["late_payment"] {
 		tr.s.pass(2 * time.Minute)
 	}
-	paid := tr.must("POST"+tr.path+"/payments", jsonObject{"payment_id": "p"})
+	revision := tr.must("GET"+tr.path, nil)["revision"]
+	paid := tr.must("POST"+tr.path+"/payments", jsonObject{"payment_id": "p", "revision": revision, "amount": tr.total})
 	expired := tr.uses["late_payment"] && !tr.uses["on_order"]
 	if paid["result"] != "confirmed" || (paid["late"] == true) != expired {
 		tr.t.Fatalf("%v: %v", tr.uses, paid)
@@ -505,6 +532,9 @@ func (tr *trial) check(state string) {
 	var got, want []string
 	for _, line := range order["lines"].([]any) {
 		got = append(got, describe(line.(jsonObject)))
+	}
+	if tr.coupon != nil {
+		want = append(want, describe(tr.coupon))
 	}
 	units := map[any]int{}
 	for _, line := range tr.lines {

@@ -23,7 +23,7 @@ func (req *request) reportPayment() *problem {
 		return p
 	}
 	c := &ledger.Pay{Meta: req.commandMeta(), Recovery: recovery}
-	if p := req.decode(requiredBody, paymentField(&c.PaymentID), revisionField(&c.Revision)); p != nil {
+	if p := req.decode(requiredBody, paymentField(&c.PaymentID), revisionField(&c.Revision), field{name: "amount", dst: &c.Amount}); p != nil {
 		return p
 	}
 	if p := req.pacePayment(); p != nil {
@@ -42,6 +42,7 @@ func (req *request) reportPayment() *problem {
 func appendPayment(b []byte, c *ledger.Pay, out *stock.Outcome) []byte {
 	if f := out.Refund; f != nil {
 		b = constField(append(b, `{"result":"refund_due"`...), "reason", f.Reason.String())
+		b = amountField(b, "amount", f.Amount)
 		b = timeField(b, "refunded_at", f.RefundedAt)
 	} else {
 		b = append(b, `{"result":"confirmed"`...)
@@ -71,6 +72,7 @@ func (req *request) markRefunded() *problem {
 		return p
 	}
 	b := appendString(append(req.out, `{"payment_id":`...), out.Refund.PaymentID)
+	b = amountField(b, "amount", out.Refund.Amount)
 	b = constField(b, "reason", out.Refund.Reason.String())
 	return req.writeJSON(http.StatusOK, append(timeField(b, "refunded_at", out.Refund.RefundedAt), '}'))
 }

@@ -174,6 +174,13 @@ var problemTypes = [numCodes]problemType{
 	stock.RevisionMismatch: {409, "revision_mismatch", "Revision mismatch",
 		"The order has another revision than the request names. Read the order, and decide again.",
 		"Show the user the current order, whose revision is `revision`."},
+	stock.PriceChanged: {409, "price_changed", "Price changed",
+		"The total differs from expected_total, so nothing was taken or changed. Show the buyer the new quote. " +
+			"An order with another expected_total needs a new key.",
+		"Show the user `quote`. If they agree, send its `total` as `expected_total`, with a new key."},
+	stock.Underpaid: {409, "underpaid", "Underpaid",
+		"The amount is below the order's total, so this payment cannot buy it. Payments never add up.",
+		"Void or refund it. The user can pay `total` with a new payment."},
 	stock.DuplicatePayment: {409, "duplicate_payment", "Already paid", "The order was paid with another payment.",
 		"Refund this payment, not `first_payment_id`."},
 	stock.PaymentRefused: {409, "payment_refused", "Payment refused",
@@ -268,6 +275,7 @@ type problem struct {
 	challenge *waitingroom.Challenge
 	feed      *feedDetail
 	promotion string // the ID of an invalid promotion
+	quote     []byte // the JSON of the current quote, for a price_changed
 	allow     string // Allow header of a 405
 	// explanation replaces the general detail of the code; see explained.
 	explanation string
@@ -284,6 +292,13 @@ func fieldProblem(code stock.Code, field, reason string) *problem {
 func malformed(reason string) *problem { return fieldProblem(malformedJSON, "", reason) }
 
 func invalid(field, reason string) *problem { return fieldProblem(stock.InvalidValue, field, reason) }
+
+// missing is for a field that only some requests need. reason starts with "is required".
+func missing(field, reason string) *problem {
+	p := fieldProblem(missingField, field, reason)
+	p.explanation = "The field " + reason + "."
+	return p
+}
 
 // invalidIf converts the result of a ledger.Check function. It returns nil if reason is empty.
 func invalidIf(field, reason string) *problem {
@@ -332,7 +347,7 @@ func (p *problem) retryable() bool {
 
 // appendProblem appends p as JSON. It drops the code-specific fields if they exceed the size limit,
 // except for those of the change feed, whose size depends on the number of shards. The names of
-// the line at fault, and the refused lines of a cart, do not count.
+// the line at fault, the refused lines of a cart and a quote do not count.
 func appendProblem(b []byte, p *problem, requestID string) []byte {
 	start := len(b)
 	b = beginProblem(b, p, requestID)
@@ -342,6 +357,9 @@ func appendProblem(b []byte, p *problem, requestID string) []byte {
 	limit := maxProblemBytes + len(b) - unnamed
 	if full := appendProblemFields(b, p); len(full)-start < limit || p.feed != nil {
 		b = full
+	}
+	if p.quote != nil {
+		b = append(fieldName(b, "quote"), p.quote...)
 	}
 	if len(d.Refused) > 0 {
 		b = appendArray(fieldName(b, "refused"), d.Refused, appendRefusal)
@@ -437,6 +455,8 @@ func appendProblemFields(b []byte, p *problem) []byte {
 		}
 	case stock.RevisionMismatch:
 		return intField(b, "revision", d.Revision)
+	case stock.Underpaid:
+		return intField(b, "total", d.Total)
 	case stock.DuplicatePayment:
 		return stringField(b, "first_payment_id", d.FirstPaymentID)
 	case stock.PaymentBoughtOrder:

@@ -8,10 +8,10 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"holdfast/cluster/meta"
 	"holdfast/stock"
+	"holdfast/stock/ledger"
 	"holdfast/stock/pricing"
 )
 
@@ -111,11 +111,11 @@ func TestPromotionsAreAudited(t *testing.T) {
 func TestQuoteFollowsCouponsAndVersions(t *testing.T) {
 	s := newPromotionFixture(t)
 	s.wantQuote(t, "v1 1000 []")
-	parsed := s.server.promotions.set
+	parsed := s.server.promotions.newest.Load()
 	s.sku("coupon", `{"stock":1}`)
 	s.sku("gift", `{"stock":1}`)
 	s.wantQuote(t, "v1 950 [socks welcome]")
-	if s.server.promotions.set != parsed {
+	if s.server.promotions.newest.Load() != parsed {
 		t.Error("the same version was parsed again")
 	}
 	s.want(s.admin(putPromotions, strings.Replace(couponAndGift, "5", "20", 1)), 200, "")
@@ -127,7 +127,6 @@ func TestQuoteFollowsCouponsAndVersions(t *testing.T) {
 	s.wantQuote(t, "v2 1000 []")
 }
 
-// A node must not quote list prices because it cannot read the set.
 func TestQuoteSkipsWhatNoCartCanTake(t *testing.T) {
 	s := newPromotionFixture(t)
 	s.sku("coupon", `{"stock":1,"mode":"on_order"}`)
@@ -148,6 +147,7 @@ func TestQuotesTakeTurns(t *testing.T) {
 	})
 }
 
+// A node must not quote list prices because it cannot read the set.
 func TestQuoteWithUnreadablePromotions(t *testing.T) {
 	s := newFixture(t)
 	s.wantQuote(t, "v0 1000 []")
@@ -159,28 +159,18 @@ func TestQuoteWithUnreadablePromotions(t *testing.T) {
 	s.wantQuote(t, "v2 1000 []")
 }
 
-// silentPeers is a Core whose queries of other nodes get no response.
-type silentPeers struct{ Core }
-
-func (silentPeers) RemoteAvailability(ctx context.Context, _ string) (stock.Availability, stock.Code) {
-	<-ctx.Done()
-	return stock.Availability{}, stock.NoLeader
-}
-
-func TestQuoteSkipsACouponOfADeadShard(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := newPromotionFixture(t)
-		s.sku("gift", `{"stock":1}`)
-		s.server.real.core = silentPeers{s.core}
-		for timeout, want := range map[string]time.Duration{"30000": maxQuoteWait, "200": 100 * time.Millisecond} {
-			start := time.Now()
-			s.wantQuote(t, "v1 1000 [socks]", "Request-Timeout-Ms: "+timeout)
-			if took := time.Since(start); took != want {
-				t.Errorf("with a timeout of %s ms, the quote took %v, want %v", timeout, took, want)
-			}
+func TestDeadShardCostsAGiftButNeverADiscount(t *testing.T) {
+	s := newPricedShop(t)
+	dead := "gift"
+	s.core.Before = func(_ context.Context, r ledger.Request) (out stock.Outcome) {
+		if q, ok := r.(*ledger.GetSupply); ok && q.SKU == dead {
+			out.Code = stock.NoLeader
 		}
-		if got := s.counter("holdfast_api_quote_lookup_failures_total"); got != 2 {
-			t.Errorf("%v failures are counted, want 2", got)
-		}
-	})
+		return out
+	}
+	s.wantQuote(t, "v1 950 [welcome]")
+	dead = "coupon"
+	s.want(s.public(postQuote, cartWithCode), 503, "no_leader")
+	s.want(s.public(postOrder, cartWithCode, "Idempotency-Key: k"), 503, "no_leader")
+	s.wantHeld("boot", 0)
 }

@@ -235,7 +235,10 @@ var refKeyForm = regexp.MustCompile(`^[\x21-\x7e]{1,255}$`)
 
 func refKey(s string) bool { return refKeyForm.MatchString(s) && s != "." && s != ".." }
 
-var refOrderNames = []string{"sku", "user", "qty", "amount", "client_ref", "hold_ttl_ms", "ticket", "score", "wave", "waitlist", "variant", "any_of", "ref"}
+var refOrderNames = []string{
+	"sku", "user", "qty", "amount", "client_ref", "hold_ttl_ms", "ticket", "score", "wave", "waitlist", "variant", "any_of", "ref",
+	"unit_price", "shop", "tags", "codes", "exclude", "expected_total",
+}
 
 // order parses one field of an order. It stores a range error of qty in bad.
 func (r *refParser) order(o *orderBody, name string, bad **refError) (v *refError) {
@@ -252,6 +255,10 @@ func (r *refParser) order(o *orderBody, name string, bad **refError) (v *refErro
 		o.Key, v = r.text(name)
 	case "variant", "any_of", "ref":
 		rejection, v := r.choice(&r.chosen, name)
+		*bad = first(rejection, *bad)
+		return v
+	case "unit_price", "shop", "tags", "codes", "exclude", "expected_total":
+		rejection, v := r.pricedMember(o, name)
 		*bad = first(rejection, *bad)
 		return v
 	case "lines":
@@ -306,7 +313,7 @@ func lateOrder(o *orderBody, bad *refError, withKey bool) *refError {
 	if bad == nil && withKey && !refKey(o.Key) {
 		bad = &refError{"idempotency_key_invalid", "key"}
 	}
-	return first(bad, refName("sku", o.SKU), refText("user", o.User, 1, 255), refText("client_ref", o.ClientRef, 0, 255))
+	return first(bad, refName("sku", o.SKU), refText("user", o.User, 1, 255), refText("client_ref", o.ClientRef, 0, 255), refPrices(o))
 }
 
 func refOrder(b []byte) (o orderBody, v *refError) {
@@ -439,12 +446,15 @@ func refCreate(b []byte) (spec stock.Spec, v *refError) {
 	names := []string{"max_hold_ms", "late_payment_ms", "stock", "mode", "hold_ttl_ms", "limit_per_user", "max_qty", "opens_at", "closes_at", "hot"}
 	numbers["delete_after_ms"], names = &spec.DeleteAfterMS, append(append(names, refAllocationNames...), "delete_after_ms", "auto_freeze")
 	numbers["shadow_ttl_ms"] = &spec.ShadowTTLMS
-	v = refBody(b, append(names, "variants", "shadow_ttl_ms", "queue", "think_ms", "max_unpaid", "public"), func(r *refParser, name string) (v *refError) {
+	var withoutStock *refError
+	v = refBody(b, append(names, "codes", "variants", "shadow_ttl_ms", "queue", "think_ms", "max_unpaid", "public"), func(r *refParser, name string) (v *refError) {
 		switch name {
 		case "allocation", "draw_at", "window_ms", "public_source", "waves":
 			v = r.allocation(&spec, name)
 		case "variants":
-			v = r.newVariants()
+			withoutStock, v = r.newVariants()
+		case "codes":
+			spec.Codes, v = r.boolean(name)
 		case "auto_freeze":
 			spec.AutoFreeze, v = r.autoFreeze()
 		case "mode":
@@ -482,8 +492,12 @@ func refCreate(b []byte) (spec stock.Spec, v *refError) {
 		if spec.Queue && (spec.LimitPerUser == 0 || spec.Mode == stock.ModeOnPayment || allocates) {
 			queue = refInvalid("queue")
 		}
-		return first(refText("public_source", spec.PublicSource, 0, 255), refStockOrVariants(seen),
-			refOrderOfTimes(spec.OpensAt, spec.ClosesAt), hold, queue, refThinkTime(&spec.ThinkMS), refAllocation(&spec))
+		var codes *refError
+		if spec.Codes && (spec.Mode != stock.ModeHold || spec.Queue || allocates) {
+			codes = refInvalid("codes")
+		}
+		return first(refText("public_source", spec.PublicSource, 0, 255), refStockOrVariants(seen, spec.Codes, withoutStock),
+			refOrderOfTimes(spec.OpensAt, spec.ClosesAt), hold, queue, refThinkTime(&spec.ThinkMS), refAllocation(&spec), codes)
 	})
 	return spec, v
 }
@@ -515,7 +529,7 @@ func refPatch(b []byte) (patch stock.Patch, v *refError) {
 	flags := map[string]**bool{"hot": &patch.Hot, "queue": &patch.Queue, "public": &patch.Public}
 	small := map[string]**int32{"think_ms": &patch.ThinkMS, "max_unpaid": &patch.MaxUnpaid}
 	var reason string
-	v = refBody(b, append(names, "variants", "reason", "shadow_ttl_ms", "queue", "think_ms", "max_unpaid", "public"), func(r *refParser, name string) (v *refError) {
+	v = refBody(b, append(names, "codes", "variants", "reason", "shadow_ttl_ms", "queue", "think_ms", "max_unpaid", "public"), func(r *refParser, name string) (v *refError) {
 		if name == "reason" {
 			reason, v = r.text(name)
 			return v

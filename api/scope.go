@@ -147,7 +147,6 @@ func (c shadowCore) DoAll(ctx context.Context, rs []ledger.Request) []stock.Outc
 func (c shadowCore) Place(ctx context.Context, p *cart.Placement) stock.Outcome {
 	placement := *p
 	placement.Lines = shadowLines(p.Lines)
-	addPrefix(&placement.ChosenCoordinator)
 	return publicOutcome(c.all.Place(ctx, &placement))
 }
 
@@ -156,6 +155,13 @@ func (c shadowCore) Change(ctx context.Context, change *cart.Change) stock.Outco
 	renamed := *change
 	renamed.Lines = shadowLines(change.Lines)
 	return publicOutcome(c.all.Change(ctx, &renamed))
+}
+
+// Quote implements Core. Package cart looks up the coupons and gifts of the lines' scope.
+func (c shadowCore) Quote(ctx context.Context, q *cart.Inquiry) stock.Outcome {
+	renamed := *q
+	renamed.Lines = shadowLines(q.Lines)
+	return publicOutcome(c.all.Quote(ctx, &renamed))
 }
 
 // Availability implements Core.

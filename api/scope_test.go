@@ -171,7 +171,7 @@ func TestShadowScopeHidesThePrefix(t *testing.T) {
 		{200, postBatch, `{"orders":[{"key":"a","sku":"seat","user":"bob","ticket":"t"},{"key":"b","sku":"box","user":"bob"}]}`},
 		{201, postOrder, cart(`{"sku":"seat","amount":5},{"sku":"` + longest + `"},{"sku":"none","optional":true}`)},
 		{400, "PATCH /v1/orders/{id}", `{"lines":[{"sku":"seat","qty":2}]}`},
-		{200, "PATCH /v1/orders/{id}", `{"lines":[{"sku":"seat","qty":2,"amount":9},{"sku":"` + longest + `"}]}`},
+		{200, "PATCH /v1/orders/{id}", `{"lines":[{"sku":"seat","qty":2,"amount":9},{"sku":"` + longest + `","amount":1}]}`},
 		{200, "POST /v1/orders/{id}/confirm", `{"payment_id":"p","revision":2}`},
 		{200, "POST /v1/orders/{id}/return", `{"sku":"` + longest + `","qty":1}`},
 		{200, "GET /v1/orders?user=ann&sku=seat", ""},

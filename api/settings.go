@@ -18,8 +18,8 @@ func settingField(s *stock.SKUSetting, dst any) field {
 }
 
 // createFields binds the body of a creation.
-func createFields(c *ledger.Create) []field {
-	fields := []field{{name: "stock", dst: &c.Spec.Stock, max: stock.MaxStock}, newVariantsField(&c.Variants)}
+func createFields(c *ledger.Create, variants *newVariants) []field {
+	fields := []field{{name: "stock", dst: &c.Spec.Stock, max: stock.MaxStock}, variants.field()}
 	for _, s := range stock.SKUSettings() {
 		fields = append(fields, settingField(s, s.In(&c.Spec)))
 	}

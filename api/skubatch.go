@@ -196,6 +196,11 @@ func (d *skuItemDecoder) scan(s *scanner) (skuItem, *problem) {
 			item.rejection = cmp.Or(item.rejection, invalid(d.names[i], stockWithVariants))
 		}
 	}
+	for i, v := range item.Variants {
+		if codes := item.Patch.Codes; v.Stock == nil && codes != nil && *codes {
+			item.Variants[i].Stock = new(int64(codeStock))
+		}
+	}
 	if source := item.Patch.PublicSource; source != nil { // A longer text would not fit a command.
 		reason := stock.CheckText(*source, 0, stock.MaxPublicValueBytes)
 		item.rejection = cmp.Or(item.rejection, invalidIf("public_source", reason))

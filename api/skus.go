@@ -28,7 +28,7 @@ const (
 )
 
 // typicalSKUBytes is the estimated size of a SKU in a page, used to preallocate.
-const typicalSKUBytes = 575
+const typicalSKUBytes = 590
 
 func skuRoutes() []*route {
 	return []*route{
@@ -55,10 +55,16 @@ func (req *request) createSKU(sku string) *problem {
 	const absent = -1
 	c := &ledger.Create{Meta: req.commandMeta(), Spec: stock.DefaultSpec(sku)}
 	c.Spec.Stock = absent
-	if p := req.decodeLarge(createFields(c)...); p != nil {
+	var variants newVariants
+	if p := req.decodeLarge(createFields(c, &variants)...); p != nil {
 		return p
 	}
+	c.Variants = variants.list
 	switch {
+	case variants.withoutStock != nil && !c.Spec.Codes:
+		return variants.withoutStock
+	case c.Spec.Codes && c.Spec.Stock == absent:
+		c.Spec.Stock = 0
 	case c.Variants == nil && c.Spec.Stock == absent:
 		p := fieldProblem(missingField, "stock", "")
 		p.explanation = "A SKU needs either stock, or variants that each have a stock."

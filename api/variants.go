@@ -5,9 +5,12 @@ package api
 
 import (
 	"cmp"
+	"context"
 	"fmt"
+	"slices"
 	"strconv"
 
+	"holdfast/api/access"
 	"holdfast/stock"
 	"holdfast/stock/balance"
 	"holdfast/stock/ledger"
@@ -17,20 +20,28 @@ const stockWithVariants = "cannot be combined with variants; give it to each var
 
 // addVariants needs no key, because an existing variant keeps its stock.
 func (req *request) addVariants(sku string) *problem {
-	var variants []stock.VariantSpec
-	list := newVariantsField(&variants)
+	var variants newVariants
+	list := variants.field()
 	list.required = true
 	if p := req.decodeLarge(list); p != nil {
 		return p
 	}
 	if len(req.in) > maxAuditedBytes {
-		req.in = fmt.Appendf(nil, `{"variants":%d}`, len(variants))
+		req.in = fmt.Appendf(nil, `{"variants":%d}`, len(variants.list))
 	}
 	c := &ledger.Upsert{Meta: req.commandMeta(), SKU: sku, MustExist: true, IfID: req.ifID}
-	for _, v := range variants {
+	for _, v := range variants.list {
 		c.Variants = append(c.Variants, ledger.UpsertVariant{Name: v.Name, Group: v.Group, Stock: &v.Stock})
 	}
-	return req.doSKU(sku, c)
+	if variants.withoutStock == nil {
+		return req.doSKU(sku, c)
+	}
+	c.Patch.Codes = new(true) // The setting cannot change, so any other SKU refuses the command.
+	p := req.doSKU(sku, c)
+	if p != nil && (p.details().Field == "codes" || slices.Contains(p.details().Differs, "codes")) {
+		return variants.withoutStock
+	}
+	return p
 }
 
 func (req *request) listVariants(sku string) *problem {
@@ -61,11 +72,31 @@ func (req *request) listVariants(sku string) *problem {
 	if p := outcomeProblem(&out, out.Page != nil); p != nil {
 		return p
 	}
+	if p := req.guardCodes(ctx, sku, out.Page.Number); p != nil {
+		return p
+	}
 	var next *listCursor
 	if out.Page.Next != 0 {
 		next = &listCursor{variantsCursor, out.Page.Number, uint32(out.Page.Next)}
 	}
 	return req.writeList(appendArray(append(req.out, `{"variants":`...), out.Page.Variants, appendVariant), next)
+}
+
+// guardCodes keeps a page of single-use codes from a view key. number is that of the page's SKU.
+func (req *request) guardCodes(ctx context.Context, sku string, number uint32) *problem {
+	if req.isAdmin() || req.caller.Role.Includes(access.RoleRead) {
+		return nil
+	}
+	out := req.scope.core.Do(ctx, &ledger.GetSKU{SKU: sku})
+	switch p := outcomeProblem(&out, out.SKU != nil); {
+	case p != nil:
+		return p
+	case out.SKU.Number != number: // The page's SKU has just been deleted.
+		return &problem{code: stock.SKUNotFound}
+	case out.SKU.Codes:
+		return explained(forbidden, "The variants of this SKU are single-use codes. Use a key with the read or the admin role.")
+	}
+	return nil
 }
 
 func appendVariant(b []byte, v *stock.Variant) []byte {
@@ -104,40 +135,52 @@ func wrongVariantCount() *problem {
 	return invalid("variants", fmt.Sprintf("must have 1 to %d entries; add further ones with POST /v1/skus/{sku}/variants", stock.MaxNewVariants))
 }
 
-// newVariantsField binds the list of a creation or an addition.
-func newVariantsField(dst *[]stock.VariantSpec) field {
-	return field{name: "variants", dst: scanFunc(func(s *scanner) (p *problem) {
-		*dst, p = scanNewVariants(s)
-		return p
-	})}
+// codeStock is the default stock of a single-use code.
+const codeStock = 1
+
+// newVariants is the list of a creation or an addition.
+type newVariants struct {
+	list []stock.VariantSpec
+	// withoutStock reports the first entry that got codeStock. It applies unless the SKU has codes.
+	withoutStock *problem
 }
 
-func scanNewVariants(s *scanner) (variants []stock.VariantSpec, p *problem) {
+func (n *newVariants) field() field { return field{name: "variants", dst: scanFunc(n.scan)} }
+
+func (n *newVariants) scan(s *scanner) *problem {
+	const absent = -1
 	var v stock.VariantSpec
 	name := nameField("variant", &v.Name)
 	name.required = true
-	fields := []field{name, nameField("group", &v.Group), {name: "stock", dst: &v.Stock, max: stock.MaxStock, required: true}}
-	p = s.array("variants", func() *problem {
-		if len(variants) == stock.MaxNewVariants {
+	fields := []field{name, nameField("group", &v.Group), {name: "stock", dst: &v.Stock, max: stock.MaxStock}}
+	p := s.array("variants", func() *problem {
+		if len(n.list) == stock.MaxNewVariants {
 			return wrongVariantCount()
 		}
-		v = stock.VariantSpec{}
+		v = stock.VariantSpec{Stock: absent}
 		if p := scanFields(s, fields); p != nil {
-			return p.within(variantPath(len(variants))).ofVariant(v.Name)
+			return p.within(variantPath(len(n.list))).ofVariant(v.Name)
 		}
-		variants = append(variants, v)
+		if v.Stock == absent {
+			v.Stock = codeStock
+			if n.withoutStock == nil {
+				p := missing("stock", "is required for a variant, unless the SKU has the setting codes")
+				n.withoutStock = p.within(variantPath(len(n.list))).ofVariant(v.Name)
+			}
+		}
+		n.list = append(n.list, v)
 		return nil
 	})
 	switch {
 	case p != nil:
-		return nil, p
-	case len(variants) == 0:
-		return nil, wrongVariantCount()
+		return p
+	case len(n.list) == 0:
+		return wrongVariantCount()
 	}
-	if i, member, reason := stock.CheckVariants(variants); reason != "" {
-		return nil, invalid(member, reason).within(variantPath(i)).ofVariant(variants[i].Name)
+	if i, member, reason := stock.CheckVariants(n.list); reason != "" {
+		return invalid(member, reason).within(variantPath(i)).ofVariant(n.list[i].Name)
 	}
-	return variants, nil
+	return nil
 }
 
 // scanUpsertVariants reads the variants of an item of a batch. It returns the first invalid value

@@ -79,7 +79,7 @@ func TestBadVariantsTakeNothing(t *testing.T) {
 		"no units":           {postOrder, second(aCap, `,"variant":"41","qty":0`), "invalid_value", "", `"field":"lines[1].qty","variant":"41"`},
 		"one is gone":        {postOrder, second(aBoot, `,"variant":"42","ref":"r"`), "sold_out", "Other variants", `"sku":"boot","variant":"42","ref":"r"`},
 		"two amounts":        {postOrder, second(aBoot, `,"variant":"41","amount":1`), "invalid_value", "ref", `"field":"lines"`},
-		"a swap":             {held, `{"variant":"42"}`, "sold_out", "", `"variant":"42"`},
+		"a swap":             {held, `{"variant":"42","amount":1}`, "sold_out", "", `"variant":"42"`},
 		"no new amount":      {held, `{"lines":[{"sku":"boot","variant":"41","qty":2}]}`, "missing_field", "", `"field":"lines[0].amount"`},
 		"stock too":          {put, withField(sizes, "stock", "0"), "invalid_value", "each variant", `"field":"stock"`},
 		"neither":            {put, `{}`, "missing_field", "or variants", `"field":"stock"`},

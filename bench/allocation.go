@@ -240,7 +240,7 @@ func (s *allocationSale) update(ctx context.Context, win *stock.Event, step sale
 	id := win.Order.String()
 	u := sale.Update{Order: sale.Order{SKU: win.SKU, User: win.User, Qty: win.Qty}, ID: id, Step: step, Payment: "pay-" + id}
 	if step == sale.Pay {
-		_, err = s.client.Confirm(ctx, id, u.Payment)
+		_, err = s.client.Confirm(ctx, id, client.Charge{PaymentID: u.Payment})
 	} else {
 		_, err = s.client.Cancel(ctx, id, "")
 	}

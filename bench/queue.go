@@ -129,7 +129,7 @@ func (s *queueSale) order(ctx context.Context, n int, ticket string) (accepted b
 }
 
 func (s *queueSale) pay(ctx context.Context, c *client.Client, u sale.Update) {
-	switch _, err := c.Confirm(ctx, u.ID, u.Payment); {
+	switch _, err := c.Confirm(ctx, u.ID, client.Charge{PaymentID: u.Payment}); {
 	case err == nil:
 		s.log.Updated(u, sale.Accepted)
 	case client.IsUnknown(err):

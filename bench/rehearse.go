@@ -125,6 +125,9 @@ func (h *rehearser) readSKUs(ctx context.Context) error {
 		} else if err != nil {
 			return fmt.Errorf("read the real SKU %s: %w", s.SKU, err)
 		}
+		if twin.Codes { // A clone would show the real codes to the shadow key.
+			return fmt.Errorf("the SKU %s has single-use codes, which are secret and cannot be ordered; rehearse the goods instead", s.SKU)
+		}
 		var variants []client.Variant
 		if twin.VariantCount > 0 {
 			variants, err = h.target.Real.AllVariants(ctx, s.SKU)

@@ -12,7 +12,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-	"unicode/utf8"
 )
 
 type object = map[string]any
@@ -40,7 +39,8 @@ func (c *Client) PlaceOrder(ctx context.Context, key string, o NewOrder) (p Plac
 	if o.Lines == nil {
 		c.routes.noteResult(o.SKU, p.Replayed, err)
 	}
-	if c.overflow != nil && !k.inDoubt && CodeOf(err) == "diverted" {
+	// The overflow cluster has other promotions and coupons, so it must not price the order.
+	if c.overflow != nil && !k.inDoubt && CodeOf(err) == "diverted" && !o.isPriced() {
 		p, err = c.overflowClient().PlaceOrder(ctx, key, o)
 		p.Diverted = true
 	}
@@ -77,31 +77,16 @@ func (c *Client) Order(ctx context.Context, id string) (Order, error) {
 	return do[Order](ctx, c, c.public.call("GET", orderPath(id), nil))
 }
 
-// Confirm records the payment of an order. After a 409, that payment can never buy the order.
-func (c *Client) Confirm(ctx context.Context, id, paymentID string) (Order, error) {
-	return c.ConfirmForRevision(ctx, id, paymentID, 0)
-}
-
-// ConfirmForRevision is like Confirm, but fails with revision_mismatch unless the order has the
-// revision that the user was charged for. Revision 0 matches every revision.
-func (c *Client) ConfirmForRevision(ctx context.Context, id, paymentID string, revision int64) (Order, error) {
-	return do[Order](ctx, c, c.public.call("POST", orderPath(id)+"/confirm", paymentBody(paymentID, revision)))
-}
-
-func paymentBody(paymentID string, revision int64) object {
-	return optional(object{"payment_id": paymentID}, "revision", revision)
+// Confirm records a payment that the shop can still void. After a 409, such as underpaid or
+// revision_mismatch, that payment can never buy the order.
+func (c *Client) Confirm(ctx context.Context, id string, charge Charge) (Order, error) {
+	return do[Order](ctx, c, c.public.call("POST", orderPath(id)+"/confirm", charge))
 }
 
 // ReportPayment reports a payment and returns the final decision. A refund that is due is a
 // result, not an error.
-func (c *Client) ReportPayment(ctx context.Context, id, paymentID string) (Payment, error) {
-	return c.ReportPaymentForRevision(ctx, id, paymentID, 0)
-}
-
-// ReportPaymentForRevision is like ReportPayment, but a refund is due unless the order has the
-// revision that the user was charged for. Revision 0 matches every revision.
-func (c *Client) ReportPaymentForRevision(ctx context.Context, id, paymentID string, revision int64) (Payment, error) {
-	return do[Payment](ctx, c, c.public.call("POST", orderPath(id)+"/payments", paymentBody(paymentID, revision)))
+func (c *Client) ReportPayment(ctx context.Context, id string, charge Charge) (Payment, error) {
+	return do[Payment](ctx, c, c.public.call("POST", orderPath(id)+"/payments", charge))
 }
 
 // MarkRefunded records that a payment was paid back, even before it was reported. For the payment
@@ -114,7 +99,7 @@ func (c *Client) MarkRefunded(ctx context.Context, id, paymentID string) (Refund
 // latest change, and refuses older changes with revision_mismatch.
 func (c *Client) UpdateOrder(ctx context.Context, id string, p OrderPatch) (Order, error) {
 	p.ExpiresAt = p.ExpiresAt.Truncate(time.Millisecond) // the API rejects more decimals
-	if !validLines(p.Lines) || !utf8.ValidString(p.Variant) {
+	if !validLines(p.Lines) || !validTexts(p.Variant) || !validTexts(p.Exclude...) {
 		return Order{}, &NoResponseError{Err: ErrNotUTF8, permanent: true}
 	}
 	k := c.public.call("PATCH", orderPath(id), p)

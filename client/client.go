@@ -2,7 +2,7 @@
 //
 // Start with PlaceOrderUntilKnown. It retries an order until it is accepted or refused, and
 // otherwise returns an OutcomeUnknownError, which can resolve or abandon the order. For the other
-// parts of a shop, see OrderQuote, HandlePayment, FeedPages, VerifyWebhook and SignIdentity.
+// parts of a shop, see Quote, HandlePayment, FeedPages, VerifyWebhook and SignIdentity.
 //
 // Every error of a request has a defined meaning: IsNotExecuted or IsUnknown is true, and IsRefused
 // identifies a rejection by the server. The plain calls, such as PlaceOrder and Cancel, send each
@@ -78,6 +78,7 @@ type Config struct {
 	// sends a diverted order and all its retries there. The two clusters do not share idempotency
 	// keys, so place each key only once, and resolve an unknown outcome with its
 	// OutcomeUnknownError. If a crash has lost that error, call Abandon on both clients.
+	// An order with unit prices stays here, and fails with diverted.
 	Overflow *Client
 }
 
@@ -352,6 +353,8 @@ func checkUTF8(body any) error {
 		}
 	case SKUSpec:
 		return cmp.Or(checkUTF8(body.PublicSource), checkUTF8(body.Variants))
+	case Charge:
+		return checkUTF8(body.PaymentID)
 	case countBody:
 		return checkUTF8(body.Variant)
 	case []NewVariant:

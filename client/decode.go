@@ -101,8 +101,8 @@ type orderScanner struct {
 	rest   []byte
 	failed bool
 	// The orders of a batch mostly share these values, so each is converted only when it changes.
-	sku, variant, ref, state, mode string
-	expires, created               cachedTime
+	sku, variant, ref, state, mode, kind, promotion string
+	expires, created                                cachedTime
 }
 
 type cachedTime struct {

@@ -10,7 +10,7 @@ import (
 )
 
 // serverResponses returns responses to batches. A test in api/clienttest keeps them equal to the
-// server's. The first has an accepted order, its replay, and an order of a variant.
+// server's. The first has an accepted order, its replay, and a priced order of a variant.
 func serverResponses(t testing.TB) [][]byte {
 	data, err := os.ReadFile("testdata/batch_responses.jsonl")
 	if err != nil {
@@ -31,6 +31,24 @@ func TestScannerAcceptsTheServersLayout(t *testing.T) {
 	}
 	if _, ok := scanResults([]byte(body), 3); !ok {
 		t.Error(body)
+	}
+}
+
+func TestScannerReadsDiscounts(t *testing.T) {
+	for text, want := range map[string][]Discount{
+		`]`: {},
+		`{"promotion":"a","amount":1},{"promotion":"b","amount":2}]`: {{"a", 1}, {"b", 2}},
+		`{"promotion":"a","amount":1,"new":2}]`:                      nil,
+		`{"promotion":"a","amount":1}`:                               nil,
+	} {
+		s := orderScanner{rest: []byte(text)}
+		got := s.discounts()
+		if s.failed {
+			got = nil
+		}
+		if !reflect.DeepEqual(got, want) {
+			t.Errorf("%s: got %v, want %v", text, got, want)
+		}
 	}
 }
 
@@ -55,7 +73,7 @@ func BenchmarkDecodeResults(b *testing.B) {
 	const orders = 100
 	const item = `{"status":201,"order":{"id":"hmmk7m2q112","sku":"sneaker","user":"bob","qty":1,"state":"held","mode":"hold",` +
 		`"expires_at":"2026-11-11T11:21:11.000Z","created_at":"2026-11-11T11:11:11.000Z","updated_at":"2026-11-11T11:11:11.000Z","as_of_index":8,` +
-		`"revision":1,"lines":[{"sku":"sneaker","qty":1}]}}`
+		`"revision":1,"lines":[{"sku":"sneaker","kind":"goods","qty":1}]}}`
 	body := []byte(`{"results":[` + strings.Repeat(item+",", orders-1) + item + `]}`)
 	b.Run("by=scanner", func(b *testing.B) {
 		b.ReportAllocs()

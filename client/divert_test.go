@@ -82,3 +82,14 @@ func TestGroupedOrderAboveTheRateIsResentAlone(t *testing.T) {
 		}
 	})
 }
+
+func TestPricedOrderIsNotDiverted(t *testing.T) {
+	onWire(t, Config{}, func(w *wire) {
+		w.withOverflow()
+		done := w.start(w.Context(), "k", NewOrder{SKU: "shoe", User: "ann", UnitPrice: new(int64(5))})
+		w.next("k").respond(307, divertedProblem)
+		if got := <-done; CodeOf(got.err) != "diverted" || got.Diverted {
+			w.Errorf("%+v", got)
+		}
+	})
+}

@@ -60,6 +60,10 @@ type Problem struct {
 	OldestCursor   string     `json:"oldest_cursor,omitempty"`
 	// Revision is the order's current revision, after revision_mismatch.
 	Revision int64 `json:"revision,omitempty"`
+	// Quote is the new price, after price_changed.
+	Quote *Quote `json:"quote,omitempty"`
+	// Total is what the order costs, after underpaid.
+	Total int64 `json:"total,omitempty"`
 	// SKU, Variant and Ref name the line that the problem is about.
 	SKU     string `json:"sku,omitempty"`
 	Variant string `json:"variant,omitempty"`
@@ -129,6 +133,10 @@ func (p *Problem) extraFields() string {
 	add(p.Degradation != "", "degradation", p.Degradation)
 	add(p.Location != "", "location", p.Location)
 	add(p.Revision > 0, "revision", p.Revision)
+	add(p.Total > 0, "total", p.Total)
+	if p.Quote != nil {
+		add(true, "new total", p.Quote.Total)
+	}
 	for _, line := range p.Refused {
 		add(line.lineName() != p.lineName(), "also "+line.lineName(), line.Code)
 	}

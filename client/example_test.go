@@ -21,13 +21,22 @@ func Example() {
 	defer cancel()
 
 	// The key identifies the purchase. Every retry must use the same key.
-	placed, err := c.PlaceOrderUntilKnown(ctx, "checkout-1017", client.NewOrder{SKU: "sneaker", User: "ann"})
+	placed, err := c.PlaceOrderUntilKnown(ctx, "checkout-1017", client.NewOrder{
+		SKU: "sneaker", User: "ann", UnitPrice: new(int64(5000)),
+		Codes: []string{"hello"}, ExpectedTotal: new(int64(4500)),
+	})
+	if p, ok := errors.AsType[*client.Problem](err); ok && p.Code == "price_changed" {
+		fmt.Println("ask the buyer, and order with a new key for", p.Quote.Total)
+		return
+	}
 	if err != nil {
 		log.Fatal(err)
 	}
 
-	// Charge the buyer here. The hold may expire meanwhile, so read the result.
-	payment, err := c.ReportPayment(ctx, placed.ID, "payment-52")
+	// Charge placed.Total here, and report what the provider has collected. The hold may expire
+	// meanwhile, so read the result.
+	charge := client.Charge{PaymentID: "payment-52", Amount: new(int64(4500)), Revision: placed.Revision}
+	payment, err := c.ReportPayment(ctx, placed.ID, charge)
 	if err != nil {
 		log.Fatal(err)
 	}

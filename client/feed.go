@@ -114,7 +114,11 @@ type OrderEventData struct {
 	Score     int32          `json:"score,omitempty"`
 	Wave      string         `json:"wave,omitempty"`
 	Incentive int64          `json:"incentive,omitempty"`
-	// Amount is for all units of the order. RefundAmount is what one order.returned pays back.
+	// Total and PaidAmount are as in Order.
+	Total      *int64 `json:"total,omitempty"`
+	PaidAmount *int64 `json:"paid_amount,omitempty"`
+	// Amount is for all units of the order, or that of the payment in a payment event. RefundAmount
+	// is what one order.returned pays back.
 	Amount       *int64 `json:"amount,omitempty"`
 	RefundAmount *int64 `json:"refund_amount,omitempty"`
 }
@@ -138,6 +142,7 @@ type SKUEventData struct {
 	// SKUPatch and the fields up to Waves have all settings after sku.created and sku.updated.
 	SKUPatch
 	Mode         string     `json:"mode,omitempty"`
+	Codes        bool       `json:"codes,omitempty"`
 	Allocation   string     `json:"allocation,omitempty"`
 	DrawAt       *time.Time `json:"draw_at,omitempty"`
 	WindowMS     int64      `json:"window_ms,omitempty"`

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"net/http"
 	"runtime"
-	"slices"
 	"sync"
 	"time"
 )
@@ -105,8 +104,7 @@ func (c *Client) placeOnce(ctx context.Context, k *call, o *NewOrder, p *Placed)
 	order.item.Key = k.key
 	order.item.NewOrder = *o
 	order.deadline = k.deadline
-	order.item.Amount = cloneAmount(o.Amount) // The group may be encoded after this call has ended.
-	order.item.AnyOf = slices.Clone(o.AnyOf)
+	order.item.detach() // The group may be encoded after this call has ended.
 	if l := c.join(key, order); l != nil {
 		c.grouper.recycle(order)
 		defer func() {

@@ -194,6 +194,34 @@ func TestGroupedOrdersKeepAllFields(t *testing.T) {
 	})
 }
 
+func TestGroupedOrderKeepsItsPrices(t *testing.T) {
+	priced := func() NewOrder {
+		return NewOrder{
+			SKU: "shoe", User: "ann", UnitPrice: new(int64(0)), ExpectedTotal: new(int64(0)),
+			Shop: "s", Tags: []string{"t"}, Codes: []string{"c"}, Exclude: []string{"e"},
+		}
+	}
+	onWire(t, Config{}, func(w *wire) {
+		first := w.occupy()
+		order := priced()
+		done := w.start(context.Background(), "a", order)
+		*order.UnitPrice = 1 // The group must have its own copy.
+		*order.ExpectedTotal = 1
+		clear(order.Tags)
+		clear(order.Codes)
+		clear(order.Exclude)
+		first.accept()
+		r := w.next("[a]")
+		if !reflect.DeepEqual(r.items[0].NewOrder, priced()) {
+			w.Errorf("sent %+v", r.items)
+		}
+		r.respond(200, `{"results":[{"status":409,"problem":{"code":"price_changed","status":409,"quote":{"total":7}}}]}`)
+		if p, ok := errors.AsType[*Problem]((<-done).err); !ok || p.Quote.Total != 7 {
+			w.Errorf("got %v", p)
+		}
+	})
+}
+
 func TestCallerThatGivesUpDoesNotAffectItsGroup(t *testing.T) {
 	onWire(t, Config{}, func(w *wire) {
 		first, shoe := w.occupy(), NewOrder{SKU: "shoe", User: "u"}
@@ -403,8 +431,8 @@ func TestInvalidUTF8IsNotSent(t *testing.T) {
 		}
 		_, errs["cart"] = w.PlaceOrder(ctx, "k", NewOrder{Lines: []NewLine{{SKU: bad}}})
 		_, errs["change"] = w.UpdateOrder(ctx, "id", OrderPatch{Lines: []NewLine{{SKU: bad}}})
-		_, errs["confirm"] = w.Confirm(ctx, "id", bad)
-		_, errs["payment"] = w.ReportPayment(ctx, "id", bad)
+		_, errs["confirm"] = w.Confirm(ctx, "id", Charge{PaymentID: bad})
+		_, errs["payment"] = w.ReportPayment(ctx, "id", Charge{PaymentID: bad})
 		_, errs["refund"] = w.MarkRefunded(ctx, "id", bad)
 		_, errs["join"] = w.JoinQueue(ctx, "shoe", bad)
 		for name, err := range errs {

@@ -12,7 +12,7 @@ import (
 )
 
 // NewOrder is an order to place. It has either Lines, or the fields of its only line: SKU, Variant,
-// AnyOf, Ref, Qty, Amount and Ticket. Qty defaults to 1.
+// AnyOf, Ref, Qty, Amount, UnitPrice, Shop, Tags and Ticket. Qty defaults to 1.
 type NewOrder struct {
 	SKU  string `json:"sku"`
 	User string `json:"user"`
@@ -21,14 +21,23 @@ type NewOrder struct {
 	Variant string   `json:"variant,omitempty"`
 	AnyOf   []string `json:"any_of,omitzero"`
 	Ref     string   `json:"ref,omitempty"`
-	// Amount is what the buyer pays for all units, in the currency's minor unit. It is optional,
-	// and 0 differs from nil.
+	// Amount is what the buyer pays for all units, in the currency's minor unit. It is for a shop
+	// that prices by itself, and 0 differs from nil.
 	Amount *int64 `json:"amount,omitempty"`
+	// UnitPrice, Shop and Tags are as in NewLine.
+	UnitPrice *int64   `json:"unit_price,omitempty"`
+	Shop      string   `json:"shop,omitempty"`
+	Tags      []string `json:"tags,omitempty"`
 	// Lines makes the order a cart, which is held whole or not at all. A cart is never grouped.
 	Lines     []NewLine `json:"lines,omitzero"`
 	ClientRef string    `json:"client_ref,omitempty"`
-	// ChosenCoordinator is the SKU of a required line, which replaces the default Coordinator.
-	ChosenCoordinator string `json:"coordinator,omitempty"`
+	// Codes are what the buyer has typed. Like Exclude and ExpectedTotal, they need unit prices.
+	Codes []string `json:"codes,omitempty"`
+	// Exclude has the IDs of promotions that must not apply.
+	Exclude []string `json:"exclude,omitempty"`
+	// ExpectedTotal is the total that the buyer has seen. If the price differs, the order takes
+	// nothing, and fails with price_changed and Problem.Quote. Another total needs a new key.
+	ExpectedTotal *int64 `json:"expected_total,omitempty"`
 	// HoldTTLMS replaces the SKU's hold_ttl_ms for this order, unless it is 0.
 	HoldTTLMS int64 `json:"hold_ttl_ms,omitempty"`
 	// Ticket is the user's queue ticket, for a SKU with a queue.
@@ -57,18 +66,20 @@ type NewLine struct {
 	// Amount is as in NewOrder. A line that has one must differ from all others in SKU, Variant or
 	// Ref.
 	Amount *int64 `json:"amount,omitempty"`
+	// UnitPrice replaces Amount, on all lines or on none. The server then applies the promotions,
+	// which can select lines by Shop and Tags, and adds their coupons and gifts.
+	UnitPrice *int64   `json:"unit_price,omitempty"`
+	Shop      string   `json:"shop,omitempty"`
+	Tags      []string `json:"tags,omitempty"`
 	// Ticket is the user's queue ticket for the SKU.
 	Ticket string `json:"ticket,omitempty"`
-	// Optional lets the order succeed without this line; see Order.Dropped.
+	// Optional lets the order succeed without this line; see Order.Dropped. It excludes UnitPrice.
 	Optional bool `json:"optional,omitempty"`
 }
 
 // Coordinator returns the SKU that scopes the order's idempotency key, which Outcome and Fence
-// need. For a cart, it is by default the first required SKU in byte order.
+// need. For a cart, it is the first required SKU in byte order.
 func (o *NewOrder) Coordinator() string {
-	if o.ChosenCoordinator != "" {
-		return o.ChosenCoordinator
-	}
 	sku := o.SKU
 	for _, line := range o.Lines {
 		if !line.Optional && (sku == "" || line.SKU < sku) {
@@ -78,17 +89,27 @@ func (o *NewOrder) Coordinator() string {
 	return sku
 }
 
-// clone returns a copy that shares no memory that the caller could change.
-func (o *NewOrder) clone() NewOrder {
-	c := *o
-	c.Amount = cloneAmount(o.Amount)
-	c.AnyOf = slices.Clone(o.AnyOf)
-	c.Lines = slices.Clone(o.Lines)
-	for i, line := range o.Lines {
-		c.Lines[i].Amount = cloneAmount(line.Amount)
-		c.Lines[i].AnyOf = slices.Clone(line.AnyOf)
+func (o *NewOrder) isPriced() bool {
+	return o.UnitPrice != nil || slices.ContainsFunc(o.Lines, func(l NewLine) bool { return l.UnitPrice != nil })
+}
+
+// detach replaces all memory that o shares with the caller, who could change it, by copies.
+func (o *NewOrder) detach() {
+	o.Amount = cloneAmount(o.Amount)
+	o.UnitPrice = cloneAmount(o.UnitPrice)
+	o.ExpectedTotal = cloneAmount(o.ExpectedTotal)
+	o.AnyOf = slices.Clone(o.AnyOf)
+	o.Tags = slices.Clone(o.Tags)
+	o.Codes = slices.Clone(o.Codes)
+	o.Exclude = slices.Clone(o.Exclude)
+	o.Lines = slices.Clone(o.Lines)
+	for i := range o.Lines {
+		line := &o.Lines[i]
+		line.Amount = cloneAmount(line.Amount)
+		line.UnitPrice = cloneAmount(line.UnitPrice)
+		line.AnyOf = slices.Clone(line.AnyOf)
+		line.Tags = slices.Clone(line.Tags)
 	}
-	return c
 }
 
 func cloneAmount(amount *int64) *int64 {
@@ -110,14 +131,17 @@ type BatchItem struct {
 	NewOrder
 }
 
-// validUTF8 reports whether the order arrives unchanged; see checkUTF8.
+// validUTF8 reports whether the order arrives unchanged; see checkUTF8. Codes may change, because
+// what a buyer types must not fail the call.
 func (o *NewOrder) validUTF8() bool {
-	return validTexts(o.SKU, o.User, o.ClientRef, o.Wave, o.ChosenCoordinator, o.Variant, o.Ref) &&
-		validTexts(o.AnyOf...) && validLines(o.Lines)
+	return validTexts(o.SKU, o.User, o.ClientRef, o.Wave, o.Shop, o.Variant, o.Ref) &&
+		validTexts(o.AnyOf...) && validTexts(o.Tags...) && validTexts(o.Exclude...) && validLines(o.Lines)
 }
 
 func validLines(lines []NewLine) bool {
-	return !slices.ContainsFunc(lines, func(l NewLine) bool { return !validTexts(l.SKU, l.Variant, l.Ref) || !validTexts(l.AnyOf...) })
+	return !slices.ContainsFunc(lines, func(l NewLine) bool {
+		return !validTexts(l.SKU, l.Variant, l.Ref, l.Shop) || !validTexts(l.AnyOf...) || !validTexts(l.Tags...)
+	})
 }
 
 func validTexts(texts ...string) bool {
@@ -134,11 +158,14 @@ const maxTicketBytes = 512
 
 // fitsGroup keeps carts and oversized orders from failing the batch of other callers.
 func fitsGroup(key string, o *NewOrder) bool {
-	return o.Lines == nil && o.ChosenCoordinator == "" &&
-		ValidKey(key) && len(o.SKU) <= MaxNameBytes && len(o.User) <= MaxUserBytes &&
+	return o.Lines == nil && ValidKey(key) && len(o.SKU) <= MaxNameBytes && len(o.User) <= MaxUserBytes &&
 		len(o.ClientRef) <= MaxClientRefBytes && len(o.Ticket) <= maxTicketBytes && len(o.Wave) <= MaxWaveNameBytes &&
-		len(o.Variant) <= MaxNameBytes && len(o.Ref) <= MaxRefBytes && len(o.AnyOf) <= MaxAnyOf &&
-		!slices.ContainsFunc(o.AnyOf, func(name string) bool { return len(name) > MaxNameBytes })
+		len(o.Variant) <= MaxNameBytes && len(o.Ref) <= MaxRefBytes && len(o.Shop) <= MaxNameBytes &&
+		isShortList(o.AnyOf) && isShortList(o.Tags) && isShortList(o.Codes) && isShortList(o.Exclude)
+}
+
+func isShortList(names []string) bool {
+	return len(names) <= MaxAnyOf && !slices.ContainsFunc(names, func(name string) bool { return len(name) > MaxNameBytes })
 }
 
 // Order is the state of an order. It always has Lines. SKU, Variant, Ref, Qty, Amount and
@@ -167,7 +194,11 @@ type Order struct {
 	AsOfIndex uint64 `json:"as_of_index"`
 	// Revision starts at 1, and rises with every change of the lines.
 	Revision int64 `json:"revision"`
-	// Lines are sorted by SKU, Variant and Ref.
+	// Total is what to charge, before shipping and tax. It is set if all lines have amounts.
+	Total *int64 `json:"total,omitempty"`
+	// PaidAmount is the Charge.Amount of the payment that bought the order.
+	PaidAmount *int64 `json:"paid_amount,omitempty"`
+	// Lines are sorted by SKU, Variant, Kind and Ref.
 	Lines []Line `json:"lines"`
 	// Dropped has the optional lines that the placement or the latest change could not get.
 	Dropped []DroppedLine `json:"dropped,omitempty"`
@@ -191,22 +222,34 @@ func (o *Order) setCurrentState(state string) {
 	}
 }
 
-// Line is the units of an order that have one SKU, Variant and Ref. A return changes neither Qty
-// nor Amount.
+// Line is the units of an order that have one SKU, Variant, Kind and Ref. A return changes neither
+// Qty nor Amount.
 type Line struct {
 	SKU         string `json:"sku"`
 	Variant     string `json:"variant,omitempty"`
 	Ref         string `json:"ref,omitempty"`
+	Kind        string `json:"kind,omitempty"`
 	Qty         int64  `json:"qty"`
 	Amount      *int64 `json:"amount,omitempty"`
 	ReturnedQty int64  `json:"returned_qty,omitempty"`
+	// For goods that the server has priced, Amount == Qty*UnitPrice - the sum of Discounts.
+	UnitPrice *int64     `json:"unit_price,omitempty"`
+	Discounts []Discount `json:"discounts,omitzero"`
 }
 
-// DroppedLine is an optional line that was refused with the problem code Code.
+// The values of Line.Kind. A gift or a coupon has the ID of its promotion as Ref.
+const (
+	KindGoods  = "goods"
+	KindGift   = "gift"
+	KindCoupon = "coupon" // also the line of a budget
+)
+
+// DroppedLine is an optional line or a gift that was refused with the problem code Code.
 type DroppedLine struct {
 	SKU     string `json:"sku"`
 	Variant string `json:"variant,omitempty"`
 	Ref     string `json:"ref,omitempty"`
+	Kind    string `json:"kind,omitempty"`
 	Code    string `json:"code"`
 }
 
@@ -281,6 +324,7 @@ func (s *orderScanner) accepted(item []byte, r *BatchResult) bool {
 		ID: s.text(`,"order":{"id":"`), SKU: s.repeated(`,"sku":"`, &s.sku),
 		Variant: s.optionalText(`,"variant":"`, &s.variant), Ref: s.optionalText(`,"ref":"`, &s.ref),
 		User: s.text(`,"user":"`), Qty: s.number(`,"qty":`), Amount: s.optionalNumber(`,"amount":`),
+		Total: s.optionalNumber(`,"total":`),
 		State: s.repeated(`,"state":"`, &s.state), Mode: s.repeated(`,"mode":"`, &s.mode),
 	}
 	if s.skip(`,"client_ref":"`) {
@@ -294,11 +338,7 @@ func (s *orderScanner) accepted(item []byte, r *BatchResult) bool {
 	o.UpdatedAt = s.time(`,"updated_at":"`, &s.created)
 	o.AsOfIndex = uint64(s.number(`,"as_of_index":`))
 	o.Revision = s.number(`,"revision":`)
-	one.lines[0] = Line{
-		SKU:     s.repeated(`,"lines":[{"sku":"`, &s.sku),
-		Variant: s.optionalText(`,"variant":"`, &s.variant), Ref: s.optionalText(`,"ref":"`, &s.ref),
-		Qty: s.number(`,"qty":`), Amount: s.optionalNumber(`,"amount":`),
-	}
+	s.onlyLine(&one.lines[0])
 	o.Lines = one.lines[:]
 	if s.failed || string(s.rest) != "}]}}" {
 		return false
@@ -306,4 +346,29 @@ func (s *orderScanner) accepted(item []byte, r *BatchResult) bool {
 	o.setCurrentState(current)
 	*r = BatchResult{Status: 201, Order: o, Replayed: replayed}
 	return true
+}
+
+// onlyLine reads the first line of an order, up to its closing brace.
+func (s *orderScanner) onlyLine(line *Line) {
+	*line = Line{
+		SKU:     s.repeated(`,"lines":[{"sku":"`, &s.sku),
+		Variant: s.optionalText(`,"variant":"`, &s.variant), Ref: s.optionalText(`,"ref":"`, &s.ref),
+		Kind: s.repeated(`,"kind":"`, &s.kind), Qty: s.number(`,"qty":`), UnitPrice: s.optionalNumber(`,"unit_price":`),
+	}
+	if s.skip(`,"discounts":[`) {
+		line.Discounts = s.discounts()
+	}
+	line.Amount = s.optionalNumber(`,"amount":`)
+}
+
+func (s *orderScanner) discounts() []Discount {
+	list := []Discount{}
+	prefix := `{"promotion":"`
+	for !s.failed && !s.skip("]") {
+		list = append(list, Discount{Promotion: s.repeated(prefix, &s.promotion), Amount: s.number(`,"amount":`)})
+		closed := s.skip("}")
+		s.failed = s.failed || !closed
+		prefix = `,{"promotion":"`
+	}
+	return list
 }

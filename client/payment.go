@@ -12,7 +12,10 @@ type PaymentEvent struct {
 	// is for something else.
 	OrderID   string
 	PaymentID string
-	// Revision is the order's revision that the user was charged for, or 0 for any revision.
+	// Amount is as in Charge, but required unless Refunded is set. Take it from the provider, and
+	// check its currency. The order's own total would prove nothing.
+	Amount *int64
+	// Revision is as in Charge. A payment without it for a changed order goes to review.
 	Revision int64
 	// Refunded means that the whole charge was paid back. Do not pass on a partial refund.
 	Refunded bool
@@ -39,7 +42,10 @@ const (
 	Ignored  = "ignored"  // the event has no order
 )
 
-var errSameCharge = errors.New("client: this charge may have bought the order under another ID")
+var (
+	errNoAmount   = errors.New("client: PaymentEvent needs the Amount that was paid, in the currency's minor unit")
+	errSameCharge = errors.New("client: this charge may have bought the order under another ID")
+)
 
 // HandlePayment does the work of a payment provider's webhook, after the shop has verified its
 // signature. It reports the payment, pays a refund that is due, and marks that refund as paid. The
@@ -53,6 +59,9 @@ func (c *Client) HandlePayment(ctx context.Context, e PaymentEvent, hooks Paymen
 	}
 	if e.OrderID == "" {
 		return Ignored, nil
+	}
+	if e.Amount == nil && !e.Refunded {
+		return "", errNoAmount
 	}
 	if hooks.Charge == nil {
 		hooks.Charge = func(_ context.Context, id string) (string, error) { return id, nil }
@@ -85,7 +94,7 @@ func (c *Client) settlePayment(ctx context.Context, e PaymentEvent, hooks Paymen
 		return "", fmt.Errorf("client: find the charge: %w", err)
 	}
 	if !e.Refunded {
-		p, err := c.ReportPaymentForRevision(ctx, e.OrderID, charge, e.Revision)
+		p, err := c.ReportPayment(ctx, e.OrderID, Charge{PaymentID: charge, Amount: e.Amount, Revision: e.Revision})
 		switch {
 		case err != nil:
 			return "", err

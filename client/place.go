@@ -17,7 +17,8 @@ import (
 //   - nil: the order is accepted, and has not ended. If its State is entered, it holds no units
 //     yet, so do not ask for payment.
 //   - IsRefused: CodeOf has the reason, such as sold_out. If the key has placed an order that has
-//     ended since, the code is order_expired or invalid_state, and Placed has that order.
+//     ended since, the code is order_expired or invalid_state, and Placed has that order. After
+//     price_changed, show Problem.Quote to the buyer, and order again with a new key.
 //   - an *OutcomeUnknownError: the order may exist. Call its Resolve or Abandon.
 //   - any other error: the order was not executed, for example because no node was reachable. Call
 //     again with the same key.
@@ -50,10 +51,7 @@ func (c *Client) PlaceOrderUntilKnown(ctx context.Context, key string, o NewOrde
 //   - nil: the order is confirmed, so it stays. Return takes its units back.
 //   - an *OutcomeUnknownError: the order may still hold units. Call Abandon again.
 func (c *Client) Abandon(ctx context.Context, key string, o NewOrder) (Placed, error) {
-	return markAbandoned(c.fenceAndCancel(ctx, key, o))
-}
-
-func markAbandoned(p Placed, err error) (Placed, error) {
+	p, err := c.fenceAndCancel(ctx, key, o)
 	if unknown, ok := errors.AsType[*OutcomeUnknownError](err); ok {
 		unknown.abandoned = true
 	}
@@ -131,13 +129,13 @@ type OutcomeUnknownError struct {
 
 	client    *Client // of the cluster that may have the order
 	order     NewOrder
-	purchase  *purchase // of OrderQuote; it replaces client and order
 	diverted  bool
 	abandoned bool // by Client.Abandon, whose order may have only SKUs and must not be placed
 }
 
 func (c *Client) unknownOrder(key string, o NewOrder, diverted bool, err error) error {
-	return &OutcomeUnknownError{Key: key, Err: asUnknown(err), client: c, order: o.clone(), diverted: diverted}
+	o.detach()
+	return &OutcomeUnknownError{Key: key, Err: asUnknown(err), client: c, order: o, diverted: diverted}
 }
 
 func asUnknown(err error) error {
@@ -162,17 +160,11 @@ func (e *OutcomeUnknownError) Resolve(ctx context.Context) (Placed, error) {
 	if e.abandoned {
 		return e.Abandon(ctx)
 	}
-	if e.purchase != nil {
-		return e.purchase.resolve(ctx)
-	}
 	return e.inherit(e.client.AsRetry().PlaceOrderUntilKnown(ctx, e.Key, e.order))
 }
 
 // Abandon gives the order up; see Client.Abandon.
 func (e *OutcomeUnknownError) Abandon(ctx context.Context) (Placed, error) {
-	if e.purchase != nil {
-		return e.inherit(e.purchase.abandon(ctx))
-	}
 	return e.inherit(e.client.fenceAndCancel(ctx, e.Key, e.order))
 }
 

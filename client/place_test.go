@@ -264,7 +264,7 @@ func TestOtherWritesKeepTheirDoubt(t *testing.T) {
 		go func() {
 			_, err := w.AsRetry().Return(w.Context(), "", "id", ReturnUnits{})
 			errs <- err
-			_, err = w.Retrying(RetryPolicy{}).ReportPayment(w.Context(), "id", "p")
+			_, err = w.Retrying(RetryPolicy{}).ReportPayment(w.Context(), "id", Charge{PaymentID: "p"})
 			errs <- err
 			results, _ := w.AsRetry().UpsertSKUs(w.Context(), []SKUItem{{SKU: "shoe"}}, false)
 			errs <- results[0].Problem
@@ -287,6 +287,7 @@ func TestOtherWritesKeepTheirDoubt(t *testing.T) {
 // No response except refund_due may cause a refund, and a failed review must be repeated.
 func TestPaymentIsRefundedOnlyIfDue(t *testing.T) {
 	full := errors.New("the disk is full")
+	event := PaymentEvent{OrderID: "1", PaymentID: "p", Amount: new(int64(0))}
 	for name, tc := range map[string]struct {
 		status       int
 		body, result string
@@ -300,6 +301,7 @@ func TestPaymentIsRefundedOnlyIfDue(t *testing.T) {
 		"frozen":          {423, `{"code":"frozen"}`, "", nil},
 		"foreign":         {404, `{"code":"order_not_found"}`, Review, nil},
 		"a wrong state":   {409, `{"code":"invalid_state"}`, Review, nil},
+		"no revision":     {400, `{"code":"missing_field"}`, Review, nil},
 		"failed review":   {404, `{"code":"order_not_found"}`, "", full},
 	} {
 		onWire(t, Config{}, func(w *wire) {
@@ -308,7 +310,7 @@ func TestPaymentIsRefundedOnlyIfDue(t *testing.T) {
 				Review: func(context.Context, PaymentEvent, error) error { return tc.review },
 			}
 			go func() {
-				result, err := w.Retrying(RetryPolicy{Attempts: 1}).HandlePayment(w.Context(), PaymentEvent{OrderID: "1", PaymentID: "p"}, hooks)
+				result, err := w.Retrying(RetryPolicy{Attempts: 1}).HandlePayment(w.Context(), event, hooks)
 				if result != tc.result || (err == nil) != (result != "") {
 					w.Errorf("%s: %q, %v", name, result, err)
 				}
@@ -316,4 +318,17 @@ func TestPaymentIsRefundedOnlyIfDue(t *testing.T) {
 			w.next("").respond(tc.status, tc.body)
 		})
 	}
+}
+
+func TestWebhookWithoutAmountIsAnError(t *testing.T) {
+	onWire(t, Config{}, func(w *wire) {
+		hooks := PaymentHooks{
+			Refund: func(context.Context, string) error { return nil },
+			Review: func(context.Context, PaymentEvent, error) error { return nil },
+		}
+		result, err := w.HandlePayment(w.Context(), PaymentEvent{OrderID: "1", PaymentID: "p"}, hooks)
+		if !errors.Is(err, errNoAmount) {
+			w.Errorf("%q, %v", result, err)
+		}
+	})
 }

@@ -31,6 +31,7 @@ type SKUItem struct {
 	PublicSource string
 	Waves        []Wave
 	ShadowTTLMS  int64
+	Codes        bool
 	// SKUPatch has the settings to apply. A new SKU gets the server's defaults for the others.
 	SKUPatch
 }
@@ -93,6 +94,7 @@ type skuItemBody struct {
 	PublicSource string        `json:"public_source,omitempty"`
 	Waves        []Wave        `json:"waves,omitempty"`
 	ShadowTTLMS  int64         `json:"shadow_ttl_ms,omitempty"`
+	Codes        bool          `json:"codes,omitempty"`
 	patchBody
 }
 
@@ -111,7 +113,7 @@ func (c *Client) UpsertSKUs(ctx context.Context, items []SKUItem, dryRun bool) (
 		bodies[i] = skuItemBody{
 			SKU: item.SKU, Stock: item.Stock, Mode: item.Mode, Allocation: item.Allocation, DrawAt: item.DrawAt,
 			WindowMS: item.WindowMS, PublicSource: item.PublicSource, Waves: item.Waves, ShadowTTLMS: item.ShadowTTLMS,
-			patchBody: item.body(""),
+			Codes: item.Codes, patchBody: item.body(""),
 		}
 		if item.Count != nil {
 			bodies[i].Count = new(item.Count.rounded())

@@ -9,15 +9,30 @@ import (
 type OrderPatch struct {
 	// Revision is the revision that the change replaces. The default is 1.
 	Revision int64 `json:"revision,omitempty"`
-	// Lines are the complete new lines. Qty is the alternative for an order with one line.
+	// Lines are all new goods, without gifts and coupons. Qty suffices for an order with one line
+	// and no unit price. No price is inherited, so send all amounts or all unit prices again.
 	Lines []NewLine `json:"lines,omitzero"`
 	Qty   int64     `json:"qty,omitempty"`
 	// Variant is the new variant of an order with one line.
 	Variant string `json:"variant,omitempty"`
-	// Amount is the new amount of an order with one line. A line that has an amount needs a new one
-	// if its quantity changes.
-	Amount    *int64    `json:"amount,omitempty"`
-	ExpiresAt time.Time `json:"expires_at,omitzero"`
+	// Amount is the new amount of an order with one line, and required if the order has one.
+	Amount *int64 `json:"amount,omitempty"`
+	// Codes, Exclude and ExpectedTotal are as in NewOrder. A code that is not repeated is removed.
+	Codes         []string  `json:"codes,omitempty"`
+	Exclude       []string  `json:"exclude,omitempty"`
+	ExpectedTotal *int64    `json:"expected_total,omitempty"`
+	ExpiresAt     time.Time `json:"expires_at,omitzero"`
+}
+
+// Charge is a payment that the shop reports.
+type Charge struct {
+	PaymentID string `json:"payment_id"`
+	// Amount is everything that was paid for the order, in the currency's minor unit. Less than
+	// Order.Total does not buy. If it is nil, the amount is not checked.
+	Amount *int64 `json:"amount,omitempty"`
+	// Revision is the order's revision that the user was charged for. No other revision buys.
+	// If it is 0 and the order was changed, the call fails with missing_field, and decides nothing.
+	Revision int64 `json:"revision,omitempty"`
 }
 
 // Payment is the final decision about a payment.
@@ -29,6 +44,7 @@ type Payment struct {
 	// Late is true if the payment bought an order that had expired.
 	Late      bool   `json:"late,omitempty"`
 	PaymentID string `json:"payment_id"`
+	Amount    *int64 `json:"amount,omitempty"` // the Charge.Amount of a refund
 	// Order has only its ID if the order has left memory.
 	Order Order `json:"order"`
 }
@@ -44,6 +60,7 @@ type Refund struct {
 	PaymentID  string    `json:"payment_id"`
 	Reason     string    `json:"reason"`
 	RefundedAt time.Time `json:"refunded_at"`
+	Amount     *int64    `json:"amount,omitempty"` // the Charge.Amount
 }
 
 // ReturnUnits describes a return. Qty 0 returns all remaining units. Discard removes the units from
@@ -125,6 +142,7 @@ type DueRefund struct {
 	PaymentID string    `json:"payment_id"`
 	Reason    string    `json:"reason"`
 	DueAt     time.Time `json:"due_at"`
+	Amount    *int64    `json:"amount,omitempty"` // the Charge.Amount
 }
 
 // SKUSpec describes a new SKU. Zero fields other than SKU and Stock get the server's defaults.
@@ -146,6 +164,9 @@ type SKUSpec struct {
 	Public        bool       `json:"public,omitempty"`
 	// Variants replaces Stock. Use Client.AddVariants for those beyond MaxVariantsPerRequest.
 	Variants []NewVariant `json:"variants,omitempty"`
+	// Codes makes the variants single-use codes, for a promotion that has this SKU as its coupon.
+	// Give each of them the Stock 1.
+	Codes bool `json:"codes,omitempty"`
 	// Allocation is first_come, raffle or score. The last two need LimitPerUser, ClosesAt, and
 	// either DrawAt or WindowMS.
 	Allocation string `json:"allocation,omitempty"`
@@ -163,11 +184,11 @@ type SKUSpec struct {
 	ShadowTTLMS int64 `json:"shadow_ttl_ms,omitempty"`
 }
 
-// MarshalJSON implements json.Marshaler. It omits the unset Stock of a SKU with variants, because
-// the server rejects a request with both.
+// MarshalJSON implements json.Marshaler. It omits the unset Stock of a SKU with variants or codes,
+// because the server rejects a request with both.
 func (s SKUSpec) MarshalJSON() ([]byte, error) {
 	type plain SKUSpec
-	if len(s.Variants) == 0 {
+	if len(s.Variants) == 0 && !s.Codes {
 		return json.Marshal(plain(s))
 	}
 	return json.Marshal(struct {
@@ -281,6 +302,7 @@ type SKU struct {
 	ThinkMS       int64      `json:"think_ms"`
 	MaxUnpaid     int64      `json:"max_unpaid"`
 	Public        bool       `json:"public"`
+	Codes         bool       `json:"codes"`
 	Allocation    string     `json:"allocation"`
 	DrawAt        *time.Time `json:"draw_at"`
 	WindowMS      int64      `json:"window_ms"`

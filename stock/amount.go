@@ -1,5 +1,4 @@
-// This file has the amounts of orders and the rule for their refunds. No decision about stock
-// depends on an amount.
+// This file has the amounts of orders and the rule for their refunds.
 
 package stock
 
@@ -53,6 +52,28 @@ func (a Amount) Refund(before, after, qty int64) Amount {
 	return AmountOf(a.share(after, qty) - a.share(before, qty))
 }
 
+// ReturnedValue returns the share of the lines' amounts that belongs to their returned units. It is
+// absent if no line has an amount.
+func ReturnedValue(lines []Line) (value Amount) {
+	for i := range lines {
+		value = value.Add(lines[i].Amount.Refund(0, lines[i].Returned, lines[i].Qty))
+	}
+	return value
+}
+
+// Refunded returns the sum of the refunds of all returns. It is absent if no line has an amount,
+// and never exceeds a PaidAmount that is present (R48).
+func (o *Order) Refunded() Amount {
+	value := ReturnedValue(o.Lines())
+	switch {
+	case !value.Present():
+		return NoAmount
+	case o.PaymentID == "":
+		return AmountOf(0)
+	}
+	return AmountOf(value.Value() - o.Waived)
+}
+
 // share returns floor(a * units / qty), and at most a. The product needs more than 64 bits.
 func (a Amount) share(units, qty int64) int64 {
 	if units >= qty {
@@ -66,6 +87,9 @@ func (a Amount) share(units, qty int64) int64 {
 // SamePrice reports whether two lines with units cost the same per unit, or both have no amount. It
 // allows one minor unit, because a quote rounds each line's share of a discount.
 func (w *Wanted) SamePrice(o *Wanted) bool {
+	if w.UnitPrice != o.UnitPrice || len(w.Discounts.plus(o.Discounts)) > MaxDiscounts {
+		return false
+	}
 	difference := w.Amount.Value()/w.Qty - o.Amount.Value()/o.Qty
 	return w.Amount.Present() == o.Amount.Present() && -1 <= difference && difference <= 1
 }

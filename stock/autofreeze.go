@@ -1,10 +1,11 @@
 package stock
 
-// AutoFreeze has the limits beyond which a SKU freezes itself. A field of 0 is absent.
+// AutoFreeze has the limits beyond which a SKU freezes itself. A field of 0 is absent. Each user
+// counts once, so that no user can exceed a limit alone.
 type AutoFreeze struct {
-	// MinOrders is the number of settled orders from which MaxAbandonedPercent applies.
+	// MinOrders is the number of users with a settled order from which MaxAbandonedPercent applies.
 	MinOrders int32
-	// MaxAbandonedPercent bounds the share of the settled orders that expired or were cancelled.
+	// MaxAbandonedPercent bounds the share of these users who have paid for no order.
 	MaxAbandonedPercent int32
 	// MaxUnitsPerMinute bounds the units that orders take in any minute of log time.
 	MaxUnitsPerMinute int32

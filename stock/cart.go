@@ -16,8 +16,10 @@ const (
 	MaxRefBytes = 64
 	// MaxAnyOf bounds the variants and groups from which a line is filled.
 	MaxAnyOf = 16
-	// MaxLineBytes exceeds the size of an encoded Line or DroppedLine.
-	MaxLineBytes = MaxLedgerNameBytes + MaxNameBytes + MaxRefBytes + 56
+	// MaxLineBytes exceeds the size of an encoded Line or DroppedLine, without the discounts.
+	MaxLineBytes = MaxLedgerNameBytes + MaxNameBytes + MaxRefBytes + 72
+	// MaxContentsSize bounds Contents.Size.
+	MaxContentsSize = 2*MaxLines + MaxLines*MaxDiscountsBytes/MaxLineBytes + 1
 	// MaxParticipants bounds the SKUs that must acknowledge an order's next decision. They include
 	// the removed lines whose shard has not answered yet.
 	MaxParticipants = 256
@@ -33,7 +35,7 @@ type Address struct {
 	Number uint32
 }
 
-// Line is a line of an order. SKU, Variant and Ref identify it.
+// Line is a line of an order. SKU, Variant, Kind and Ref identify it.
 type Line struct {
 	Address
 	// Variant is empty for a SKU without variants. Ref is the shop's optional label.
@@ -43,20 +45,29 @@ type Line struct {
 	Returned, Discarded int64
 	// Amount is what the buyer pays for all units of the line.
 	Amount Amount
+	Kind   LineKind
+	// UnitPrice is present for priced goods. Then Amount == Qty*UnitPrice - the sum of Discounts.
+	UnitPrice Amount
+	Discounts Discounts
 }
 
 // Compare sorts lines by their identity.
 func (l *Line) Compare(o *Line) int {
-	return cmp.Or(strings.Compare(l.SKU, o.SKU), strings.Compare(l.Variant, o.Variant), strings.Compare(l.Ref, o.Ref))
+	return cmp.Or(strings.Compare(l.SKU, o.SKU), strings.Compare(l.Variant, o.Variant),
+		cmp.Compare(l.Kind, o.Kind), strings.Compare(l.Ref, o.Ref))
 }
 
-// Wanted is a line as the buyer requests it. SKU, Variant and Ref identify it.
+// Wanted is a line as the buyer requests it. SKU, Variant, Kind and Ref identify it.
 type Wanted struct {
 	SKU, Variant, Ref string
 	// AnyOf replaces Variant. It has the variants and groups that fill the quantity, in turn.
 	AnyOf  []string
 	Qty    int64
 	Amount Amount
+	// UnitPrice, Discounts and Kind become those of the Line.
+	UnitPrice Amount
+	Discounts Discounts
+	Kind      LineKind
 	// Optional drops the line if it is refused, instead of refusing the order.
 	Optional bool
 	// Had and HadAmount are the quantity and the amount before a change. An optional line keeps
@@ -65,16 +76,26 @@ type Wanted struct {
 	HadAmount Amount
 }
 
+// At returns the line as an order has it if the ledger picks nothing.
+func (w *Wanted) At(a Address) Line {
+	return Line{
+		Address: a, Variant: w.Variant, Kind: w.Kind, Ref: w.Ref, Qty: w.Qty,
+		Amount: w.Amount, UnitPrice: w.UnitPrice, Discounts: w.Discounts,
+	}
+}
+
 // Picks reports whether the ledger chooses the variants.
 func (w *Wanted) Picks() bool { return len(w.AnyOf) > 0 }
 
 // MayDrop is false for an optional line that does not rise, because nothing can refuse it.
 func (w *Wanted) MayDrop() bool { return w.Optional && w.Qty > w.Had }
 
-// DroppedLine is an optional line that was refused. A line with any_of has no Variant.
+// DroppedLine is an optional line that was refused, or a line of a gift that the order has lost
+// (R47). A line with any_of has no Variant.
 type DroppedLine struct {
 	SKU, Variant, Ref string
 	Code              Code
+	Kind              LineKind
 }
 
 // Contents is what one revision of an order consists of. Both lists are sorted by identity.
@@ -87,8 +108,18 @@ type Contents struct {
 func (c *Contents) Sort() {
 	slices.SortFunc(c.Lines, func(a, b Line) int { return a.Compare(&b) })
 	slices.SortStableFunc(c.Dropped, func(a, b DroppedLine) int {
-		return cmp.Or(strings.Compare(a.SKU, b.SKU), strings.Compare(a.Variant, b.Variant), strings.Compare(a.Ref, b.Ref))
+		return cmp.Or(strings.Compare(a.SKU, b.SKU), strings.Compare(a.Variant, b.Variant),
+			cmp.Compare(a.Kind, b.Kind), strings.Compare(a.Ref, b.Ref))
 	})
+}
+
+// Size returns a bound for the encoded lines, in units of MaxLineBytes.
+func (c *Contents) Size() int {
+	discounts := 0
+	for i := range c.Lines {
+		discounts += len(c.Lines[i].Discounts)
+	}
+	return len(c.Lines) + len(c.Dropped) + (discounts+MaxLineBytes-1)/MaxLineBytes
 }
 
 // LinesOf returns the lines of a ledger. They share the memory of c.Lines.
@@ -139,7 +170,7 @@ func (c *Contents) Others(coordinator Address) (n int) {
 
 func (c *Contents) startsSKU(i int) bool { return i == 0 || c.Lines[i-1].SKU != c.Lines[i].SKU }
 
-// Cart is the part of an Order that an unchanged order of one line without a ref lacks.
+// Cart is the part of an Order that an unchanged order of one line without a ref or a price lacks.
 type Cart struct {
 	Revision int64
 	Contents
@@ -170,7 +201,7 @@ func (c *Codec) Address(a *Address) {
 
 // Line encodes or decodes a line of an order.
 func (c *Codec) Line(l *Line) {
-	c.Array(7)
+	priced := c.lineHeader(7, hasPrice(l.Kind, l.UnitPrice, l.Discounts))
 	c.Address(&l.Address)
 	c.Text(&l.Variant, MaxNameBytes)
 	c.Text(&l.Ref, MaxRefBytes)
@@ -179,11 +210,14 @@ func (c *Codec) Line(l *Line) {
 	c.Int(&l.Discarded)
 	c.Check(0 <= l.Discarded && l.Discarded <= l.Returned && l.Returned <= l.Qty && l.Qty <= MaxStock, "invalid quantity")
 	c.Amount(&l.Amount)
+	if priced {
+		c.price(&l.Kind, &l.UnitPrice, &l.Discounts)
+	}
 }
 
 // Wanted encodes or decodes a requested line.
 func (c *Codec) Wanted(w *Wanted) {
-	c.Array(9)
+	priced := c.lineHeader(9, hasPrice(w.Kind, w.UnitPrice, w.Discounts))
 	c.SKUName(&w.SKU)
 	c.Text(&w.Variant, MaxNameBytes)
 	c.Text(&w.Ref, MaxRefBytes)
@@ -195,6 +229,9 @@ func (c *Codec) Wanted(w *Wanted) {
 	c.Bool(&w.Optional)
 	c.Int(&w.Had)
 	c.Amount(&w.HadAmount)
+	if priced {
+		c.price(&w.Kind, &w.UnitPrice, &w.Discounts)
+	}
 }
 
 // Contents encodes or decodes a cart's contents, and rejects inconsistent lines.
@@ -210,11 +247,12 @@ func (c *Codec) Contents(k *Contents) {
 // DroppedLines encodes or decodes the optional lines that were refused.
 func (c *Codec) DroppedLines(lines *[]DroppedLine) {
 	for i := range Slice(c, lines, MaxLines) {
-		c.Array(4)
+		c.Array(5)
 		c.SKUName(&(*lines)[i].SKU)
 		c.Text(&(*lines)[i].Variant, MaxNameBytes)
 		c.Text(&(*lines)[i].Ref, MaxRefBytes)
 		Uint(c, &(*lines)[i].Code, MaxCode)
+		Uint(c, &(*lines)[i].Kind, KindCoupon)
 	}
 }
 

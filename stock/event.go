@@ -44,9 +44,12 @@ type Event struct {
 	// has none, and neither has a refund whose order has left memory.
 	Lines    []EventLine
 	Revision int64
-	// Qty, Amount and RefundAmount are the sums over Lines.
+	// Qty, Amount and RefundAmount are the sums over Lines. In the events of a refund, Amount is
+	// that of the payment instead.
 	Qty                  int64
 	Amount, RefundAmount Amount
+	// Total and PaidAmount are those of the whole order, also in an EventReturned.
+	Total, PaidAmount Amount
 	// Restocked units of SKU became available.
 	Restocked int64
 	ExpiresAt Time
@@ -79,10 +82,14 @@ type Event struct {
 type EventLine struct {
 	Address
 	Variant, Ref string
+	Kind         LineKind
 	// Qty is the line's quantity, or the units of a return.
 	Qty int64
 	// Amount is for all units of the line. An EventReturned has RefundAmount if it has Amount.
 	Amount, RefundAmount Amount
+	// UnitPrice and Discounts are set for priced goods. Discounts are for all units of the line.
+	UnitPrice Amount
+	Discounts Discounts
 }
 
 // EventVariant has the counters of a variant directly after an event.
@@ -236,6 +243,8 @@ func linesPayload(r *eventReader, e *Event) {
 		return
 	}
 	e.Revision = r.number()
+	e.Total = Amount(r.number())
+	e.PaidAmount = Amount(r.number())
 	e.Qty = 0
 	for n := r.number(); n > 0 && !r.failed; n-- {
 		line := EventLine{Address: own}
@@ -244,6 +253,9 @@ func linesPayload(r *eventReader, e *Event) {
 		}
 		line.Variant = r.text()
 		line.Ref = r.text()
+		line.Kind = LineKind(r.byte())
+		line.UnitPrice = Amount(r.number())
+		line.Discounts = Discounts(r.text())
 		line.Qty = r.number()
 		line.Amount = Amount(r.number())
 		line.RefundAmount = Amount(r.number())
@@ -297,9 +309,11 @@ func rowPayload(r *eventReader, e *Event) {
 func refundPayload(r *eventReader, e *Event) {
 	rowPayload(r, e)
 	e.Owner = r.text()
+	amount := Amount(r.number())
 	if r.text() != EvictedOrderMark {
 		linesPayload(r, e)
 	}
+	e.Amount = amount
 }
 
 func (r *eventReader) take(n uint64) (s string) {

@@ -51,6 +51,8 @@ const (
 	FieldQty          EventField = "qty"
 	FieldAmount       EventField = "amount"
 	FieldRefundAmount EventField = "refund_amount"
+	FieldTotal        EventField = "total"
+	FieldPaidAmount   EventField = "paid_amount"
 	FieldExpiresAt    EventField = "expires_at"
 	FieldPaymentID    EventField = "payment_id"
 	FieldLate         EventField = "late"
@@ -91,7 +93,7 @@ type EventTypeInfo struct {
 
 // orderData returns the members that most order events have, and the given ones.
 func orderData(own ...EventField) []EventField {
-	return slices.Concat([]EventField{FieldOrder, FieldUser, FieldClientRef, FieldQty, FieldAmount}, own,
+	return slices.Concat([]EventField{FieldOrder, FieldUser, FieldClientRef, FieldQty, FieldAmount, FieldTotal}, own,
 		[]EventField{FieldRevision, FieldLines, FieldVariants})
 }
 
@@ -103,12 +105,12 @@ var eventTypes = [...]EventTypeInfo{
 	},
 	EventEntered: {
 		Name: "order.entered", payload: orderPayload, State: StateEntered,
-		Data: []EventField{FieldOrder, FieldUser, FieldClientRef, FieldQty, FieldAmount, FieldScore, FieldWave, FieldIncentive, FieldLines, FieldVariants},
+		Data: []EventField{FieldOrder, FieldUser, FieldClientRef, FieldQty, FieldAmount, FieldTotal, FieldScore, FieldWave, FieldIncentive, FieldLines, FieldVariants},
 		Help: "an order became an entry of a draw or a waitlist, and holds no units",
 	},
 	EventLost: {
 		Name: "order.lost", payload: orderPayload, State: StateLost,
-		Data: []EventField{FieldOrder, FieldUser, FieldClientRef, FieldQty, FieldAmount, FieldLines},
+		Data: []EventField{FieldOrder, FieldUser, FieldClientRef, FieldQty, FieldAmount, FieldTotal, FieldLines},
 		Help: "an entry had not won when the sale closed",
 	},
 	EventOpened: {
@@ -118,7 +120,7 @@ var eventTypes = [...]EventTypeInfo{
 	},
 	EventConfirmed: {
 		Name: "order.confirmed", payload: orderPayload, State: StateConfirmed,
-		Data: orderData(FieldPaymentID, FieldLate, FieldWave, FieldIncentive),
+		Data: orderData(FieldPaymentID, FieldPaidAmount, FieldLate, FieldWave, FieldIncentive),
 		Help: "an order bought its units; in mode on_order, this is its first event",
 	},
 	EventChanged: {
@@ -138,22 +140,22 @@ var eventTypes = [...]EventTypeInfo{
 	},
 	EventReturned: {
 		Name: "order.returned", payload: orderPayload,
-		Data: orderData(FieldRestocked, FieldRefundAmount),
+		Data: orderData(FieldRestocked, FieldPaidAmount, FieldRefundAmount),
 		Help: "some or all units of a confirmed order were returned",
 	},
 	EventPaymentRecorded: {
 		Name: "payment.recorded", payload: orderPayload,
-		Data: []EventField{FieldOrder, FieldUser, FieldClientRef, FieldPaymentID},
+		Data: []EventField{FieldOrder, FieldUser, FieldClientRef, FieldTotal, FieldPaymentID, FieldPaidAmount},
 		Help: "an order that was already confirmed got its payment ID",
 	},
 	EventRefundDue: {
 		Name: "payment.refund_due", payload: refundPayload,
-		Data: []EventField{FieldOrder, FieldUser, FieldClientRef, FieldPaymentID, FieldReason, FieldOwner},
+		Data: []EventField{FieldOrder, FieldUser, FieldClientRef, FieldPaymentID, FieldAmount, FieldReason, FieldOwner},
 		Help: "a payment bought nothing, so the shop must refund it",
 	},
 	EventRefunded: {
 		Name: "payment.refunded", payload: refundPayload,
-		Data: []EventField{FieldOrder, FieldUser, FieldClientRef, FieldPaymentID, FieldReason, FieldOwner},
+		Data: []EventField{FieldOrder, FieldUser, FieldClientRef, FieldPaymentID, FieldAmount, FieldReason, FieldOwner},
 		Help: "the shop marked a refund as paid",
 	},
 	EventDepleted: {

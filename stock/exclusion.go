@@ -25,6 +25,7 @@ const (
 	FeaturePublicSource
 	FeatureWaves
 	FeatureDeleteAfter
+	FeatureCodes
 
 	// The features that come from requests.
 
@@ -124,6 +125,14 @@ var exclusions = []Exclusion{
 	{
 		Feature: FeatureDeleteAfter, Requires: FeatureClosesAt, Why: "The time counts from the end of the sale.",
 		Field: "delete_after_ms", Reason: "requires closes_at",
+	},
+	{
+		Feature: FeatureCodes, Requires: FeatureHold, Why: "A code is held and sold together with the goods.",
+		Field: "codes", Reason: "requires mode hold",
+	},
+	{
+		Feature: FeatureCodes, Excludes: FeatureQueue | ranksOrWaves, Why: "The code itself decides who gets the discount.",
+		Field: "codes", Reason: "is not allowed with a queue, ranks or waves",
 	},
 
 	{
@@ -239,6 +248,7 @@ func (s *Spec) Features() Features {
 		FeatureWindow.If(s.WindowMS != 0) |
 		FeaturePublicSource.If(s.PublicSource != "") |
 		FeatureWaves.If(s.Waves != "") |
+		FeatureCodes.If(s.Codes) |
 		FeatureDeleteAfter.If(s.DeleteAfterMS >= MinDeleteAfterMS)
 }
 

@@ -11,7 +11,7 @@ import (
 var featureNames = map[Features]string{
 	FeatureHold: "mode `hold`", FeatureOnOrder: "mode `on_order`", FeatureOnPayment: "mode `on_payment`",
 	FeatureLimitPerUser: "`limit_per_user`", FeatureClosesAt: "`closes_at`", FeatureLatePayment: "`late_payment_ms`",
-	FeatureQueue: "`queue`", FeatureWaves: "`waves`", FeatureDeleteAfter: "`delete_after_ms`",
+	FeatureQueue: "`queue`", FeatureWaves: "`waves`", FeatureDeleteAfter: "`delete_after_ms`", FeatureCodes: "`codes`",
 	FeatureRaffle: "allocation `raffle`", FeatureByScore: "allocation `score`",
 	FeatureDrawAt: "`draw_at`", FeatureWindow: "`window_ms`", FeaturePublicSource: "`public_source`",
 	FeatureOwnHold: "an order's `hold_ttl_ms`", FeatureScore: "an order's `score`", FeatureWave: "an order's `wave`",
@@ -56,7 +56,7 @@ func TestCheckEnforcesExactlyTheExclusions(t *testing.T) {
 	for _, change := range []Patch{
 		{Mode: new(ModeOnOrder)}, {Mode: new(ModeOnPayment)}, {LimitPerUser: new(int64(1))},
 		{ClosesAt: new(Time(9000))}, {LatePaymentMS: new(int64(1))}, {Queue: new(true)},
-		{Allocation: new(AllocationRaffle)}, {Allocation: new(AllocationScore)},
+		{Allocation: new(AllocationRaffle)}, {Allocation: new(AllocationScore)}, {Codes: new(true)},
 		{DrawAt: new(Time(5000))}, {WindowMS: new(int32(1))}, {PublicSource: new("lottery")},
 		{Waves: new(WavesOf(Wave{Name: "a", Relative: true}))}, {DeleteAfterMS: new(int64(MinDeleteAfterMS))},
 	} {

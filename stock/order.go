@@ -111,6 +111,11 @@ type Order struct {
 	// Amount is what the buyer pays for the Qty units of SKU. Returns do not lower it. Lines has
 	// the amounts of all lines.
 	Amount Amount
+	// PaidAmount is the amount of the payment that bought the order, if the shop has stated it.
+	PaidAmount Amount
+	// Waived is the value of the units that were returned before the payment, which only
+	// ModeOnOrder allows. The payment sets it. It was neither charged nor refunded (R48).
+	Waived int64
 	State  State
 	Mode   Mode
 
@@ -133,7 +138,7 @@ func (o *Order) PaidLate() bool { return o.ExpiresAt != 0 && o.ConfirmedAt >= o.
 
 // Order encodes or decodes the order in a forwarded outcome.
 func (c *Codec) Order(o *Order) {
-	c.Array(23)
+	c.Array(25)
 	c.OrderID(&o.ID)
 	c.SKUName(&o.SKU)
 	c.Text(&o.Variant, MaxNameBytes)
@@ -145,6 +150,8 @@ func (c *Codec) Order(o *Order) {
 	c.Int(&o.Qty)
 	c.Int(&o.ReturnedQty)
 	c.Amount(&o.Amount)
+	c.Amount(&o.PaidAmount)
+	c.Int(&o.Waived)
 	Uint(c, &o.State, math.MaxUint8)
 	Uint(c, &o.Mode, math.MaxUint8)
 	c.Time(&o.CreatedAt)

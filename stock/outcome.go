@@ -41,10 +41,12 @@ type Outcome struct {
 	Transaction *Transaction `msgpack:"-"`
 	// Vote is set by a Check or a Prepare that returns OK.
 	Vote *Vote `msgpack:"-"`
+	// Supply is set by GetSupply.
+	Supply *Supply `msgpack:"-"`
 	// Decision is set by a command whose order has participants that must still follow it.
 	Decision *Decision `msgpack:"-"`
 	// RefundAmount is set by a Return, also by a replayed one. It is the sum over the returned
-	// lines that have an amount, and absent if none has.
+	// lines that have an amount, and absent if none has. An unpaid order refunds 0.
 	RefundAmount Amount `msgpack:"-"`
 }
 
@@ -69,6 +71,7 @@ type Detail struct {
 	Order     OrderID
 	CountedAt Time
 	Revision  int64
+	Total     int64
 	// SKU, Variant and Ref name the line that was refused. A line with any_of has a Variant only
 	// for VariantNotFound.
 	SKU, Variant, Ref string
@@ -82,20 +85,22 @@ type Detail struct {
 const (
 	// ReasonMissing is for the field sku, variant or ref of a return.
 	ReasonMissing = "is required, because the order has several lines"
+	// ReasonMissingRevision is for the field revision of a payment.
+	ReasonMissingRevision = "is required, because the order was changed; send the revision that the buyer was charged for"
 	// ReasonMissingVariant is for the field variant of an order or a line.
 	ReasonMissingVariant = "is required, because the SKU has variants; send variant or any_of"
 	// ReasonNeedsVariant is for the field variant of an adjustment, a count or a shortfall.
 	ReasonNeedsVariant = "is required, because the SKU has variants; GET /v1/skus/{sku}/variants lists them"
 	// ReasonMissingAmount is for the field amount of a change. Detail.SKU names the line.
-	ReasonMissingAmount = "is required, because the line has an amount and its quantity changes"
-	// ReasonReplacedAmount is the same for a line with a new variant or ref.
-	ReasonReplacedAmount = "is required, because the line replaces a line of its SKU that has an amount"
+	ReasonMissingAmount = "is required, because the order has amounts; send the amount of every line"
+	// ReasonMissingPrice is the same for the field unit_price.
+	ReasonMissingPrice = "is required, because the order is priced; send lines with all goods and their unit_price, and the codes"
 )
 
 // FieldMissing reports whether an InvalidValue means that the request lacks d.Field.
 func (d *Detail) FieldMissing() bool {
 	switch d.Reason {
-	case ReasonMissing, ReasonMissingAmount, ReasonReplacedAmount, ReasonMissingVariant, ReasonNeedsVariant:
+	case ReasonMissing, ReasonMissingRevision, ReasonMissingAmount, ReasonMissingPrice, ReasonMissingVariant, ReasonNeedsVariant:
 		return true
 	}
 	return false
@@ -212,6 +217,11 @@ const (
 
 	// VariantNotFound: the SKU has no variant Detail.Variant. Detail.Reason may have a hint.
 	VariantNotFound
+	// Underpaid: the payment's amount is below Detail.Total.
+	Underpaid
+
+	// PriceChanged: the total differs from the expected total.
+	PriceChanged
 
 	endOfCodes
 	// MaxCode is the highest code.
@@ -288,6 +298,8 @@ var codes = [math.MaxUint8 + 1]struct {
 	SKUReplaced:          {name: "sku_replaced", effect: refused},
 	SKUIDRequired:        {name: "sku_id_required", effect: refused},
 	VariantNotFound:      {name: "variant_not_found", effect: refused},
+	Underpaid:            {name: "underpaid", effect: refused},
+	PriceChanged:         {name: "price_changed", effect: refused},
 	DrawExpired:          {name: "draw_expired", effect: refused},
 }
 
@@ -354,7 +366,7 @@ const (
 
 // Outcome encodes or decodes an outcome.
 func (c *Codec) Outcome(o *Outcome) {
-	c.Array(15)
+	c.Array(16)
 	Uint(c, &o.Code, MaxCode)
 	c.Check(o.Code != 0, "missing outcome code")
 	flags := bit(o.Replayed) | uint64(o.Result)<<1 | uint64(o.Current)<<3
@@ -397,6 +409,9 @@ func (c *Codec) Outcome(o *Outcome) {
 	if Present(c, &o.Draw) {
 		c.draw(o.Draw)
 	}
+	if Present(c, &o.Supply) {
+		c.supply(o.Supply)
+	}
 	if Present(c, &o.Erased) {
 		c.erased(o.Erased)
 	}
@@ -408,7 +423,7 @@ const MaxDiffers = 32
 
 // Detail encodes or decodes the details of a refusal, except Refused.
 func (c *Codec) Detail(d *Detail) {
-	c.Array(24)
+	c.Array(25)
 	c.Time(&d.OpensAt)
 	c.Time(&d.ClosesAt)
 	c.Int(&d.MaxQty)
@@ -431,6 +446,7 @@ func (c *Codec) Detail(d *Detail) {
 	c.OrderID(&d.Order)
 	c.Time(&d.CountedAt)
 	c.Int(&d.Revision)
+	c.Int(&d.Total)
 	c.SKUName(&d.SKU)
 	c.Text(&d.Variant, MaxNameBytes)
 	c.Text(&d.Ref, MaxRefBytes)

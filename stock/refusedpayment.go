@@ -24,15 +24,18 @@ const (
 	RefundChanged
 	// RefundNotWon: the order was an entry that had not won.
 	RefundNotWon
+	// RefundUnderpaid: the payment's amount was below the order's total.
+	RefundUnderpaid
 
 	// MaxRefundReason is the highest reason.
-	MaxRefundReason = RefundNotWon
+	MaxRefundReason = RefundUnderpaid
 )
 
 var refundReasonNames = [...]string{
 	RefundSoldOut: "sold_out", RefundLimitExceeded: "limit_exceeded", RefundDuplicate: "duplicate",
 	RefundReturned: "returned", RefundCancelled: "cancelled", RefundTooLate: "too_late",
 	RefundUnreported: "unreported", RefundChanged: "changed", RefundNotWon: "not_won",
+	RefundUnderpaid: "underpaid",
 }
 
 // String returns the reason's name in the API.
@@ -45,6 +48,8 @@ type Refund struct {
 	// Owner is the key name of the order, or of the reporter if the order's owner was not known.
 	Owner  string
 	Reason RefundReason
+	// Amount is that of the payment, if the shop has stated it.
+	Amount Amount
 	// RefundedAt is zero until MarkRefunded.
 	DueAt, RefundedAt Time
 	// Version is the log index of the last change.
@@ -52,11 +57,12 @@ type Refund struct {
 }
 
 func (c *Codec) refund(f *Refund) {
-	c.Array(7)
+	c.Array(8)
 	c.OrderID(&f.Order)
 	c.Text(&f.PaymentID, MaxPaymentIDBytes)
 	c.Text(&f.Owner, MaxNameBytes)
 	Uint(c, &f.Reason, math.MaxUint8)
+	c.Amount(&f.Amount)
 	c.Time(&f.DueAt)
 	c.Time(&f.RefundedAt)
 	Uint(c, &f.Version, math.MaxUint64)

@@ -32,6 +32,8 @@ type Spec struct {
 	Queue bool
 	// Public lets callers without an API key read the availability.
 	Public bool
+	// Codes makes the variants single-use codes, which only the coupon of a promotion can take.
+	Codes bool
 	// ThinkMS is the minimum time to join the queue, or 0. The entry node enforces it.
 	ThinkMS int32
 	// MaxHoldMS bounds the time from an order's creation to its deadline; 0 means HoldTTLMS.
@@ -77,6 +79,7 @@ type Patch struct {
 	DeleteAfterMS *int64
 	AutoFreeze    *AutoFreeze
 	ShadowTTLMS   *int64
+	Codes         *bool
 }
 
 // DefaultHoldTTLMS is the default payment period: ten minutes.
@@ -229,6 +232,12 @@ var skuSettings = []*SKUSetting{
 		Group: groupSchedule,
 		Help:  "time from the creation of a shadow SKU until it is deleted (1h if omitted); needs a shadow key",
 		field: immutable(func(s *Spec) *int64 { return &s.ShadowTTLMS }, func(p *Patch) **int64 { return &p.ShadowTTLMS }),
+	},
+	{
+		Name:  "codes",
+		Group: groupLimits,
+		Help:  "the variants are the single-use codes of a coupon, and cannot be ordered as goods",
+		field: immutable(func(s *Spec) *bool { return &s.Codes }, func(p *Patch) **bool { return &p.Codes }),
 	},
 }
 

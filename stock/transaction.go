@@ -27,6 +27,8 @@ type Units struct {
 type Part struct {
 	Address
 	Units []Units
+	// Derived is how many of the units are in gifts and coupons (R47).
+	Derived int64
 }
 
 // PartOf returns the part of a ledger.
@@ -40,6 +42,9 @@ func (c *Contents) PartOf(a Address) Part {
 		sum.Qty += line.Qty
 		sum.Returned += line.Returned
 		sum.Discarded += line.Discarded
+		if line.Kind != KindGoods {
+			p.Derived += line.Qty
+		}
 	}
 	return p
 }
@@ -56,8 +61,9 @@ func (p *Part) Of(variant string) Units {
 
 // Part encodes or decodes a part, and rejects inconsistent units.
 func (c *Codec) Part(p *Part) {
-	c.Array(2)
+	c.Array(3)
 	c.Address(&p.Address)
+	c.Int(&p.Derived)
 	for i := range Slice(c, &p.Units, MaxLines) {
 		u := &p.Units[i]
 		c.Array(4)
@@ -71,7 +77,7 @@ func (c *Codec) Part(p *Part) {
 	}
 }
 
-// WantedPart has all requested lines of one SKU, sorted by variant and ref.
+// WantedPart has all requested lines of one SKU, sorted by identity.
 type WantedPart struct {
 	Address
 	Lines []Wanted
@@ -82,22 +88,32 @@ func (p *WantedPart) Picks() bool {
 	return slices.ContainsFunc(p.Lines, func(w Wanted) bool { return len(w.AnyOf) > 0 })
 }
 
+// OnlyGifts reports whether a late payment can commit without the vote of this part.
+func (p *WantedPart) OnlyGifts() bool {
+	return !slices.ContainsFunc(p.Lines, func(w Wanted) bool { return w.Kind != KindGift })
+}
+
 // Named returns the lines as an order would have them if the SKU picked nothing.
 func (p *WantedPart) Named() []Line {
 	lines := make([]Line, len(p.Lines))
 	for i, w := range p.Lines {
-		lines[i] = Line{Address: p.Address, Variant: w.Variant, Ref: w.Ref, Qty: w.Qty, Amount: w.Amount}
+		lines[i] = w.At(p.Address)
 	}
 	return lines
 }
 
 // Rises reports whether the part needs a unit that the order lacks, even if the sum does not rise.
+// A gift that becomes goods counts too, because it has not passed the rules for goods (R47).
 func (p *WantedPart) Rises(order *Contents) bool {
 	before := order.PartOf(p.Address)
 	if len(before.Units) == 0 || p.Picks() {
 		return true
 	}
-	after := (&Contents{Lines: p.Named()}).PartOf(p.Address)
+	next := Contents{Lines: p.Named()}
+	if next.GoodsOf(p.Address) > order.GoodsOf(p.Address) {
+		return true
+	}
+	after := next.PartOf(p.Address)
 	return slices.ContainsFunc(after.Units, func(u Units) bool { return u.Qty > before.Of(u.Variant).Qty })
 }
 
@@ -137,7 +153,7 @@ type Transaction struct {
 	Until Time
 	// Owner is the key name that owns the order. User is empty after an erasure.
 	Owner, User string
-	// Late is set for a late payment (R45).
+	// Late is set for a late payment (R45). Its voters have the coupon of a gift as a gift too.
 	Late bool
 	// Voters are the participants that must reserve units, with all their lines. They may differ
 	// from the Plan, if the Begin has joined the transaction of a duplicate (R32).
@@ -157,7 +173,8 @@ func (c *Codec) transaction(t *Transaction) {
 
 // Vote is what a SKU adds to its OK for a Check or a Prepare.
 type Vote struct {
-	// Contents has all lines of the SKU if it had a choice: a line has AnyOf or is optional.
+	// Contents has all lines of the SKU if it had a choice: a line has AnyOf or is optional. For a
+	// late payment, it has only the gifts that are dropped.
 	Contents
 	// ClosesAt and LatePaymentMS are the SKU's settings, which the order keeps (R44, R45).
 	ClosesAt      Time
@@ -180,7 +197,7 @@ type Status struct {
 	Until Time
 	// State is zero for an aborted placement and for an evicted order.
 	State State
-	// Lines counts the order's lines, dropped ones too. A listing sizes its pages by it.
+	// Lines is the order's Contents.Size. A listing sizes its pages by it.
 	Lines int
 
 	CreatedAt, ConfirmedAt, EndedAt Time
@@ -206,7 +223,7 @@ func (c *Codec) Status(s *Status) {
 	Uint(c, &s.Seq, math.MaxUint64)
 	c.Time(&s.Until)
 	Uint(c, &s.State, StateReturned)
-	Uint(c, &s.Lines, 2*MaxLines)
+	Uint(c, &s.Lines, MaxContentsSize)
 	c.Time(&s.CreatedAt)
 	c.Time(&s.ConfirmedAt)
 	c.Time(&s.EndedAt)

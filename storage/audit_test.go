@@ -136,7 +136,8 @@ func TestSchema(t *testing.T) {
 	path, m := dbPath(t), newModel(21, 1)
 	mustClose(t, mustOpen(t, config(path, m)))
 	for table, want := range map[string]string{
-		"orders": "id user_id line_count sku sku_number variant ref qty returned_qty amount state mode idempotency_key client_ref payment_id " +
+		"orders": "id user_id line_count sku sku_number variant ref qty returned_qty amount unit_price discounts " +
+			"total paid_amount waived_amount refunded_amount last_return_at state mode idempotency_key client_ref payment_id " +
 			"created_at confirmed_at cancelled_at expired_at returned_at expires_at owner revision score wave incentive won_at lost_at version",
 		"skus":     "sku stock available held sold sold_total returned_total shortfall mode hold_ttl_ms limit_per_user max_qty opens_at closes_at hot allocation draw_at frozen sku_number created_at deleted_at version",
 		"variants": "sku variant group_name stock available held sold sold_total returned_total shortfall sku_number version",
@@ -155,7 +156,7 @@ func TestSchema(t *testing.T) {
 			t.Errorf("%s has primary key %v, want %s", table, key, names[0])
 		}
 	}
-	for pragma, want := range map[string]string{"journal_mode": "[wal]", "user_version": "[8]"} {
+	for pragma, want := range map[string]string{"journal_mode": "[wal]", "user_version": "[9]"} {
 		if have := dump(t, path, "", "pragma "+pragma); !slices.Equal(have, []string{want}) {
 			t.Errorf("%s is %v, want %s", pragma, have, want)
 		}

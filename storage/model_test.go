@@ -376,7 +376,7 @@ const (
 func stored(t testing.TB, sink string) []string {
 	t.Helper()
 	lines := make(map[string][]string)
-	for _, row := range dump(t, sink, "", "select * from order_lines") {
+	for _, row := range dump(t, sink, "", "select order_id, sku, variant, ref, qty, returned_qty, amount from order_lines") {
 		id, line, _ := strings.Cut(strings.Trim(row, "[]"), " ")
 		lines[id] = append(lines[id], line)
 	}

@@ -13,7 +13,7 @@ const (
 	// MaxPageRows keeps a page's transaction short, because flushing continues beside it.
 	MaxPageRows = 1024
 	// maxPageBytes fits MaxPageRows of the longest rows, and is below the peer port's frame limit.
-	maxPageBytes = 4 << 20
+	maxPageBytes = 6 << 20
 	maxRowText   = max(stock.MaxKeyBytes, stock.MaxUserBytes, stock.MaxClientRefBytes, stock.MaxPaymentIDBytes)
 	// maxNextBytes fits the longest primary key, which has the three columns of a refund.
 	maxNextBytes = 3 * maxRowText
@@ -134,6 +134,13 @@ func (t *table) codeRows(c *stock.Codec, rows *[]row) {
 	}
 }
 
+func (col *column) maxText() int {
+	if *col == discountsColumn {
+		return maxDiscountsText
+	}
+	return maxRowText
+}
+
 // code encodes a value according to its type, or decodes it according to the column's kind.
 func (col *column) code(c *stock.Codec, v *any) {
 	s, isText := (*v).(string)
@@ -145,7 +152,7 @@ func (col *column) code(c *stock.Codec, v *any) {
 	case c.Nil(!isText && !isInt):
 		c.Check(col.kind == nullInteger || col.kind == nullText, "unexpected nil")
 	case isText:
-		c.Text(&s, maxRowText)
+		c.Text(&s, col.maxText())
 		if c.Decoding() {
 			*v = s
 		}

@@ -63,7 +63,7 @@ func TestTheLargestPageFits(t *testing.T) {
 	longest := p.orders[0]
 	for i, c := range orderTable.columns[1:] {
 		if strings.HasPrefix(c.kind, "text") {
-			longest[i+1] = strings.Repeat("x", maxRowText)
+			longest[i+1] = strings.Repeat("x", c.maxText())
 		}
 	}
 	p.orders, p.lines = nil, nil

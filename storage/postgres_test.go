@@ -27,7 +27,8 @@ func TestPostgresSchema(t *testing.T) {
 	mustClose(t, mustOpen(t, config(sink, m)))
 	for table, want := range map[string]string{
 		"orders": "id:text! user_id:text! line_count:bigint! sku:text sku_number:bigint variant:text ref:text qty:bigint returned_qty:bigint " +
-			"amount:bigint state:text! mode:text! idempotency_key:text! client_ref:text " +
+			"amount:bigint unit_price:bigint discounts:text total:bigint paid_amount:bigint waived_amount:bigint refunded_amount:bigint " +
+			"last_return_at:bigint state:text! mode:text! idempotency_key:text! client_ref:text " +
 			"payment_id:text created_at:bigint confirmed_at:bigint cancelled_at:bigint expired_at:bigint returned_at:bigint expires_at:bigint owner:text " +
 			"revision:bigint! score:bigint wave:text incentive:bigint won_at:bigint lost_at:bigint version:bigint!",
 		"skus": "sku:text! stock:bigint! available:bigint! held:bigint! sold:bigint! sold_total:bigint! returned_total:bigint! shortfall:bigint! " +
@@ -47,7 +48,7 @@ func TestPostgresSchema(t *testing.T) {
 			t.Errorf("%s has primary key %v, want %s", table, key, first)
 		}
 	}
-	if have := dump(t, sink, "", "select version from holdfast_schema"); !slices.Equal(have, []string{"[8]"}) {
+	if have := dump(t, sink, "", "select version from holdfast_schema"); !slices.Equal(have, []string{"[9]"}) {
 		t.Errorf("schema version is %v", have)
 	}
 	if have := dump(t, sink, "", "select shard, log_index, cluster_id from cursor"); !slices.Equal(have, []string{"[1 3 cluster-a]"}) {
@@ -65,9 +66,9 @@ func TestForeignSchemasAreLeftAlone(t *testing.T) {
 		{"another program's view", []string{"create view skus as select 1 as sku"}, ErrForeignFile},
 		{"another mark", []string{"create table holdfast_schema (motto text)"}, ErrForeignFile},
 		{"our mark without a version", []string{"create table holdfast_schema (version bigint)"}, ErrForeignFile},
-		{"our mark without tables", []string{"create table holdfast_schema (version bigint)", "insert into holdfast_schema values (8)"}, ErrForeignFile},
+		{"our mark without tables", []string{"create table holdfast_schema (version bigint)", "insert into holdfast_schema values (9)"}, ErrForeignFile},
 		{"a development build", []string{"create table holdfast_schema (version bigint)", "insert into holdfast_schema values (1)", "create table orders (id text)"}, ErrOldSchema},
-		{"newer schema", []string{"create table holdfast_schema (version bigint)", "insert into holdfast_schema values (8), (9)"}, ErrNewerSchema},
+		{"newer schema", []string{"create table holdfast_schema (version bigint)", "insert into holdfast_schema values (9), (10)"}, ErrNewerSchema},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			name, sink := pgtest.Shared(t).Schema(t)

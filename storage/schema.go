@@ -31,7 +31,9 @@ var (
 	orderTable = &table{"orders", []column{ // in the order of orderRow
 		{"id", text}, {"user_id", text}, {"line_count", integer},
 		{"sku", nullText}, {"sku_number", nullInteger}, {"variant", nullText}, {"ref", nullText},
-		{"qty", nullInteger}, {"returned_qty", nullInteger}, {"amount", nullInteger},
+		{"qty", nullInteger}, {"returned_qty", nullInteger}, {"amount", nullInteger}, {"unit_price", nullInteger}, discountsColumn,
+		{"total", nullInteger}, {"paid_amount", nullInteger}, {"waived_amount", nullInteger},
+		{"refunded_amount", nullInteger}, {"last_return_at", nullInteger},
 		{"state", text}, {"mode", text}, {"idempotency_key", text}, {"client_ref", nullText}, {"payment_id", nullText},
 		{"created_at", nullInteger}, {"confirmed_at", nullInteger}, {"cancelled_at", nullInteger},
 		{"expired_at", nullInteger}, {"returned_at", nullInteger}, {"expires_at", nullInteger},
@@ -41,7 +43,7 @@ var (
 	}}
 	refundTable = &table{"refunds", []column{ // in the order of refundRow
 		{"order_id", text}, {"payment_id", text}, {"owner", text},
-		{"reason", text}, {"due_at", integer}, {"refunded_at", nullInteger}, {"version", integer},
+		{"reason", text}, {"amount", nullInteger}, {"due_at", integer}, {"refunded_at", nullInteger}, {"version", integer},
 	}}
 	cursorTable = &table{"cursor", []column{
 		{"shard", integer}, {"log_index", integer}, {"term", integer}, {"cluster_id", text},
@@ -66,7 +68,7 @@ func serverNames(format string) string {
 
 // currentSchema is the version of the tables, in all dialects. Development builds wrote lower
 // versions.
-const currentSchema = 8
+const currentSchema = 9
 
 // checkSchema returns an error unless this build can use tables of the given version.
 func checkSchema(version int) error {
@@ -86,11 +88,25 @@ type row []any
 // The version uses the cluster's epoch even for an older order, because a restored cluster reuses
 // log indexes.
 func orderRow(r row, epoch uint16, o *stock.Order) row {
-	return r[:0].text(o.ID.String()).text(o.User).onlyLine(o).
+	return r[:0].text(o.ID.String()).text(o.User).onlyLine(o).money(o).
 		text(o.State.String()).text(o.Mode.String()).text(o.Key).nullText(o.ClientRef).nullText(o.PaymentID).
 		time(o.CreatedAt).time(o.ConfirmedAt).time(o.CancelledAt).
 		time(o.ExpiredAt).time(o.ReturnedAt).time(o.ExpiresAt).
 		nullText(o.Caller).integer(o.Revision()).entry(o.Entry).integer(int64(versionOf(epoch, o.Version)))
+}
+
+// money appends the columns from total to last_return_at. Only returns change a paid order, so its
+// last change is its last return.
+func (r row) money(o *stock.Order) row {
+	returned := o.ReturnedQty > 0
+	if o.Cart != nil {
+		returned = slices.ContainsFunc(o.Cart.Lines, func(l stock.Line) bool { return l.Returned > 0 })
+	}
+	r = r.amount(o.Total()).amount(o.PaidAmount).integerIf(o.Waived > 0, o.Waived)
+	if !returned {
+		return append(r, nil, nil)
+	}
+	return r.amount(o.Refunded()).time(o.UpdatedAt)
 }
 
 // entry appends the columns from score to lost_at. Each is NULL where the API omits the member.
@@ -141,11 +157,13 @@ func (r row) integerIf(present bool, v int64) row {
 	return r.integer(v)
 }
 
+func (r row) amount(a stock.Amount) row { return r.integerIf(a.Present(), a.Value()) }
+
 func (r row) time(t stock.Time) row { return r.integerIf(t != 0, int64(t)) }
 
 // refundRow returns a refund's values. It overwrites r, like orderRow.
 func refundRow(r row, epoch uint16, f *stock.Refund) row {
-	return r[:0].text(f.Order.String()).text(f.PaymentID).text(f.Owner).text(f.Reason.String()).
+	return r[:0].text(f.Order.String()).text(f.PaymentID).text(f.Owner).text(f.Reason.String()).amount(f.Amount).
 		integer(int64(f.DueAt)).time(f.RefundedAt).integer(int64(versionOf(epoch, f.Version)))
 }
 
@@ -189,7 +207,11 @@ func (t *table) createSQL(integerType, textType string) string {
 	types := strings.NewReplacer("integer", integerType, "text", textType)
 	var columns []string
 	for _, c := range t.columns {
-		columns = append(columns, c.name+" "+types.Replace(c.kind))
+		kind := types.Replace(c.kind)
+		if c == discountsColumn { // It is too long for MySQL's textType.
+			kind = c.kind
+		}
+		columns = append(columns, c.name+" "+kind)
 	}
 	return fmt.Sprintf("create table {schema}.%s (%s, primary key (%s))", t.name, strings.Join(columns, ", "), t.key())
 }
@@ -200,6 +222,10 @@ func (col *column) updated(incoming, kept string) string {
 	// Only a restore clears these columns, and the money has moved all the same.
 	if col.name == "payment_id" || col.name == "refunded_at" {
 		return fmt.Sprintf("coalesce(%s, %s)", incoming, kept)
+	}
+	if col.name == "paid_amount" { // It stays exactly as long as its payment does.
+		payment := strings.Replace(incoming, col.name, "payment_id", 1)
+		return fmt.Sprintf("case when %s is null then %s else %s end", payment, kept, incoming)
 	}
 	return incoming
 }

@@ -322,6 +322,7 @@ func TestGroupedUpsertWritesEveryValue(t *testing.T) {
 	}
 	rows = rows[:len(rows)-3]                                 // a partial group
 	payment := slices.Index(orderTable.names(), "payment_id") // an upsert never clears it
+	paid := slices.Index(orderTable.names(), "paid_amount")
 	for _, r := range rows {
 		kept := want[r[0]]
 		if kept != nil && r[last].(int64) <= kept[last].(int64) {
@@ -330,6 +331,7 @@ func TestGroupedUpsertWritesEveryValue(t *testing.T) {
 		want[r[0]] = slices.Clone(r)
 		if kept != nil && r[payment] == nil {
 			want[r[0]][payment] = kept[payment]
+			want[r[0]][paid] = kept[paid]
 		}
 	}
 	if err := conn.transaction(t.Context(), func() error {

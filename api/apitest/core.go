@@ -71,6 +71,11 @@ func (c *Core) Change(ctx context.Context, change *cart.Change) stock.Outcome {
 	return c.carts.Change(ctx, change)
 }
 
+// Quote implements api.Core.
+func (c *Core) Quote(ctx context.Context, q *cart.Inquiry) stock.Outcome {
+	return c.carts.Quote(ctx, q)
+}
+
 // awaitDeliveries waits for the last step of a cart, so that log indexes do not vary between runs.
 func (c *Core) awaitDeliveries() {
 	for c.carts.Pending() > 0 {
@@ -159,6 +164,9 @@ func (c *Core) VariantAvailability(_ context.Context, sku string) (all stock.Var
 	owner := c.book.Owner(&ledger.GetSKU{SKU: sku})
 	if owner.Ledger == nil {
 		return all, stock.SKUNotFound
+	}
+	if owner.Ledger.View().Codes {
+		return all, stock.OK
 	}
 	for _, v := range owner.Ledger.Variants() {
 		all.Names = append(all.Names, v.Name)

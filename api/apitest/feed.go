@@ -74,9 +74,11 @@ func EveryEventType(at time.Time) (events []stock.Event) {
 			Revision: 2, Reason: reasons[t], Variant: "42",
 			Variants: []stock.EventVariant{{Name: "42", Group: "men", Stock: 100, Held: 7, Sold: 93, Shortfall: 1}},
 			Score:    -7, Wave: "far", Incentive: 100, Seed: stock.Hash{1}, Digest: stock.Hash{2}, PublicValue: "7d1f",
-			Amount: stock.AmountOf(1000), RefundAmount: stock.AmountOf(666),
+			Amount: stock.AmountOf(1000), RefundAmount: stock.AmountOf(666), Total: stock.AmountOf(1000), PaidAmount: stock.AmountOf(1450),
 		}
 		e.Lines = []stock.EventLine{{Address: stock.Address{SKU: e.SKU, Number: e.Number}, Variant: "42", Ref: "gift", Qty: e.Qty, Amount: e.Amount}}
+		e.Lines[0].UnitPrice = stock.AmountOf(550)
+		e.Lines[0].Discounts = stock.DiscountsOf([]stock.Discount{{Promotion: "welcome", Amount: 100}})
 		if t == stock.EventReturned {
 			e.Lines[0].RefundAmount = e.RefundAmount
 		}

@@ -137,8 +137,11 @@ func (m *Monitor) Explain(_ context.Context, q explain.Query) *explain.Explanati
 	}
 	if q.Key == "cart" {
 		held := &e.Events[0]
-		held.Lines = []explain.Line{{SKU: "sneaker", Variant: "42", Ref: "gift", Qty: 1}}
+		held.Lines = []explain.Line{{SKU: "sneaker", Variant: "42", Ref: "gift", Kind: "goods", Qty: 1}}
 		held.Revision = 1
+		bought := &e.Events[2]
+		bought.Total = new(int64(4750))
+		bought.PaidAmount = new(int64(5200))
 	}
 	return e.Explain(at(40).Time)
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -85,7 +86,7 @@ func TestOrders(t *testing.T) {
 	if !again.Replayed || again.ID != p.ID {
 		t.Errorf("%+v", again)
 	}
-	o := ok[client.Order](t)(c.Confirm(ctx, p.ID, "p1"))
+	o := ok[client.Order](t)(c.Confirm(ctx, p.ID, client.Charge{PaymentID: "p1"}))
 	if o.State != "confirmed" || o.PaymentID != "p1" {
 		t.Errorf("%+v", o)
 	}
@@ -122,7 +123,7 @@ func TestEndedOrderIsNeverPresentedAsHeld(t *testing.T) {
 	if _, err := c.Abandon(ctx, cancelled.Key, order); client.CodeOf(err) != "invalid_state" {
 		t.Fatalf("abandon an unpaid order: %v", err)
 	}
-	ok[client.Order](t)(c.Confirm(ctx, returned.ID, "p"))
+	ok[client.Order](t)(c.Confirm(ctx, returned.ID, client.Charge{PaymentID: "p"}))
 	if p := ok[client.Placed](t)(c.Abandon(ctx, returned.Key, order)); p.ID != returned.ID || p.State != "confirmed" {
 		t.Errorf("abandon a paid order: %+v", p)
 	}
@@ -237,7 +238,10 @@ func TestVariants(t *testing.T) {
 		t.Fatalf("%d variants of %+v", len(all), s)
 	}
 	p := ok[client.Placed](t)(c.PlaceOrder(ctx, "k", client.NewOrder{SKU: "gig", User: "ann", Qty: 2, AnyOf: []string{floor, "stalls"}, Ref: "r"}))
-	if want := []client.Line{{SKU: "gig", Variant: "0", Ref: "r", Qty: 1}, {SKU: "gig", Variant: floor, Ref: "r", Qty: 1}}; !slices.Equal(p.Lines, want) {
+	if want := []client.Line{
+		{SKU: "gig", Variant: "0", Ref: "r", Kind: client.KindGoods, Qty: 1},
+		{SKU: "gig", Variant: floor, Ref: "r", Kind: client.KindGoods, Qty: 1},
+	}; !reflect.DeepEqual(p.Lines, want) {
 		t.Errorf("%+v", p)
 	}
 	if free := ok[map[string]int64](t)(c.VariantAvailability(ctx, "gig")); free["0"] != 0 || free["1"] != 1 {

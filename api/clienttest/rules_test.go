@@ -12,6 +12,7 @@ import (
 	"holdfast/api"
 	"holdfast/api/apitest"
 	"holdfast/client"
+	"holdfast/cluster/meta"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 )
@@ -49,7 +50,7 @@ func TestClientHasTheServersRules(t *testing.T) {
 func TestClientHasTheServersBatchResponses(t *testing.T) {
 	const file = "../../client/testdata/batch_responses.jsonl"
 	const replayed = `{"key":"a","sku":"s","user":"ü","client_ref":"r","amount":0}`
-	responses := [][]byte{batchResponse(t, replayed+","+replayed+`,{"key":"a","sku":"v","variant":"42","ref":"r","user":"u"}`)}
+	responses := [][]byte{batchResponse(t, replayed+","+replayed+`,{"key":"a","sku":"v","variant":"42","ref":"r","user":"u","unit_price":5}`)}
 	for _, user := range []string{`ann`, `\"}}\\`, `}},`, `<ü>`} {
 		var orders []string
 		for _, key := range []string{"a", "a", "b", "c", "d", ""} {
@@ -76,7 +77,8 @@ func TestClientHasTheServersBatchResponses(t *testing.T) {
 // v with one variant.
 func batchResponse(t testing.TB, orders string) []byte {
 	core := apitest.NewCore(func() stock.Time { return 1_800_000_000_123 })
-	server, err := api.New(api.Config{Core: core, Ready: func() []api.Check { return nil }})
+	cluster := apitest.NewCluster(func() meta.Timestamp { return meta.Timestamp{} })
+	server, err := api.New(api.Config{Core: core, Cluster: cluster, Ready: func() []api.Check { return nil }})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -308,6 +308,11 @@ func factOf(e *stock.Event) locatedFact {
 		f.Qty = e.Qty
 		f.PaymentID = strings.Clone(e.PaymentID)
 		f.Reason = strings.Clone(e.Reason)
+		f.Total = optionalAmount(e.Total)
+		f.PaidAmount = optionalAmount(e.PaidAmount)
+		if e.Type == stock.EventRefundDue || e.Type == stock.EventRefunded {
+			f.PaidAmount = optionalAmount(e.Amount)
+		}
 		f.Late = e.Late
 		f.Owner = strings.Clone(e.Owner)
 		f.Score = e.Score
@@ -328,9 +333,17 @@ func factOf(e *stock.Event) locatedFact {
 		located.Numbers = append(located.Numbers, line.Number)
 		located.Lines = append(located.Lines, explain.Line{
 			SKU: strings.Clone(line.SKU), Variant: strings.Clone(line.Variant), Ref: strings.Clone(line.Ref), Qty: line.Qty,
+			Kind: line.Kind.String(),
 		})
 	}
 	return located
+}
+
+func optionalAmount(a stock.Amount) *int64 {
+	if !a.Present() {
+		return nil
+	}
+	return new(a.Value())
 }
 
 // The recent orders of a watched SKU are a sample from the newest log entries. It is small because

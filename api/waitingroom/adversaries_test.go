@@ -123,7 +123,9 @@ func (x *line) meta() ledger.Meta {
 	return ledger.Meta{Key: fmt.Sprint("m", x.keys)}
 }
 
-func (x *line) pay(u *lineUser) { x.must(x.now, &ledger.Confirm{Order: u.held.ID, PaymentID: "p"}) }
+func (x *line) pay(u *lineUser) {
+	x.must(x.now, &ledger.Confirm{Order: u.held.ID, PaymentID: "p", Revision: u.held.Revision()})
+}
 
 func (x *line) update(p stock.Patch) {
 	x.must(x.now, &ledger.Update{Meta: x.meta(), SKU: "tea", Patch: p})
@@ -180,7 +182,7 @@ func (x *line) lower(u *lineUser) {
 	c := &ledger.BeginChange{Meta: x.meta(), Order: u.held.ID, Revision: 1}
 	at := u.held.Lines()[0].Address
 	c.Plan.Parts = []stock.WantedPart{{Address: at, Lines: []ledger.Line{{SKU: at.SKU, Qty: 1}}}}
-	x.must(x.now, c)
+	u.held = x.must(x.now, c).Order
 }
 
 // The ways in which a user who holds two units can make one or two available.

@@ -51,7 +51,7 @@ func update(ctx context.Context, c *client.Client, u sale.Update) sale.Reply {
 	var err error
 	switch u.Step {
 	case sale.Pay:
-		_, err = c.ConfirmForRevision(ctx, u.ID, u.Payment, u.Revision)
+		_, err = c.Confirm(ctx, u.ID, client.Charge{PaymentID: u.Payment, Revision: u.Revision})
 	case sale.Cancel:
 		_, err = c.Cancel(ctx, u.ID, "")
 	default:

@@ -228,12 +228,13 @@ func (r *saleRecorder) noteLevel(e client.Event, order string) {
 	}
 }
 
-// place counts a new order as one arrival at each of its selected SKUs, and returns those.
+// place counts a new order as one arrival at each of its selected SKUs, and returns those. It
+// leaves out coupons and budgets, because a replay would order them as goods.
 func (r *saleRecorder) place(e client.Event, data *client.OrderEventData) (demands []*recordedDemand) {
 	r.noteLevel(e, data.Order)
 	takesUnits := e.Type == "order.held" || e.Type == "order.confirmed"
 	for _, line := range data.Lines {
-		if !r.selects(line.SKU, e.Timestamp) {
+		if line.Kind == client.KindCoupon || !r.selects(line.SKU, e.Timestamp) {
 			continue
 		}
 		d := r.skus[line.SKU]

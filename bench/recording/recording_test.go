@@ -42,11 +42,12 @@ func TestEventsAndRefusalsBecomeArrivals(t *testing.T) {
 }
 
 func TestCartArrivesOnceAtEachSKU(t *testing.T) {
-	const lines = `[{"sku":"cap","qty":1},{"sku":"gig","variant":"A1","qty":1},{"sku":"gig","variant":"A2","qty":1}]`
+	const lines = `[{"sku":"cap","qty":1},{"sku":"gig","variant":"A1","qty":1},{"sku":"gig","variant":"A2","qty":1},
+		{"sku":"once","kind":"coupon","qty":1}]`
 	held := client.Event{Type: "order.held", SKU: "cap", Data: []byte(`{"order":"h1","lines":` + lines + `}`)}
 	moved := client.Event{Type: "stock.changed", SKU: "gig", Stock: client.Balances{Available: 7, Held: 2}, Data: []byte(`{"order":"h1"}`)}
 	for _, events := range [][]client.Event{{held, moved}, {moved, held}} {
-		r := newSaleRecorder([]string{"gig"}, 100, 101)
+		r := newSaleRecorder([]string{"gig", "once"}, 100, 101)
 		for _, e := range events {
 			e.Timestamp = time.Unix(100, 0)
 			if err := r.add(e); err != nil {

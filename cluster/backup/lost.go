@@ -219,7 +219,7 @@ func sameContent(a, b *stock.Order) bool {
 	}
 	sameHold := a.ExpiresAt == b.ExpiresAt || a.ExpiresAt-a.CreatedAt == b.ExpiresAt-b.CreatedAt
 	return sameHold && a.ClientRef == b.ClientRef && a.User == b.User && a.State == b.State && a.PaymentID == b.PaymentID &&
-		slices.EqualFunc(a.Lines(), b.Lines(), sameLine)
+		a.PaidAmount == b.PaidAmount && slices.EqualFunc(a.Lines(), b.Lines(), sameLine)
 }
 
 func (l *Loss) compareRefunds(old []stock.Refund, number uint32, promoted *ledger.Book) {

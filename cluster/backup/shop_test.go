@@ -211,7 +211,8 @@ func (s *shop) change(o stock.Order, want lines) {
 }
 
 func (s *shop) pay(id stock.OrderID) stock.Outcome {
-	return s.send(&ledger.Pay{Meta: s.meta(), Order: id, PaymentID: "pay-" + id.String()})
+	o := s.order(id)
+	return s.send(&ledger.Pay{Meta: s.meta(), Order: id, PaymentID: "pay-" + id.String(), Revision: o.Revision()})
 }
 
 // send applies a command, and queues the steps that an entry node would send next.

@@ -30,6 +30,8 @@ type call struct {
 	// change and payment are nil for a placement.
 	change  *Change
 	payment *ledger.Pay
+	// pricer is nil unless the goods have unit prices. It sets the lines of the goal.
+	pricer *pricer
 	// newBegin returns a new command each time, because an actor may still read the previous copy.
 	newBegin func(ledger.Meta, *ledger.Plan) ledger.Command
 
@@ -112,9 +114,11 @@ func (c *call) conclude(ctx context.Context, out stock.Outcome) stock.Outcome {
 // attempt runs steps 1 to 5 once. After Aborted or Outdated, the caller starts again.
 func (c *call) attempt(ctx context.Context, repeated bool) stock.Outcome {
 	if c.change != nil {
-		if out := c.readOrder(ctx); out.Code != stock.OK {
+		out := c.readOrder(ctx, c.change.Order, c.meta.Caller, c.meta.Admin)
+		if out.Code != stock.OK {
 			return out
 		}
+		c.goal.baseOn(out.Order)
 		if !c.goal.changeable(c.change.Revision) {
 			return c.follow(ctx, c.begin(ctx, &ledger.Plan{}))
 		}
@@ -126,9 +130,6 @@ func (c *call) attempt(ctx context.Context, repeated bool) stock.Outcome {
 		}
 	}
 	v := c.check(ctx, repeated)
-	if v.needsVotes {
-		v.require(c.takeSlot())
-	}
 	out := c.begin(ctx, &v.plan)
 	if v.confirmedBy(&out) {
 		out.Code = v.failure.Code
@@ -138,16 +139,15 @@ func (c *call) attempt(ctx context.Context, repeated bool) stock.Outcome {
 	return c.follow(ctx, out)
 }
 
-// readOrder loads the order that a change is based on.
-func (c *call) readOrder(ctx context.Context) stock.Outcome {
-	out := c.cfg.Forwarder.Do(ctx, &ledger.GetOrder{Order: c.change.Order, Caller: c.meta.Caller})
+// readOrder loads the order that a change or a quote is based on.
+func (e *EntryNode) readOrder(ctx context.Context, id stock.OrderID, caller string, admin bool) stock.Outcome {
+	out := e.cfg.Forwarder.Do(ctx, &ledger.GetOrder{Order: id, Caller: caller})
 	switch {
 	case out.Code != stock.OK:
 		return failedQuery(out)
-	case !c.meta.Admin && out.Order.Caller != c.meta.Caller:
+	case !admin && out.Order.Caller != caller:
 		return stock.Outcome{Code: stock.OrderNotFound}
 	}
-	c.goal.baseOn(out.Order)
 	return out
 }
 
@@ -156,6 +156,19 @@ func (c *call) readOrder(ctx context.Context) stock.Outcome {
 func (c *call) check(ctx context.Context, repeated bool) verdict {
 	if deadline, bounded := ctx.Deadline(); bounded {
 		shorter, cancel := context.WithDeadline(ctx, deadline.Add(-min(time.Until(deadline)/4, maxKeyReserve)))
+		defer cancel()
+		ctx = shorter
+	}
+	if c.pricer != nil {
+		return c.checkPriced(ctx, repeated)
+	}
+	return c.verdictOf(c.checkLines(ctx, repeated))
+}
+
+// checkLines sends a Check to each SKU of the goal that rises.
+func (c *call) checkLines(ctx context.Context, repeated bool) *planner {
+	if c.pricer != nil && c.pricer.newGift(&c.goal, c.goal.lines) != "" {
+		shorter, cancel := leaveTime(ctx)
 		defer cancel()
 		ctx = shorter
 	}
@@ -172,8 +185,16 @@ func (c *call) check(ctx context.Context, repeated bool) verdict {
 			p.record(checks[i], out)
 		}
 	}
+	return p
+}
+
+// verdictOf takes a slot if the plan needs votes.
+func (c *call) verdictOf(p *planner) verdict {
 	v := p.verdict()
 	v.plan.Ticket = c.tickets[c.goal.coordinator]
+	if v.needsVotes {
+		v.require(c.takeSlot())
+	}
 	return v
 }
 
@@ -199,6 +220,7 @@ func (c *call) begin(ctx context.Context, plan *ledger.Plan) stock.Outcome {
 		if out.Code == stock.OutcomeUnknown && !m.Retry {
 			out.Code = stock.DeadlineExceeded
 		}
+	case c.goal.isOneCommand() && !out.Resent: // It is no transaction.
 	case out.Code == stock.OutcomeUnknown:
 		c.metricsOf(c.shadow()).unknown.Inc()
 		c.finishLostBegin()
@@ -283,6 +305,8 @@ type decision struct {
 	// obstacle is a vote that ends the request. More attempts would add to an overload, and a late
 	// payment has no step 1 that would report a freeze.
 	obstacle stock.Outcome
+	// lostGifts has the promotions whose gifts have voted no, or not in time.
+	lostGifts []string
 }
 
 // decide runs steps 3 and 4, regardless of the request's deadline.
@@ -291,7 +315,9 @@ func (e *EntryNode) decide(t *stock.Transaction, prepares []ledger.Request) (d d
 	votes := e.cfg.Forwarder.DoAll(voting, prepares)
 	cancel()
 	for i, vote := range votes {
-		switch {
+		switch gifts := giftsOf(t, &t.Voters[i]); {
+		case vote.Code != stock.OK && len(gifts) > 0:
+			d.lostGifts = append(d.lostGifts, gifts...)
 		case d.obstacle.Code != 0:
 		case vote.Code == stock.Overloaded:
 			d.obstacle = vote
@@ -326,6 +352,9 @@ func (c *call) interpret(d *decision) stock.Outcome {
 		return stock.Outcome{Code: stock.OK, Order: d.Order, Refund: d.Refund}
 	case stock.Aborted:
 		c.undecided = false
+		if c.pricer != nil {
+			c.pricer.withdraw(d.lostGifts...)
+		}
 		if d.obstacle.Code != 0 {
 			return d.obstacle
 		}

@@ -318,6 +318,7 @@ func TestOwnCommitIsNoReplay(t *testing.T) {
 
 // begin runs steps 1 and 2 for an entry node that then stops.
 func (w *ledgers) begin(c *call) (ledger.Command, stock.Outcome) {
+	defer c.releaseSlot()
 	v := c.check(w.request(), false)
 	command := c.newBegin(c.meta, &v.plan)
 	return command, w.admit(command)

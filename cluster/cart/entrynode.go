@@ -4,14 +4,15 @@
 // The node with the client's connection is the entry node. It sends each step as an ordinary
 // request for one SKU, so actors never wait for each other, and the forwarder handles leader
 // changes (R18). Start reading at [EntryNode.Place] and [call.run]. plan.go has the rules of
-// step 1, and resolver.go delivers what entry nodes leave undone. R31 to R36, R44 and R45 are the
-// rules.
+// step 1, checkout.go adds prices to it, and resolver.go delivers what entry nodes leave undone.
+// R31 to R36 and R44 to R47 are the rules.
 //
 // Invariants:
 //   - A Decide commits only if every voter that the coordinator named has voted yes (R32).
 //   - A refusal from step 1 reaches the client only through the coordinator, which looks at the key
 //     first (R35).
 //   - The outcome is "not executed" only if no step of the request can still commit the order.
+//   - A discount and its coupon come from one quote, and are in one transaction (R46).
 //   - An entry node stores nothing. If it stops at any step, the coordinator aborts the transaction
 //     or delivers its decision (R34).
 package cart
@@ -74,6 +75,7 @@ type EntryNode struct {
 	metrics cartMetrics
 	// discarded counts shadow carts, and is not registered.
 	discarded cartMetrics
+	withCodes codeSKUs
 
 	ctx    context.Context // of the steps that outlast their request; cancelled by Close
 	cancel context.CancelFunc
@@ -273,8 +275,12 @@ func (e *EntryNode) start(party ledger.Party, run func()) bool {
 	return open
 }
 
-// cartMetrics has a counter for each result of a transaction.
-type cartMetrics struct{ committed, aborted, outdated, unknown, overloaded prometheus.Counter }
+type cartMetrics struct {
+	// These count the results of transactions.
+	committed, aborted, outdated, unknown, overloaded prometheus.Counter
+
+	failedLookups prometheus.Counter
+}
 
 func (e *EntryNode) metricsOf(shadow bool) *cartMetrics {
 	if shadow {
@@ -295,5 +301,8 @@ func newCartMetrics(reg prometheus.Registerer, pending func() int64) cartMetrics
 		committed: results.WithLabelValues("committed"), aborted: results.WithLabelValues("aborted"),
 		outdated: results.WithLabelValues("outdated"), unknown: results.WithLabelValues("unknown"),
 		overloaded: results.WithLabelValues("overloaded"),
+		failedLookups: f.NewCounter(prometheus.CounterOpts{
+			Name: "holdfast_cart_failed_lookups_total", Help: "Coupons, budgets and gifts that a quote or an order could not reach.",
+		}),
 	}
 }

@@ -14,7 +14,7 @@ import (
 func expire(o *stock.Order) { <-time.After(time.Until(o.ExpiresAt.Std())) }
 
 func paymentOf(o *stock.Order, id string) *ledger.Pay {
-	return &ledger.Pay{Meta: ledger.Meta{Caller: shop}, Order: o.ID, PaymentID: id}
+	return &ledger.Pay{Meta: ledger.Meta{Caller: shop}, Order: o.ID, PaymentID: id, Revision: o.Revision()}
 }
 
 // pay returns the order's state, the reason of the refund, or the code of an undecided payment.

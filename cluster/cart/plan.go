@@ -55,6 +55,19 @@ func (g *goal) changeable(revision int64) bool {
 	return unpaid && o.User != "" && o.Revision() == revision
 }
 
+// isOneCommand reports whether the goal is a new order of one SKU's goods, which needs only a
+// Place.
+func (g *goal) isOneCommand() bool {
+	isOther := func(line ledger.Line) bool { return isDerived(line) || line.SKU != g.coordinator }
+	return g.order == nil && !slices.ContainsFunc(g.lines, isOther)
+}
+
+// holds reports whether the order has all units of a line already.
+func (g *goal) holds(line *ledger.Line) bool {
+	covers := func(had stock.Line) bool { return sameIdentity(line, &had) && had.Qty >= line.Qty }
+	return g.order != nil && slices.ContainsFunc(g.order.Lines(), covers)
+}
+
 // item is one SKU during step 1. Its number comes from the order or from its Check.
 type item struct {
 	stock.WantedPart
@@ -64,6 +77,9 @@ type item struct {
 	dropped []stock.DroppedLine
 	// picked is the number of lines that the Check's pick would give, if there was one.
 	picked int
+	// failure is the code of a Check that did not return OK. notInCarts is one reason for it.
+	failure    stock.Code
+	notInCarts bool
 }
 
 // planner runs step 1. The caller sends the checks, records their outcomes and reads the verdict.
@@ -87,6 +103,8 @@ func newPlanner(g *goal) *planner {
 		for _, line := range g.lines {
 			p.add(line, p.lineBefore(&line))
 		}
+	case g.order.Priced():
+		p.invalid = invalid(fieldLines, stock.ReasonMissingPrice)
 	case len(p.before.Lines) == 1:
 		had := p.before.Lines[0]
 		p.add(ledger.Line{SKU: had.SKU, Variant: cmp.Or(g.variant, had.Variant), Ref: had.Ref, Qty: cmp.Or(g.qty, had.Qty), Amount: g.amount}, had)
@@ -115,17 +133,16 @@ func (p *planner) lineBefore(line *ledger.Line) stock.Line {
 	return stock.Line{}
 }
 
-// add adds a line in place of had. Without a new amount, it keeps the old one, and must keep its
-// quantity too, because only the shop has the new price.
+// add adds a line in place of had. It inherits no price, because that may depend on the other
+// lines.
 func (p *planner) add(line ledger.Line, had stock.Line) {
-	if !line.Amount.Present() && had.Amount.Present() {
-		line.Amount = had.Amount
-		if line.Qty != had.Qty {
-			p.reject(missingAmount(&line, stock.ReasonMissingAmount))
-		}
-	}
-	if !line.Amount.Present() && had.Qty == 0 && p.removesAmount(line.SKU) {
-		p.reject(missingAmount(&line, stock.ReasonReplacedAmount))
+	hasAmount := func(before stock.Line) bool { return before.Amount.Present() }
+	switch {
+	case p.order == nil, isDerived(line), line.UnitPrice.Present():
+	case p.order.Priced():
+		p.reject(missing(&line, "unit_price", stock.ReasonMissingPrice))
+	case !line.Amount.Present() && slices.ContainsFunc(p.before.Lines, hasAmount):
+		p.reject(missing(&line, fieldAmount, stock.ReasonMissingAmount))
 	}
 	line.Optional = line.Optional && line.Qty > had.Qty
 	if line.Optional {
@@ -140,21 +157,12 @@ func (p *planner) add(line ledger.Line, had stock.Line) {
 	it.Lines = append(it.Lines, line)
 }
 
-// removesAmount reports whether the new lines omit a line of the SKU that has an amount. A new line
-// of that SKU then needs an amount too, or a return after a change of size would refund nothing.
-func (p *planner) removesAmount(sku string) bool {
-	return slices.ContainsFunc(p.before.Lines, func(had stock.Line) bool {
-		keeps := func(line ledger.Line) bool { return sameIdentity(&line, &had) }
-		return had.SKU == sku && had.Amount.Present() && !slices.ContainsFunc(p.lines, keeps)
-	})
-}
-
 func sameIdentity(line *ledger.Line, had *stock.Line) bool {
-	return had.SKU == line.SKU && had.Variant == line.Variant && had.Ref == line.Ref
+	return had.SKU == line.SKU && had.Variant == line.Variant && had.Kind == line.Kind && had.Ref == line.Ref
 }
 
-func missingAmount(line *ledger.Line, reason string) stock.Outcome {
-	detail := stock.Detail{Field: fieldAmount, Reason: reason, SKU: line.SKU, Variant: line.Variant, Ref: line.Ref}
+func missing(line *ledger.Line, field, reason string) stock.Outcome {
+	detail := stock.Detail{Field: field, Reason: reason, SKU: line.SKU, Variant: line.Variant, Ref: line.Ref}
 	return stock.Outcome{Code: stock.InvalidValue, Detail: &detail}
 }
 
@@ -181,7 +189,10 @@ func (p *planner) checks() (checks []*ledger.Check) {
 		}
 		check := &ledger.Check{
 			SKU: it.SKU, Caller: p.owner, Ask: ledger.Ask{User: p.user, Lines: it.Lines},
-			HoldTTLMS: p.holdTTLMS, Several: p.several(p.items),
+			Several: p.several(p.items),
+		}
+		if slices.ContainsFunc(it.Lines, isGoods) {
+			check.HoldTTLMS = p.holdTTLMS
 		}
 		if p.order != nil {
 			check.Order = p.order.ID
@@ -194,6 +205,9 @@ func (p *planner) checks() (checks []*ledger.Check) {
 // record adds the outcome of a Check.
 func (p *planner) record(check *ledger.Check, out stock.Outcome) {
 	it := p.bySKU[check.SKU]
+	if out.Code != stock.OK {
+		it.failure = out.Code
+	}
 	switch {
 	case out.Code == stock.OK:
 		it.spec = out.SKU
@@ -201,6 +215,7 @@ func (p *planner) record(check *ledger.Check, out stock.Outcome) {
 		it.picked = len(out.Vote.Lines)
 		it.drop(out.Vote.Dropped)
 	case out.Code == stock.InvalidValue: // It is the shop's mistake, so no optional line hides it.
+		it.notInCarts = out.Detail.Reason == excludedByMode.Reason || out.Detail.Reason == excludedByRanks.Reason
 		p.reject(invalidPart(it.SKU, out))
 	case refusesLine(out.Code):
 		it.refusal = new(refusalBy(it.SKU, out))
@@ -344,14 +359,16 @@ func (p *planner) planOf(items []*item) (plan ledger.Plan) {
 	for _, it := range items {
 		part := stock.WantedPart{Address: it.Address}
 		for _, line := range it.Lines {
-			plan.Optional = plan.Optional || (line.Optional && it.SKU == p.coordinator)
+			if it.SKU == p.coordinator && (line.Optional || isDerived(line)) {
+				plan.Optional = true
+			}
 			line.Optional = false
 			line.Had = 0
 			line.HadAmount = stock.NoAmount
 			part.Lines = append(part.Lines, line)
 		}
 		plan.Parts = append(plan.Parts, part)
-		if len(p.before.LinesOf(it.Address)) == 0 {
+		if p.addsGoods(it) {
 			plan.HoldTTLMS = min(cmp.Or(plan.HoldTTLMS, math.MaxInt64), it.spec.HoldTTLMS)
 			plan.MaxHoldMS = min(cmp.Or(plan.MaxHoldMS, math.MaxInt64), it.spec.MaxHold())
 		}
@@ -361,6 +378,12 @@ func (p *planner) planOf(items []*item) (plan ledger.Plan) {
 		plan.Dropped = append(plan.Dropped, it.dropped...)
 	}
 	return plan
+}
+
+// addsGoods reports whether the order gets its first goods of a SKU. Only they bound its hold
+// (R47).
+func (p *planner) addsGoods(it *item) bool {
+	return p.before.GoodsOf(it.Address) == 0 && slices.ContainsFunc(it.Lines, isGoods)
 }
 
 // require replaces the plan with a failure, unless that is zero or the verdict has one already.
@@ -385,7 +408,7 @@ func (v *verdict) confirmedBy(begun *stock.Outcome) bool {
 	case r == nil:
 		return begun.Code == stock.Outdated || begun.Code == stock.DeadlineExceeded
 	case begun.Detail == nil: // The coordinator does not exist, so it has no keys.
-		return begun.Code == stock.SKUNotFound
+		return begun.Code == stock.SKUNotFound && r.Code != stock.PriceChanged
 	}
 	return begun.Code == r.Code && begun.Detail.SKU == r.SKU
 }

@@ -83,10 +83,11 @@ func TestChanges(t *testing.T) {
 		"sold order":                    {"now", "now=2", "invalid_state"},
 
 		"only amounts":                    {"a$7 b$8 c", "a$0 b$6 c$5", "ok a=1$0 b=1$6 c=1$5"},
-		"unchanged line keeps its amount": {"a$7 b$8", "a b=2$9 c", "ok a=1$7 b=2$9 c=1"},
-		"rise without an amount":          {"a$7 b$0", "a b=2", "invalid_value b amount"},
+		"no amount is inherited":          {"a$7 b$8", "a b=2$9", "invalid_value a amount"},
+		"new line without an amount":      {"a$7", "a$7 b", "invalid_value b amount"},
+		"rise without an amount":          {"a$7 b$0", "a$7 b=2", "invalid_value b amount"},
 		"fall without an amount":          {"a=2$7", "a", "invalid_value a amount"},
-		"optional rise without an amount": {"a b$8", "a b=6?", "invalid_value b amount"},
+		"optional rise without an amount": {"a b$8", "a$1 b=6?", "invalid_value b amount"},
 		"dropped line keeps its amount":   {"a$7 b", "a=6$42? b=6$9?", "ok a=1$7 b=1 -a:insufficient_stock -b:insufficient_stock"},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -23,9 +23,12 @@ type Line struct {
 	AnyOf    []string
 	Qty      int64
 	Optional bool
-	// Amount is what the buyer pays for all units. In a change, a line without it keeps its amount,
-	// and must then keep its quantity too.
+	// Amount is what the buyer pays for all units, if the shop prices the order itself.
 	Amount stock.Amount
+	// UnitPrice, Shop and Tags are the input of Pricing instead. Such a line is not Optional.
+	UnitPrice stock.Amount
+	Shop      string
+	Tags      []string
 	// Ticket is the unverified ticket for the SKU, or "".
 	Ticket string
 }
@@ -43,8 +46,8 @@ type Placement struct {
 	HoldTTLMS int64
 	Lines     []Line
 	Verify    Verifier
-	// ChosenCoordinator is the SKU of a required line, or "" for the default coordinator.
-	ChosenCoordinator string
+	// Pricing is nil unless the lines have unit prices.
+	Pricing *Pricing
 	// Recovery gives every SKU a stock.RecoveryTicket.
 	Recovery bool
 	// Score, Wave and Waitlist are as in ledger.PlaceOptions. They need lines of one SKU.
@@ -67,17 +70,15 @@ type Change struct {
 	// ExpiresAt extends the hold too, unless it is zero.
 	ExpiresAt stock.Time
 	Verify    Verifier
-	// Recovery is as in Placement.
+	// Pricing and Recovery are as in Placement. Pricing needs Lines.
+	Pricing  *Pricing
 	Recovery bool
 }
 
-// Coordinator returns the SKU that stores the order and scopes its key: the chosen SKU, or else the
-// first required SKU in byte order. It returns "" if there is no such required line.
+// Coordinator returns the SKU that stores the order and scopes its key: the first required SKU in
+// byte order. It returns "" if no line is required.
 func (p *Placement) Coordinator() (sku string) {
 	for _, line := range p.Lines {
-		if p.ChosenCoordinator != "" && line.SKU != p.ChosenCoordinator {
-			continue
-		}
 		if !line.Optional && (sku == "" || line.SKU < sku) {
 			sku = line.SKU
 		}
@@ -97,35 +98,58 @@ func normalize(requested []Line) (lines []ledger.Line, problem string) {
 // Place holds all required lines or none. If lines refuse the order, Detail.Refused lists them, and
 // the outcome is that of Detail.SKU.
 func (e *EntryNode) Place(ctx context.Context, p *Placement) stock.Outcome {
+	if excluded := (stock.FeatureHold | p.options()).Conflict(stock.FeatureSeveralSKUs.If(!ofOneSKU(p.Lines))); excluded != nil {
+		return excluded.Refusal()
+	}
+	if p.Pricing != nil {
+		return e.placePriced(ctx, p)
+	}
 	lines, problem := normalize(p.Lines)
 	switch {
 	case problem != "":
 		return invalidLines(problem)
 	case p.Coordinator() == "":
 		return invalidLines("must have a line that is not optional")
-	case lines[0].SKU == lines[len(lines)-1].SKU:
+	case ofOneSKU(p.Lines):
 		return e.placeAtOneSKU(ctx, p, lines)
-	}
-	options := stock.FeatureScore.If(p.Score != 0) | stock.FeatureWave.If(p.Wave != "") | stock.FeatureWaitlist.If(p.Waitlist)
-	if excluded := (stock.FeatureHold | options).Conflict(stock.FeatureSeveralSKUs); excluded != nil {
-		return excluded.Refusal()
 	}
 	return e.newPlacement(p, lines).run(ctx)
 }
 
-// placeAtOneSKU needs no transaction, however many lines the order has.
-func (e *EntryNode) placeAtOneSKU(ctx context.Context, p *Placement, lines []ledger.Line) stock.Outcome {
+func (p *Placement) options() stock.Features {
+	return stock.FeatureScore.If(p.Score != 0) | stock.FeatureWave.If(p.Wave != "") | stock.FeatureWaitlist.If(p.Waitlist)
+}
+
+// newPlace returns the command for normalized goods of one SKU.
+func (p *Placement) newPlace(m ledger.Meta, lines []ledger.Line) *ledger.Place {
 	order := &ledger.Place{
-		Meta: p.Meta, User: p.User, ClientRef: p.ClientRef, HoldTTLMS: p.HoldTTLMS,
+		Meta: m, User: p.User, ClientRef: p.ClientRef, HoldTTLMS: p.HoldTTLMS,
 		Ticket: findTicket(p.Lines, p.Verify, p.User, lines[0].SKU),
 	}
-	if p.Score != 0 || p.Wave != "" || p.Waitlist {
+	if p.options() != 0 || p.Pricing != nil {
 		order.Options = &ledger.PlaceOptions{Score: p.Score, Wave: p.Wave, Waitlist: p.Waitlist}
+	}
+	if p.Pricing != nil {
+		order.Options.Request = p.digest(lines)
 	}
 	order.SetLines(lines)
 	if p.Recovery {
 		order.Ticket = stock.RecoveryTicket()
 	}
+	return order
+}
+
+// digest returns what the key covers of the lines. For a priced order, it ignores its argument.
+func (p *Placement) digest(lines []ledger.Line) uint64 {
+	if p.Pricing != nil {
+		return p.Pricing.digest(p.Lines, p.Score, p.Wave)
+	}
+	return ledger.DigestLines(lines)
+}
+
+// placeAtOneSKU needs no transaction, however many lines the order has.
+func (e *EntryNode) placeAtOneSKU(ctx context.Context, p *Placement, lines []ledger.Line) stock.Outcome {
+	order := p.newPlace(p.Meta, lines)
 	out := e.cfg.Forwarder.Do(ctx, order)
 	if out.Code == stock.IdempotencyKeyReused {
 		differs := slices.Clone(out.Detail.Differs)
@@ -146,8 +170,11 @@ func (e *EntryNode) newPlacement(p *Placement, lines []ledger.Line) *call {
 		c.meta.Key = "cart-" + strconv.FormatUint(rand.Uint64(), 36)
 	}
 	c.goal = goal{coordinator: p.Coordinator(), owner: p.Caller, user: p.User, holdTTLMS: p.HoldTTLMS, lines: lines}
-	begin := ledger.BeginPlace{SKU: c.goal.coordinator, User: p.User, ClientRef: p.ClientRef, Lines: ledger.DigestLines(lines)}
+	begin := ledger.BeginPlace{SKU: c.goal.coordinator, User: p.User, ClientRef: p.ClientRef, Lines: p.digest(lines)}
 	c.newBegin = func(m ledger.Meta, plan *ledger.Plan) ledger.Command {
+		if len(plan.Parts) > 0 && c.goal.isOneCommand() {
+			return p.newPlace(m, c.goal.lines)
+		}
 		next := begin
 		next.Meta = m
 		next.Plan = *plan
@@ -170,6 +197,8 @@ func (e *EntryNode) Change(ctx context.Context, change *Change) stock.Outcome {
 		return invalidLines("cannot be combined with variant; give each line its variant")
 	case change.Qty > 0, change.Amount.Present(), change.Variant != "":
 		return e.newChange(change, nil).run(ctx)
+	case change.Pricing != nil:
+		return e.newChange(change, nil).runPriced(ctx, &pricer{Pricing: change.Pricing, goods: change.Lines, recovery: change.Recovery})
 	}
 	lines, problem := normalize(change.Lines)
 	if problem != "" {
@@ -200,6 +229,9 @@ func (c *Change) key(lines []ledger.Line) string {
 	text := fmt.Appendf(nil, "%s %d %q %d %s %d", c.Order, c.Revision, c.Variant, c.Qty, c.Amount, c.ExpiresAt)
 	for _, line := range lines {
 		text = fmt.Appendf(text, " %q %q %q %q %d %s %t", line.SKU, line.Variant, line.Ref, line.AnyOf, line.Qty, line.Amount, line.Optional)
+	}
+	if c.Pricing != nil {
+		text = fmt.Appendf(text, " %d", c.Pricing.digest(c.Lines, 0, ""))
 	}
 	var tickets []string
 	for _, line := range c.Lines {

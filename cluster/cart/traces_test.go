@@ -47,7 +47,7 @@ func (tr trace) open(lines string) *stock.Transaction {
 func (tr trace) openChange(o *stock.Order, text string) (ledger.Command, *stock.Transaction) {
 	lines, _ := normalize(parseLines(text))
 	c := tr.newChange(changeOf(o, text), lines)
-	c.readOrder(tr.request())
+	c.goal.baseOn(c.readOrder(tr.request(), o.ID, shop, false).Order)
 	begin, out := tr.begin(c)
 	return begin, out.Transaction
 }

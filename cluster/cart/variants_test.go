@@ -59,10 +59,10 @@ func TestVariantsInChanges(t *testing.T) {
 		"any_of for new units":    {"a v/s", "a v/s v*all", "ok a=1 v/m=1 v/s=1"},
 		"pick on a plain SKU":     {"a z", "a z z*x?", "ok a=1 z=1 -z:variant_not_found"},
 		"another ref":             {"a v/s#x", "a v/s#y", "ok a=1 v/s#y=1"},
-		"optional rise":           {"a v/s$5", "a v/s=2$9? v/m", "ok a=1 v/m=1 v/s=1$5 -v/s:sold_out_pending"},
-		"swap with an amount":     {"a$1 v/s$5", "a v/m$6", "ok a=1$1 v/m=1$6"},
+		"optional rise":           {"a v/s$5", "a$1 v/s=2$9? v/m$6", "ok a=1$1 v/m=1$6 v/s=1$5 -v/s:sold_out_pending"},
+		"swap with an amount":     {"a$1 v/s$5", "a$1 v/m$6", "ok a=1$1 v/m=1$6"},
 		"swap without the amount": {"v/s$5", "v/m", "invalid_value v amount"},
-		"pick without the amount": {"a v/s$5", "a v*all", "invalid_value v amount"},
+		"pick without the amount": {"a v/s$5", "a$1 v*all", "invalid_value v amount"},
 		"ref without the amount":  {"a#x$5", "a#y", "invalid_value a amount"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -84,6 +84,8 @@ func TestChangeOfVariant(t *testing.T) {
 	sizes(t, func(_ *testing.T, w *ledgers) {
 		c := changeOf(w.place("k", "shoe/41#x$90").Order, "")
 		c.Variant = "42"
+		w.want(w.Change(w.request(), c), "invalid_value shoe amount")
+		c.Amount = stock.AmountOf(90)
 		w.commit(&ledger.Freeze{SKU: "shoe", Frozen: true})
 		w.want(w.Change(w.request(), c), "frozen shoe [shoe:frozen]")
 		w.commit(&ledger.Freeze{SKU: "shoe"})

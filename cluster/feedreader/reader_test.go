@@ -350,7 +350,7 @@ func TestReadResultSurvivesEncoding(t *testing.T) {
 }
 
 func TestEventsKeepTheirFieldsBetweenNodes(t *testing.T) {
-	const want = 123
+	const want = 125
 	if b, err := readMethod.Encoding.Marshal(&stock.Event{}); err != nil || len(b) != want {
 		t.Errorf("an empty event has %d bytes, want %d (%v); see the comment on readMethod", len(b), want, err)
 	}

@@ -146,6 +146,7 @@ func TestLargestBeginCanBeForwarded(t *testing.T) {
 	for i := range stock.MaxLines {
 		at := stock.Address{SKU: fmt.Sprintf("%0*d", stock.MaxNameBytes, i), Number: math.MaxUint32}
 		line := ledger.Line{SKU: at.SKU, Ref: long[:stock.MaxRefBytes], AnyOf: slices.Repeat([]string{long}, stock.MaxAnyOf), Qty: stock.MaxStock}
+		line.Discounts = stock.DiscountsOf(slices.Repeat([]stock.Discount{{Promotion: line.Ref, Amount: stock.MaxAmount}}, stock.MaxDiscounts))
 		begin.Plan.Parts = append(begin.Plan.Parts, stock.WantedPart{Address: at, Lines: []ledger.Line{line}})
 	}
 	for range stock.MaxLines {

@@ -38,6 +38,7 @@ type statusMessage struct {
 	TableVersion uint64
 	Memory       Memory
 	Replicas     []ReplicaReport
+	TableLoaded  bool
 }
 
 // peerState is the local state about another node. Manager.mu guards it.
@@ -231,10 +232,11 @@ func (m *Manager) serveStatus(_ context.Context, from string, status statusMessa
 }
 
 func (m *Manager) ownStatus() statusMessage {
+	loaded := m.tableLoaded.Load() // before the version that it vouches for
 	return statusMessage{
 		Version: statusVersion, Node: m.cfg.NodeID, Incarnation: m.cfg.Incarnation, Process: m.cfg.Process,
 		Addresses: m.cfg.Addresses, Binary: m.cfg.Binary, WallNS: m.cfg.Now().UnixNano(),
-		TableVersion: m.Table().Version, Memory: m.cfg.Memory(), Replicas: m.ownReplicas(),
+		TableVersion: m.Table().Version, Memory: m.cfg.Memory(), Replicas: m.ownReplicas(), TableLoaded: loaded,
 	}
 }
 
@@ -252,6 +254,9 @@ func (m *Manager) record(from string, status statusMessage, sample *clockSample)
 		return nil
 	}
 
+	if status.TableLoaded && table.Version >= status.TableVersion {
+		m.tableLoaded.Store(true)
+	}
 	m.mu.Lock()
 	p := m.peerLocked(from)
 	old := p.report

@@ -235,6 +235,7 @@ func (m *Manager) openTerm(group raftGroup, term uint64) error {
 	if applied != term {
 		return errNoLeader
 	}
+	m.tableLoaded.Store(true)
 	if err := m.ClocksAgree(ctx, 0, m.cfg.MaxClockSkew); err != nil {
 		if m.ctx.Err() == nil {
 			m.log.Error("clock check failed; transferring leadership of the meta group", "error", err)

@@ -138,6 +138,9 @@ type Manager struct {
 	host   atomic.Pointer[localHost] // nil before Start
 	table  atomic.Pointer[meta.Table]
 	routes atomic.Pointer[routes]
+	// tableLoaded is set once this node has led the meta group, or has the table of a node that
+	// has set it. Until then, table may be an old snapshot or a part of the replayed log.
+	tableLoaded atomic.Bool
 
 	machine     atomic.Pointer[machine]    // nil without a local replica of the meta group
 	clock       atomic.Pointer[termClock]  // of the last term that this node opened

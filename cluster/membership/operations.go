@@ -252,9 +252,17 @@ func (m *Manager) ChangeLimits(ctx context.Context, patch meta.LimitsPatch) (met
 	return patch.Apply(m.Table().Limits()), nil
 }
 
-// Promotions returns this node's copy of the promotions. It needs no leader, and does not block.
-func (m *Manager) Promotions(context.Context) (meta.Promotions, error) {
-	if !m.Table().Created() {
+// Promotions returns this node's copy of the promotions. A node that has just started waits briefly
+// until it has caught up, because an old copy would give wrong prices. After that, Promotions needs
+// no leader, and does not block.
+func (m *Manager) Promotions(ctx context.Context) (meta.Promotions, error) {
+	if !m.tableLoaded.Load() {
+		ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
+		defer cancel()
+		m.exchangeWithAll()
+		_ = m.await(ctx, m.tableLoaded.Load)
+	}
+	if !m.tableLoaded.Load() || !m.Table().Created() {
 		return meta.Promotions{}, errNoLeader
 	}
 	return m.Table().Promotions, nil

@@ -40,7 +40,7 @@ type language struct {
 	// driver prepares the program. If the mutation is not nil, the program's client has that bug.
 	driver func(t *testing.T, m *mutation) *exec.Cmd
 	// Each mutation removes one rule from the client.
-	retryMark, replayCheck mutation
+	retryMark, replayCheck, paidAmount mutation
 }
 
 var languages = []language{
@@ -48,11 +48,13 @@ var languages = []language{
 		name: "go", driver: goDriver,
 		retryMark:   mutation{"client/client.go", `req.Header.Set("Idempotency-Retry", "true")`, ""},
 		replayCheck: mutation{"client/order.go", "o.State = state", ""},
+		paidAmount:  mutation{"client/payment.go", "Amount: e.Amount, ", ""},
 	},
 	{
 		name: "typescript", driver: typeScriptDriver,
 		retryMark:   mutation{"sdk/typescript/src/transport.ts", "headers['Idempotency-Retry'] = 'true';", ";"},
 		replayCheck: mutation{"sdk/typescript/src/orders.ts", "order.state = currentState;", ";"},
+		paidAmount:  mutation{"sdk/typescript/src/payments.ts", "payment_id, amount,", "payment_id,"},
 	},
 	python("sync", "cancellation", "grouping"),
 	python("asyncio"),
@@ -102,6 +104,7 @@ func python(mode string, lacks ...string) language {
 		name: "python-" + mode, lacks: lacks, driver: driver,
 		retryMark:   mutation{"sdk/python/src/holdfast/_sender.py", `headers["Idempotency-Retry"] = "true"`, "pass"},
 		replayCheck: mutation{"sdk/python/src/holdfast/_orders.py", `order["state"] = current_state`, "pass"},
+		paidAmount:  mutation{"sdk/python/src/holdfast/_payments.py", `, "amount": amount}`, "}"},
 	}
 }
 

@@ -46,13 +46,13 @@ func skuOf(name string, settings object) sale.SKU {
 // record logs the result of one call.
 func (l *ledger) record(call, result object) {
 	switch op := text(call, "op"); op {
-	case "place", "abandon_key", "order_quote", "abandon_quote", "resolve", "abandon":
+	case "place", "abandon_key", "resolve", "abandon":
 		body, _ := call["body"].(object)
 		if body == nil {
 			body = l.byCall[number(call, "call")]
 		}
 		l.byCall[number(call, "id")] = body
-		l.placed(withQuotedLines(body, result), cmp.Or(text(result, "key"), text(call, "key")), result)
+		l.placed(withDerivedLines(body, result), cmp.Or(text(result, "key"), text(call, "key")), result)
 	case "place_batch":
 		for i, item := range list(result, "value") {
 			body, _ := at(call, fmt.Sprint("body.orders.", i)).(object)
@@ -169,9 +169,7 @@ func (l *ledger) checkDatabase(ctx context.Context, n *fleettest.Node, wantRefun
 	var records []sale.Record
 	for _, row := range rows {
 		if l.skus[row.Lines[0].SKU] != "" {
-			record := adapter.RecordOfRow(row)
-			record.Key = keySuffix.ReplaceAllString(record.Key, "")
-			records = append(records, record)
+			records = append(records, adapter.RecordOfRow(row))
 		}
 	}
 	refunds := make(map[string]string)

@@ -33,7 +33,7 @@ func (m *mutation) apply(t *testing.T, input, output string) {
 // TestBrokenClientsFail is long, so this test reports an outdated mutation early.
 func TestMutationsApply(t *testing.T) {
 	for _, l := range languages {
-		for _, m := range []mutation{l.retryMark, l.replayCheck} {
+		for _, m := range []mutation{l.retryMark, l.replayCheck, l.paidAmount} {
 			m.apply(t, filepath.Join(root, m.file), filepath.Join(t.TempDir(), "mutated"))
 		}
 	}
@@ -42,7 +42,7 @@ func TestMutationsApply(t *testing.T) {
 // A mutant must fail because of the harm that it does, and not because it has crashed.
 // TestConformance shows that the same scenarios pass without the mutation.
 func TestBrokenClientsFail(t *testing.T) {
-	longtest.Skip(t, "builds two mutants of each client")
+	longtest.Skip(t, "builds three mutants of each client")
 	scenarios, cluster := loadScenarios(t), startCluster(t)
 	for _, l := range languages {
 		for _, c := range []struct {
@@ -54,6 +54,7 @@ func TestBrokenClientsFail(t *testing.T) {
 				"lacks Idempotency-Retry", "result.status is 201, want 409", "the sale checker found", "duplicated 1",
 			}},
 			{"replay-check", "replay-cancelled", l.replayCheck, []string{`step 4: result.outcome is "accepted", want "refused"`}},
+			{"paid-amount", "payment-amount", l.paidAmount, []string{`result.value.result is "confirmed", want "refunded"`}},
 		} {
 			t.Run(l.name+"/"+c.name, func(t *testing.T) {
 				s := scenarios[slices.IndexFunc(scenarios, func(s *scenario) bool { return s.name == c.scenario })]

@@ -1,8 +1,8 @@
 package conformance
 
 import (
+	"maps"
 	"net/http"
-	"regexp"
 	"slices"
 	"sync"
 
@@ -28,21 +28,23 @@ func (p *player) addPromotions(promotions []any) {
 	}
 }
 
-// keySuffix distinguishes the keys of one purchase. The checker gets the rows without it, so it
-// reports two orders of one purchase as two orders of one key.
-var keySuffix = regexp.MustCompile(`~[2-4]$`)
-
-// withQuotedLines adds the gifts and coupons of an order to a request that has prices. They are
-// optional for the checker, because the caller has not asked for them.
-func withQuotedLines(body, result object) object {
-	if at(body, "lines.0.unit_price") == nil {
-		return body
-	}
-	lines := slices.Clone(list(body, "lines"))
+// withDerivedLines adds the gifts and coupons of an order to its request. They are optional for the
+// checker, because the caller has not asked for them.
+func withDerivedLines(body, result object) object {
+	var derived []any
 	for _, got := range list(result, "order.lines") {
-		if !slices.ContainsFunc(lines, func(line any) bool { return text(line, "sku") == text(got, "sku") }) {
-			lines = append(lines, object{"sku": text(got, "sku"), "optional": true})
+		if text(got, "kind") != "goods" {
+			line := maps.Clone(got.(object))
+			line["optional"] = true
+			derived = append(derived, line)
 		}
 	}
-	return object{"user": body["user"], "lines": lines}
+	if derived == nil {
+		return body
+	}
+	goods := list(body, "lines")
+	if goods == nil {
+		goods = []any{body}
+	}
+	return object{"user": body["user"], "lines": slices.Concat(goods, derived)}
 }

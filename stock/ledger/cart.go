@@ -30,7 +30,7 @@ import (
 )
 
 // maxCartBytes exceeds the largest encoded cart.
-const maxCartBytes = 512 << 10
+const maxCartBytes = 1 << 20
 
 func addressTarget(a stock.Address) Target { return ledgerTarget(stock.PartitionOf(a.SKU), a.Number) }
 
@@ -39,10 +39,12 @@ func (l *Ledger) address() stock.Address { return stock.Address{SKU: l.spec.SKU,
 // cart is the decoded form of row.cart. Storing it in the row gives it the row's hash, snapshots
 // and eviction.
 type cart struct {
-	// participant marks a reservation. Only that has order and orderLines, which is Status.Lines.
+	// participant marks a reservation. Only that has order, orderLines, which is Status.Lines, and
+	// derived, which is Part.Derived.
 	participant bool
 	order       stock.OrderID
 	orderLines  int
+	derived     int64
 	// seq rises with every transaction and decision. A participant has the seq of its last Resolve.
 	seq uint64
 	// until is the deadline of the order's latest transaction.
@@ -126,11 +128,14 @@ func without(all []stock.Address, removed ...stock.Address) []stock.Address {
 
 // transaction is an open placement, change or late payment, with the number cart.seq.
 type transaction struct {
-	// Contents is the next revision without the lines of the voters.
+	// Contents is the next revision without the lines of the voters. For a late payment, it has
+	// only the gifts that the coordinator has dropped.
 	stock.Contents
 	voters []stock.WantedPart
 	// paymentID is set for a late payment, whose order is expired and keeps its lines.
 	paymentID string
+	// paid is the amount of that payment.
+	paid stock.Amount
 	// change is the digest of a change's key.
 	change uint64
 	// holdTTLMS and maxHoldMS are those of the Plan, and expiresAt is that of the BeginChange.
@@ -231,7 +236,8 @@ func codeCart(c *stock.Codec, k *cart) {
 	c.Contents(&k.Contents)
 	if k.participant {
 		c.OrderID(&k.order)
-		stock.Uint(c, &k.orderLines, 2*stock.MaxLines)
+		stock.Uint(c, &k.orderLines, stock.MaxContentsSize)
+		c.Int(&k.derived)
 		c.Check(flags == 0, "flags of a reservation")
 		return
 	}
@@ -245,6 +251,7 @@ func codeCart(c *stock.Codec, k *cart) {
 		c.Contents(&k.open.Contents)
 		c.WantedParts(&k.open.voters)
 		c.Text(&k.open.paymentID, stock.MaxPaymentIDBytes)
+		c.Amount(&k.open.paid)
 		stock.Uint(c, &k.open.change, math.MaxUint64)
 		c.Int(&k.open.holdTTLMS)
 		c.Int(&k.open.maxHoldMS)

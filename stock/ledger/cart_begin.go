@@ -73,8 +73,14 @@ func refusedBy(sku string, out stock.Outcome) stock.Outcome {
 // ownDemand returns what the plan needs of the coordinator, or the outcome of a plan that fails.
 func (p *Plan) ownDemand(l *Ledger, order stock.OrderID, caller, user string) (demand, stock.Outcome) {
 	ask := Ask{Order: order, User: user, Ticket: p.Ticket}
-	several := false
+	several := false // Derived lines follow the rules of several SKUs, even at the coordinator.
+	hasGoods := false
 	for _, part := range p.Parts {
+		for i := range part.Lines {
+			goods := part.Lines[i].Kind == stock.KindGoods
+			hasGoods = hasGoods || goods
+			several = several || !goods
+		}
 		if part.Address == l.address() {
 			ask.Lines = part.Lines
 		} else {
@@ -86,6 +92,8 @@ func (p *Plan) ownDemand(l *Ledger, order stock.OrderID, caller, user string) (d
 		return demand{}, refusedBy(p.Refusal.SKU, stock.Outcome{Code: p.Refusal.Code, Detail: p.Refusal.Detail})
 	case len(p.Parts) == 0:
 		return demand{}, refuse(stock.Outdated)
+	case !hasGoods:
+		return demand{}, invalid("lines", "must have goods")
 	case excluded != nil:
 		return demand{}, refusedBy(l.spec.SKU, excluded.Refusal())
 	}
@@ -168,7 +176,11 @@ func (l *Ledger) openTransaction(counter uint64, r *row, k *cart, t *transaction
 	k.open = t
 	k.until = l.now.Add(stock.TransactionMS)
 	l.reserve(d, "", record{Seq: k.seq, Until: k.until, Late: r.state == stock.StateExpired})
-	if len(t.voters) == 0 {
+	switch {
+	case len(t.voters) > 0:
+	case r.state == stock.StateExpired:
+		return l.commitPayment(counter, r, k, nil)
+	default:
 		return l.commit(counter, r, k, t.Contents, nil)
 	}
 	l.edit(counter, r)

@@ -28,16 +28,23 @@ type Decide struct {
 	Refund stock.RefundReason
 }
 
-// NewDecide returns step 4 for the outcomes of step 3, which are in the order of t.Voters.
+// NewDecide returns step 4 for the outcomes of step 3, which are in the order of t.Voters. A late
+// payment commits without the gifts that have no yes (R47).
 func NewDecide(t *stock.Transaction, votes []stock.Outcome) *Decide {
 	c := &Decide{Meta: Meta{Caller: t.Owner}, Order: t.Order, Seq: t.Seq}
 	var yes []stock.Vote
 	picked := 0
-	for _, vote := range votes {
+	for i, vote := range votes {
 		switch {
 		case vote.Code == stock.OK:
 			yes = append(yes, *vote.Vote)
 			picked += len(vote.Vote.Lines)
+		case t.Late && t.Voters[i].OnlyGifts():
+			var without stock.Vote
+			for _, line := range t.Voters[i].Lines {
+				without.Dropped = append(without.Dropped, lostGift(&line, vote.Code))
+			}
+			yes = append(yes, without)
 		case t.Late:
 			c.Refund = cmp.Or(c.Refund, refundFor(vote.Code))
 		}
@@ -334,7 +341,7 @@ func (k *cart) status(id stock.OrderID, r *row) stock.Status {
 	s := stock.Status{Order: id, Seq: k.seq, Until: k.until}
 	if r.isOrder() {
 		s.State = r.state
-		s.Lines = len(k.Lines) + len(k.Dropped)
+		s.Lines = k.Size()
 		s.CreatedAt = r.created
 		s.ConfirmedAt = r.confirmed
 		s.EndedAt = r.ended

@@ -142,12 +142,12 @@ func TestLatePaymentWithoutItsDeletedCoordinator(t *testing.T) {
 	n.apply(n.now, &Expire{SKU: "a"})
 	n.deliverAll()
 	n.purge("a")
-	abandoned := n.want(&Pay{Order: o.ID, PaymentID: "first"}, stock.OK).Transaction
+	abandoned := n.want(&Pay{Order: o.ID, PaymentID: "first", Revision: 2}, stock.OK).Transaction
 	n.want(NewPrepare(abandoned, abandoned.Voters[0], nil), stock.OK)
 	n.markAfter(t, stock.TransactionMS)
 	n.deliverAll()
 	n.wantBalances("1/0/0", "1/0/0")
-	n.run(&Pay{Order: o.ID, PaymentID: "second"})
+	n.run(&Pay{Order: o.ID, PaymentID: "second", Revision: 2})
 	n.wantBalances("1/0/0", "0/0/1")
 }
 

@@ -19,19 +19,31 @@ import (
 func TestCarts(t *testing.T) {
 	t.Parallel()
 	n := uint64(cmp.Or(*sequences, longtest.Or(750, 60)))
+	checkReached(t, cartSituations, auditCarts(t, n, stocktest.RandomCarts), n >= 500)
+}
+
+// The same holds for carts with prices, gifts, coupons and codes (R47).
+func TestPricedCarts(t *testing.T) {
+	t.Parallel()
+	n := uint64(cmp.Or(*sequences, longtest.Or(100, 20)))
+	situations := map[string]string{"Decide": "paid_late dropped refund_sold_out", "Return": "refunds", "Check": "qty_above_max"}
+	checkReached(t, situations, auditCarts(t, n, stocktest.RandomPrices), n >= 100)
+}
+
+func auditCarts(t *testing.T, n uint64, random func(uint64, int) []stocktest.Step) map[string]int {
 	reached := map[string]int{}
 	for seed := *from; seed < *from+n; seed++ {
 		a := newCartAudit(t, reached)
-		a.run(stocktest.RandomCarts(seed, 250))
+		a.run(random(seed, 250))
 		diff := a.failure
 		if diff == "" && (seed%16 == 0 || n == 1) {
 			diff, _, _ = compareWithOracle(a.steps, true, 25)
 		}
 		if diff != "" {
-			t.Fatalf("seed %d: %s\nrun it alone: go test ./stock/ledger -run 'TestCarts$' -args -sequences 1 -from %d", seed, diff, seed)
+			t.Fatalf("seed %d: %s\nrun it alone: go test ./stock/ledger -run '%s$' -args -sequences 1 -from %d", seed, diff, t.Name(), seed)
 		}
 	}
-	checkReached(t, cartSituations, reached, n >= 500)
+	return reached
 }
 
 // One line lacks only prepared units, and the other only those of a due hold. Both may come free,
@@ -64,17 +76,17 @@ func TestRepairsMakeRandomCartsWhole(t *testing.T) {
 	n := uint64(cmp.Or(*sequences, longtest.Or(200, 30)))
 	reached := map[string]int{}
 	for seed := *from; seed < *from+n; seed++ {
-		if diff := auditRestore(t, seed, reached); diff != "" {
+		if diff := cmp.Or(auditRestore(t, seed, reached, stocktest.RandomCarts), auditRestore(t, seed, reached, stocktest.RandomPrices)); diff != "" {
 			t.Fatalf("seed %d: %s\nrun it alone: go test ./stock/ledger -run %s -args -sequences 1 -from %d", seed, diff, t.Name(), seed)
 		}
 	}
-	checkReached(t, map[string]string{"restore": "cancels_held cancels_confirmed"}, reached, n >= 200)
+	checkReached(t, map[string]string{"restore": "cancels_held cancels_confirmed drops_gift"}, reached, n >= 200)
 }
 
 // auditRestore stops one SKU early, and the others before the next command that concerns them all.
-func auditRestore(t *testing.T, seed uint64, reached map[string]int) string {
+func auditRestore(t *testing.T, seed uint64, reached map[string]int, random func(uint64, int) []stocktest.Step) string {
 	a := newCartAudit(t, reached)
-	for i, s := range stocktest.RandomCarts(seed, 120) {
+	for i, s := range random(seed, 120) {
 		number := a.book.Owner(s.Command).Number
 		forAll := number == 0 || s.Command.Kind() == ledger.KindRepair || s.Command.Kind() == ledger.KindDelete
 		if a.torn && forAll {
@@ -94,6 +106,7 @@ func auditRestore(t *testing.T, seed uint64, reached map[string]int) string {
 		reached["restore cancels_"+o.State.String()]++
 	}
 	for _, c := range repairs {
+		reached["restore drops_gift"] += len(c.Gifts)
 		a.applyAt(now, c)
 	}
 	a.checkSettled()

@@ -10,7 +10,44 @@ import (
 	"holdfast/stock"
 )
 
-// payLate is Pay.apply for an expired order with several SKUs, and a payment without a record.
+// paysInTransaction reports whether an order has expired, and has several SKUs or derived lines.
+func (r *row) paysInTransaction() bool {
+	if r.state != stock.StateExpired || !r.coordinator() {
+		return false
+	}
+	return r.several() || slices.ContainsFunc(r.loadCart().Lines, isDerived)
+}
+
+// lateWindow returns the shortest late_payment_ms of an order's goods.
+func (l *Ledger) lateWindow(k *cart) int64 {
+	window := l.settings.RetentionMS
+	if len(k.windows) == 0 {
+		return min(window, l.spec.LatePaymentMS)
+	}
+	for i, a := range k.Addresses() {
+		if k.GoodsOf(a) > 0 {
+			window = min(window, k.windows[i])
+		}
+	}
+	return window
+}
+
+// lateLines returns what a late payment needs of a SKU. All that it can do without is a gift.
+func (k *cart) lateLines(a stock.Address) []Line {
+	var lines []Line
+	for _, had := range k.LinesOf(a) {
+		line := Line{SKU: a.SKU, Variant: had.Variant, Kind: had.Kind, Qty: had.Qty}
+		if k.servesGift(had) {
+			line.Kind = stock.KindGift
+			line.Ref = had.Ref
+		}
+		lines = append(lines, line)
+	}
+	lines, _ = NormalizeLines(lines) // Stored lines are valid, and no lines stay none.
+	return lines
+}
+
+// payLate is Pay.apply for an order that paysInTransaction, and a payment without a record.
 func (l *Ledger) payLate(c *Pay, p *payment) stock.Outcome {
 	counter := c.Order.Counter
 	r := &p.row
@@ -20,32 +57,67 @@ func (l *Ledger) payLate(c *Pay, p *payment) stock.Outcome {
 		return l.joinTransaction(counter, r, k)
 	case k.open != nil:
 		return refuse(stock.Busy)
-	case l.latePaymentTime(r, l.now) >= r.expires.Add(min(slices.Min(k.windows), l.settings.RetentionMS)):
+	case l.latePaymentTime(r, l.now) >= r.expires.Add(l.lateWindow(k)):
 		return l.refundLate(p, stock.RefundTooLate)
 	}
-	d := demand{
-		order: c.Order, caller: l.callers[r.caller], user: r.user, known: true,
-		units: r.qty, takes: l.portionsOf(k.Lines),
-	}
-	switch vote := l.lateVote(&d, c.Recovery); {
+	d := demand{order: c.Order, caller: l.callers[r.caller], user: r.user, known: true}
+	vote := l.fitLate(&d, k.lateLines(l.address()), c.Recovery)
+	switch {
 	case vote.Code == stock.Aborted: // The payment has prepared nothing yet, so it can wait (R35).
 		return refuse(stock.Busy)
 	case refundFor(vote.Code) != 0:
 		return l.refundLate(p, refundFor(vote.Code))
 	case vote.Code != 0:
 		return vote
-	case r.changedFrom(c.Revision):
-		return l.refundLate(p, stock.RefundChanged)
+	case r.mismatch(c.charge()) != 0:
+		return l.refundLate(p, r.mismatch(c.charge()))
+	case r.needsRevision(c.charge()):
+		return missingRevision()
 	}
-	t := &transaction{paymentID: c.PaymentID}
+	t := &transaction{paymentID: c.PaymentID, paid: c.Amount}
+	t.Dropped = d.dropped
 	for _, a := range k.others(l.address()) {
-		voter := stock.WantedPart{Address: a}
-		for _, u := range k.PartOf(a).Units {
-			voter.Lines = append(voter.Lines, Line{SKU: a.SKU, Variant: u.Variant, Qty: u.Qty})
-		}
-		t.voters = append(t.voters, voter)
+		t.voters = append(t.voters, stock.WantedPart{Address: a, Lines: k.lateLines(a)})
 	}
 	return l.openTransaction(counter, r, k, t, &d)
+}
+
+// fitLate returns lateVote for the lines besides the gifts. It then adds each gift that fits to the
+// demand, and the others to d.dropped.
+func (l *Ledger) fitLate(d *demand, lines []Line, recovery bool) stock.Outcome {
+	var gifts []Line
+	for _, line := range lines {
+		if line.Kind == stock.KindGift {
+			gifts = append(gifts, line)
+		} else {
+			l.addLate(d, &line)
+		}
+	}
+	if out := l.lateVote(d, recovery); out.Code != 0 {
+		return out
+	}
+	for _, gift := range gifts {
+		with := *d
+		l.addLate(&with, &gift)
+		out := l.lateVote(&with, recovery)
+		if out.Code == 0 {
+			*d = with
+			continue
+		}
+		d.released = with.released
+		d.dropped = append(d.dropped, lostGift(&gift, out.Code))
+	}
+	return stock.Outcome{}
+}
+
+func (l *Ledger) addLate(d *demand, line *Line) {
+	v, _ := l.findVariant(line.Variant)
+	d.takes = plus(d.takes, portions{{v, line.Qty}})
+	d.units += line.Qty
+	d.qty += line.Qty
+	if line.Kind != stock.KindGoods {
+		d.derived += line.Qty
+	}
 }
 
 // lateVote applies the SKU's rules for late payments, and returns zero if the units can be taken.
@@ -53,10 +125,13 @@ func (l *Ledger) payLate(c *Pay, p *payment) stock.Outcome {
 func (l *Ledger) lateVote(d *demand, recovery bool) stock.Outcome {
 	recovers := recovery && l.recovering()
 	switch {
-	case d.units == 0: // The order has removed its coordinator's line.
+	case d.units == 0: // The SKU has only gifts, or the order has removed its coordinator's line.
 		return stock.Outcome{}
 	case l.Deleted():
 		return refuse(stock.SKUNotFound)
+	case l.frozen && !l.recovering() && d.goods() == 0:
+		// A freeze is how a promotion ends, so the payment could wait forever.
+		return refuse(stock.SoldOut)
 	case l.frozen && !recovers:
 		return l.refuseFrozen()
 	}
@@ -100,7 +175,7 @@ func (l *Ledger) refundLate(p *payment, reason stock.RefundReason) stock.Outcome
 func (c *Prepare) voteLate(l *Ledger) stock.Outcome {
 	wanted := stock.WantedPart{Address: c.To, Lines: c.Lines}
 	part := (&stock.Contents{Lines: wanted.Named()}).PartOf(c.To)
-	takes, ok := l.portionsOfPart(&part)
+	_, ok := l.portionsOfPart(&part)
 	s := l.standingOf(c.Order)
 	if !ok || s.row.sold() {
 		return refuse(stock.Outdated)
@@ -113,15 +188,20 @@ func (c *Prepare) voteLate(l *Ledger) stock.Outcome {
 		expiry.follow(l, s)
 		l.reportStock(c.Order, s.user())
 	}
-	d := demand{order: c.Order, caller: c.Caller, units: takes.sum(), takes: takes, user: s.user(), known: true}
+	d := demand{order: c.Order, caller: c.Caller, user: s.user(), known: true}
 	if s.row.state == 0 && !s.record.Voted {
 		d.user, d.known = l.userAt(c.User)
 	}
-	if out := l.lateVote(&d, c.Ticket.IsRecovery()); out.Code != 0 {
+	out := l.fitLate(&d, c.Lines, c.Ticket.IsRecovery())
+	switch {
+	case out.Code != 0:
 		return out
-	}
-	if l.full() {
+	case len(d.dropped) == len(c.Lines):
+		return refuse(d.dropped[0].Code)
+	case l.full():
 		return refuseFull()
+	case len(d.dropped) > 0:
+		return c.voteYes(l, &d, string(stock.Encode((*stock.Codec).Contents, &stock.Contents{Dropped: d.dropped})))
 	}
 	return c.voteYes(l, &d, "")
 }
@@ -131,6 +211,7 @@ func (c *Prepare) voteLate(l *Ledger) stock.Outcome {
 func (c *Decide) decidePayment(l *Ledger, k *cart) stock.Outcome {
 	counter := c.Order.Counter
 	p := l.findPayment("", c.Order, k.open.paymentID)
+	p.amount = k.open.paid
 	undecided := !p.recorded() && !p.full && l.now < k.until
 	if c.Commit && undecided {
 		return l.commitPayment(counter, &p.row, k, c.Votes)
@@ -152,8 +233,17 @@ func (l *Ledger) commitPayment(counter uint64, r *row, k *cart, votes []stock.Vo
 	r.confirmed = l.now
 	r.ended = 0
 	r.paymentID = l.scratch(k.open.paymentID)
+	r.paid = k.open.paid
+	lost := k.open.Dropped
+	for _, vote := range votes {
+		lost = append(lost, vote.Dropped...)
+	}
+	if r.several() {
+		k.keepUntilClosed(l.spec.ClosesAt, votes)
+	}
+	l.dropGifts(r, k, lost)
 	l.takeOver(r, &prepared, nil, l.portionsOf(k.Lines))
-	k.keepUntilClosed(l.spec.ClosesAt, votes)
+	l.releasePrepared(&prepared)
 	k.open = nil
 	l.transitions().Confirmed++
 	l.addDecision(counter, r, k)

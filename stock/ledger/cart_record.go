@@ -27,6 +27,8 @@ type record struct {
 	// Units count towards the user's limit. They are only the rise of the order's sum, so that a
 	// change of size fits a limit of 1.
 	Units int64
+	// Goods is the highest sum of goods that a vote has accepted (R47).
+	Goods int64
 	// Pick has the encoded Vote.Contents, for a repeated Prepare.
 	Pick string
 	// Late is set for a late payment.
@@ -40,7 +42,7 @@ func (r *record) hash() uint64 {
 	var d statehash.Digest
 	d.Words(uint64(r.Order.Issuer), uint64(r.Order.Partition), uint64(r.Order.SKU), r.Order.Counter, r.Seq)
 	d.Words(uint64(r.Caller), uint64(r.User), bit(r.Voted), bit(r.New), bit(r.Late))
-	d.Ints(int64(r.Until), r.Units, int64(r.At))
+	d.Ints(int64(r.Until), r.Units, r.Goods, int64(r.At))
 	d.Texts(r.Pick)
 	for _, p := range r.Takes {
 		d.Ints(int64(p.Variant), p.Units)
@@ -175,6 +177,16 @@ func (l *Ledger) portionsIn(s *standing) portions {
 	return plus(l.rowPortions(&s.row), s.record.Takes)
 }
 
+// goodsIn returns how many of an order's units have passed the rules for goods.
+func (l *Ledger) goodsIn(s *standing) int64 {
+	goods := s.rowUnits()
+	if goods > 0 && len(s.row.cart) > 0 {
+		k := s.row.loadCart()
+		goods = k.GoodsOf(l.address()) - k.derived
+	}
+	return max(goods, s.record.Goods)
+}
+
 // plus returns new memory, because a snapshot may share that of a record.
 func plus(a, b portions) (sum portions) {
 	sum = append(sum, a...)
@@ -205,6 +217,7 @@ func (l *Ledger) demandOf(caller string, a *Ask) demand {
 	s := l.standingOf(a.Order)
 	d := demand{order: a.Order, caller: caller, ticket: a.Ticket, wave: s.row.entry.wave, line: true, user: s.user(), known: true}
 	d.setLines(a.Lines, l.portionsIn(&s), s.units())
+	d.hadGoods = l.goodsIn(&s)
 	if !s.record.Voted && s.rowUnits() == 0 {
 		d.user, d.known = l.userAt(a.User)
 	}
@@ -223,7 +236,7 @@ func (l *Ledger) reserve(d *demand, user string, vote record) {
 	l.addRecord(record{
 		Order: d.order, Seq: vote.Seq, Until: vote.Until, Pick: vote.Pick, Late: vote.Late,
 		Caller: l.internCaller(d.caller), Voted: true, User: d.user, At: l.now, New: before.New || firstUnits,
-		Takes: plus(before.Takes, d.takes), Units: before.Units + d.units,
+		Takes: plus(before.Takes, d.takes), Units: before.Units + d.units, Goods: max(before.Goods, d.goods()),
 	})
 	l.movePortions(d.takes, stageFree, l.recordStage())
 	l.moveQuota(holder{user: d.user}, d.units, stageFree, l.recordStage())
@@ -235,7 +248,9 @@ func (l *Ledger) takeOver(r *row, prepared *record, before, after portions) {
 	gained := after.beyond(before)
 	rise := max(0, after.sum()-before.sum())
 	l.movePortions(gained, l.recordStage(), stageOf(r.state))
-	l.moveQuota(r.holder(), rise, l.recordStage(), stageOf(r.state))
+	rising := r.holder()
+	rising.had = before.sum()
+	l.moveQuota(rising, rise, l.recordStage(), stageOf(r.state))
 	prepared.Takes = prepared.Takes.beyond(gained)
 	prepared.Units -= rise
 

@@ -4,11 +4,7 @@
 
 package ledger
 
-import (
-	"slices"
-
-	"holdfast/stock"
-)
+import "holdfast/stock"
 
 // Repair gives one SKU of an order the Status that the restore has chosen. Unlike a Resolve, it can
 // lower the sequence number and undo a sale. Only a restore writes it, before the new cluster's
@@ -19,6 +15,8 @@ type Repair struct {
 	Part stock.Part
 	// Forget drops a sold reservation whose order is gone, and leaves its units sold (R44).
 	Forget bool
+	// Gifts makes the coordinator drop the gifts with these refs, and their coupons (R47).
+	Gifts []stock.DroppedLine
 }
 
 // Kind implements [Request].
@@ -31,10 +29,11 @@ func (c *Repair) Target() Target { return addressTarget(c.Part.Address) }
 func (*Repair) Head() *Meta { return nil }
 
 func (c *Repair) fields(codec *stock.Codec) {
-	codeKind(codec, KindRepair, 3)
+	codeKind(codec, KindRepair, 4)
 	codec.Status(&c.Status)
 	codec.Part(&c.Part)
 	codec.Bool(&c.Forget)
+	codec.DroppedLines(&c.Gifts)
 }
 
 func (c *Repair) apply(l *Ledger) stock.Outcome {
@@ -67,6 +66,8 @@ func (c *Repair) applyToCoordinator(l *Ledger) {
 		l.cancelOrder(counter, &r, l.now)
 	case c.State == stock.StateCancelled && r.state == stock.StateConfirmed:
 		l.cancelSoldOrder(c.Order, &r)
+	case len(c.Gifts) > 0:
+		l.dropLostGifts(counter, &r, c.Gifts)
 	case k.open != nil:
 		l.abort(counter, &r, k)
 	}
@@ -78,6 +79,10 @@ func (c *Repair) applyToCoordinator(l *Ledger) {
 // cancelSoldOrder makes the order's payment due for a refund, unless it has MaxOrderRefunds.
 func (l *Ledger) cancelSoldOrder(id stock.OrderID, r *row) {
 	paymentID := string(r.paymentID)
+	owed := r.paid
+	if owed.Present() { // The returns have refunded a part already.
+		owed = stock.AmountOf(owed.Value() - r.returnedValue())
+	}
 	l.dropReturns(id.Counter)
 	l.undoSale(id.Counter, r, stock.StateCancelled)
 	l.transitions().Cancelled++
@@ -88,7 +93,7 @@ func (l *Ledger) cancelSoldOrder(id stock.OrderID, r *row) {
 	}
 	ok := l.decline(&p, stock.RefundCancelled)
 	if ok {
-		l.advanceRefund(p.records[0], stock.EventRefundDue)
+		l.advanceRefund(p.records[0], stock.EventRefundDue, owed)
 	}
 }
 
@@ -105,7 +110,7 @@ func (c *Repair) applyToParticipant(l *Ledger) {
 	switch {
 	case s.row.sold() && len(step.Part.Units) == 0:
 		l.undoSale(s.counter, &s.row, stock.StateCancelled)
-	case s.row.sold() && c.State == stock.StateHeld:
+	case s.row.sold() && (c.State == stock.StateHeld || l.shrinks(&s, &c.Part)):
 		l.undoSale(s.counter, &s.row, stock.StateHeld)
 	}
 	moved := step.follow(l, s)
@@ -122,11 +127,16 @@ func (l *Ledger) covers(s *standing, order stock.State, part *stock.Part) bool {
 		return false
 	case !s.row.sold():
 		return true
-	case order == stock.StateHeld:
+	case order == stock.StateHeld, order == stock.StateConfirmed && l.shrinks(s, part):
 		return s.row.returned == 0 && !l.Deleted()
 	}
+	return order.Sold() && !l.shrinks(s, part)
+}
+
+// shrinks reports whether a reservation has more units than its part, as after the loss of a gift.
+func (l *Ledger) shrinks(s *standing, part *stock.Part) bool {
 	wanted, _ := l.portionsOfPart(part)
-	return order.Sold() && wanted.sum() == s.row.qty
+	return wanted.sum() < s.row.qty
 }
 
 // undoSale makes a sold row held or cancelled. Returned units are already back in the stock or
@@ -148,6 +158,7 @@ func (l *Ledger) undoSale(counter uint64, r *row, to stock.State) {
 	l.setCart(counter, r, k)
 	r.state = to
 	r.paymentID = nil
+	r.paid = stock.NoAmount
 	r.returned = 0
 	r.confirmed = 0
 	r.ended = 0
@@ -232,35 +243,49 @@ func (p *repairPlan) planOrder(l *Ledger, counter uint64, r *row) {
 	k := r.loadCart()
 	status := k.status(l.idOf(counter, r), r)
 	partial := PartialOrder{ID: status.Order, State: r.state, ClientRef: string(r.clientRef), PaymentID: string(r.paymentID)}
-	partial.Returned = slices.ContainsFunc(k.Lines, func(line stock.Line) bool { return line.Returned > 0 })
-	for _, a := range k.others(l.address()) {
-		if (r.pending() || r.state == stock.StateConfirmed) && !p.hasUnits(&status, k.PartOf(a)) {
-			partial.Lacking = append(partial.Lacking, a.SKU)
-		}
+	partial.Returned = k.hasReturns()
+	if r.pending() || r.state == stock.StateConfirmed {
+		partial.Lacking = p.lacking(l, &k.Contents, &status)
 	}
-	cancels := len(partial.Lacking) > 0
-	if cancels {
+	others := k.others(l.address())
+	changes := len(partial.Lacking) > 0
+	var gifts []stock.DroppedLine
+	if changes {
+		gifts = p.lostGifts(l, k, &status)
+		k.Contents = k.withoutGifts(gifts)
+	}
+	if changes && len(gifts) == 0 {
 		p.cancelled = append(p.cancelled, partial)
 		status.State = stock.StateCancelled
 		status.EndedAt = p.books[l.partition].now
 		status.ConfirmedAt = 0
 	}
-	if cancels || l.inProgress[counter] {
-		p.add(&Repair{Status: status, Part: stock.Part{Address: l.address()}})
+	if changes || l.inProgress[counter] {
+		p.add(&Repair{Status: status, Part: stock.Part{Address: l.address()}, Gifts: gifts})
 	}
-	for _, a := range k.others(l.address()) {
+	for _, a := range others {
 		other := p.ledger(a)
 		if other == nil {
 			continue
 		}
 		s := other.standingOf(status.Order)
-		outdated := s.rowUnits() > 0 && (cancels || s.seq() != status.Seq)
+		outdated := s.rowUnits() > 0 && (changes || s.seq() != status.Seq)
 		// A higher sequence number would refuse a late payment.
 		ahead := s.seq() > status.Seq
 		if outdated || ahead || s.hasRecord() {
 			p.add(&Repair{Status: status, Part: k.PartOf(a)})
 		}
 	}
+}
+
+// lacking returns the participants that do not have their units in the backup.
+func (p *repairPlan) lacking(l *Ledger, k *stock.Contents, order *stock.Status) (skus []string) {
+	for _, a := range without(k.Addresses(), l.address()) {
+		if !p.hasUnits(order, k.PartOf(a)) {
+			skus = append(skus, a.SKU)
+		}
+	}
+	return skus
 }
 
 // hasUnits reports whether the backup has the units of a part. The reservation of a sold order may

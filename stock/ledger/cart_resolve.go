@@ -157,6 +157,7 @@ func (c *Resolve) followLines(l *Ledger, r *row, k *cart, prepared *record) {
 		r.placedQty, r.placedExpires = r.asPlaced()
 	}
 	r.qty = next.sum()
+	k.derived = c.Part.Derived
 	k.Lines = k.Lines[:0]
 	for _, u := range c.Part.Units {
 		k.Lines = append(k.Lines, stock.Line{Address: l.address(), Variant: u.Variant, Qty: u.Qty})

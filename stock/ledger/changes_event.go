@@ -26,11 +26,12 @@ const maxKeptEventBytes = 1 << 20
 //	rowPayload    issuer, counter, qty, restocked, deadline, refund reason,
 //	              user, key, client ref, payment ID
 //	orderPayload  rowPayload, [linesPayload, [entered, score, wavePayload]]
-//	linesPayload  revision, number of lines, lines
-//	line          an empty text or another SKU and its number, variant, ref, qty, amount, refund
+//	linesPayload  revision, total, paid amount, number of lines, lines
+//	line          an empty text or another SKU and its number, variant, ref, kind, unit price,
+//	              discounts, qty, amount, refund
 //	wavePayload   name, incentive
 //	drawPayload   seed and digest (32 bytes each), public value
-//	refundPayload rowPayload, owner, and EvictedOrderMark or an empty text and linesPayload
+//	refundPayload rowPayload, owner, amount, EvictedOrderMark or an empty text and linesPayload
 //	stockPayload  issuer, partition, SKU number and counter of the order, restocked, user
 //	skuPayload    delta, reason, changed fields, spec in msgpack, variant
 //
@@ -270,15 +271,18 @@ func (l *Ledger) recordChange(t stock.EventType, counter uint64, r *row, c *orde
 		b = appendText(appendText(b, ""), "")
 	}
 	b = appendText(appendText(b, r.clientRef), r.paymentID)
+	if c.refund != nil {
+		b = appendNumber(appendText(b, l.callers[c.refund.caller]), c.refund.amount)
+	}
 	switch {
 	case c.refund != nil && r.state == 0:
-		b = appendText(appendText(b, l.callers[c.refund.caller]), stock.EvictedOrderMark)
+		b = appendText(b, stock.EvictedOrderMark)
 	case c.refund != nil:
-		b = l.appendLines(appendText(appendText(b, l.callers[c.refund.caller]), ""), r, nil)
+		b = l.appendLines(appendText(b, ""), r, nil)
 	case r.entry != rowEntry{}:
 		b = append(l.appendLines(b, r, c.returned), byte(bit(r.entry.entered)))
 		b = appendWave(appendNumber(b, uint32(r.entry.score)), l.allocation.wave(r.entry.wave))
-	case len(r.cart) > 0, r.variant != 0, r.amount.Present(), c.returned != nil:
+	case len(r.cart) > 0, r.variant != 0, r.amount.Present(), r.paid.Present(), c.returned != nil:
 		b = l.appendLines(b, r, c.returned)
 	}
 	e.close(l, b)
@@ -292,7 +296,8 @@ func (l *Ledger) appendLines(b []byte, r *row, returned []stock.Line) []byte {
 	} else {
 		lines = r.loadCart().Lines
 	}
-	b = appendNumber(b, r.revision())
+	contents := stock.Contents{Lines: lines}
+	b = appendNumber(appendNumber(appendNumber(b, r.revision()), contents.Total()), r.paid)
 	if returned == nil {
 		b = appendNumber(b, int64(len(lines)))
 		for i := range lines {
@@ -315,6 +320,7 @@ func (l *Ledger) appendLine(b []byte, line *stock.Line, qty int64, refund stock.
 		b = appendNumber(appendText(b, line.SKU), line.Number)
 	}
 	b = appendText(appendText(b, line.Variant), line.Ref)
+	b = appendText(appendNumber(append(b, byte(line.Kind)), line.UnitPrice), string(line.Discounts))
 	return appendNumber(appendNumber(appendNumber(b, qty), line.Amount), refund)
 }
 

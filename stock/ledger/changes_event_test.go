@@ -67,14 +67,14 @@ func (c *consumer) apply(e *stock.Event) error {
 	case stock.EventFrozen, stock.EventUnfrozen:
 		s.Frozen = !s.Frozen
 	case stock.EventRefundDue:
-		c.refunds[fmt.Sprint(e.Order, e.PaymentID, e.Owner)] = stock.Refund{DueAt: e.Time}
+		c.refunds[fmt.Sprint(e.Order, e.PaymentID, e.Owner)] = stock.Refund{DueAt: e.Time, Amount: e.Amount}
 	case stock.EventRefunded:
 		key := fmt.Sprint(e.Order, e.PaymentID, e.Owner)
 		due := e.Time // if the payment was never reported
 		if f, known := c.refunds[key]; known && f.RefundedAt == 0 {
 			due = f.DueAt
 		}
-		c.refunds[key] = stock.Refund{DueAt: due, RefundedAt: e.Time}
+		c.refunds[key] = stock.Refund{DueAt: due, RefundedAt: e.Time, Amount: e.Amount}
 	default:
 		if e.Order.Counter != 0 {
 			if err := c.applyToOrder(s, e); err != nil {
@@ -143,6 +143,7 @@ func (c *consumer) applyToOrder(s *stock.SKU, e *stock.Event) error {
 		o.State = state
 	}
 	o.PaymentID = e.PaymentID
+	o.PaidAmount = e.PaidAmount
 	o.ExpiresAt = e.ExpiresAt
 	o.UpdatedAt = e.Time
 	o.Version = e.Index
@@ -190,7 +191,7 @@ func (c *consumer) compare(l *ledger.Ledger) error {
 	}
 	for _, o := range l.Orders() {
 		want := stock.Order{
-			ID: o.ID, User: o.User, Key: o.Key, ClientRef: o.ClientRef, PaymentID: o.PaymentID, Qty: o.Qty, Amount: o.Amount,
+			ID: o.ID, User: o.User, Key: o.Key, ClientRef: o.ClientRef, PaymentID: o.PaymentID, PaidAmount: o.PaidAmount, Qty: o.Qty, Amount: o.Amount,
 			ReturnedQty: o.ReturnedQty, State: o.State, ExpiresAt: o.ExpiresAt, UpdatedAt: o.UpdatedAt, Version: o.Version,
 		}
 		if got := c.orders[o.ID]; got == nil || *got != want {
@@ -198,7 +199,7 @@ func (c *consumer) compare(l *ledger.Ledger) error {
 		}
 	}
 	for _, f := range l.Refunds() {
-		if got := c.refunds[fmt.Sprint(f.Order, f.PaymentID, f.Owner)]; got.DueAt != f.DueAt || got.RefundedAt != f.RefundedAt {
+		if got := c.refunds[fmt.Sprint(f.Order, f.PaymentID, f.Owner)]; got.Amount != f.Amount || got.DueAt != f.DueAt || got.RefundedAt != f.RefundedAt {
 			return fmt.Errorf("the events lead to %+v, the ledger has %+v", got, f)
 		}
 	}
@@ -347,10 +348,10 @@ func TestFeedEventsKeepTheirFormat(t *testing.T) {
 			e.Lines = []stock.EventLine{{Address: stock.Address{SKU: "hat", Number: 1}, Qty: 1}}
 		}
 	}
-	const golden = "d0000000010000000102010203686174150000000d010100000000000b93a3686174019401140001001c0000000e010100000000" +
-		"076d61785f7174790b93a3686174019401140002001800000001000101000102010101010001780003616461016b017200050000" +
-		"000b0001010018000000050101000001020101010101010178000361646100017200050000000c01010000250000000901010000" +
-		"0102010101010001780503616461000172017000000101010100000001010000100000000f01040000010305666f756e64000000"
+	const golden = "d6000000010000000102010203686174150000000d010100000000000b93a3686174019401140001001c0000000e010100000000076d" +
+		"61785f7174790b93a3686174019401140002001800000001000101000102010101010001780003616461016b017200050000000b0001" +
+		"010018000000050101000001020101010101010178000361646100017200050000000c010100002b0000000901010000010201010101" +
+		"0001780503616461000172017000000001010000010100000000000001010000100000000f01040000010305666f756e64000000"
 	data := b.TakeEvents()
 	if got := fmt.Sprintf("%x", data); got != golden {
 		t.Errorf("the events are encoded as %s", got)

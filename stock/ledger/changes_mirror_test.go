@@ -44,18 +44,25 @@ func (m *mirror) follow(e *stock.Event) error {
 		lines = nil
 	}
 	for _, l := range e.Lines {
-		line := stock.Line{Address: l.Address, Variant: l.Variant, Ref: l.Ref, Qty: l.Qty, Amount: l.Amount}
+		line := stock.Line{Address: l.Address, Variant: l.Variant, Ref: l.Ref, Qty: l.Qty, Amount: l.Amount, Kind: l.Kind, UnitPrice: l.UnitPrice, Discounts: l.Discounts}
 		if e.Type != stock.EventReturned {
 			lines = append(lines, line)
 			continue
 		}
 		sold := &lines[slices.IndexFunc(lines, func(sold stock.Line) bool { return sold.Compare(&line) == 0 })]
-		if l.Amount != sold.Amount || l.RefundAmount != sold.Amount.Refund(sold.Returned, sold.Returned+l.Qty, sold.Qty) {
+		refund := sold.Amount.Refund(sold.Returned, sold.Returned+l.Qty, sold.Qty)
+		if e.PaymentID == "" && refund.Present() {
+			refund = stock.AmountOf(0)
+		}
+		if l.Amount != sold.Amount || l.RefundAmount != refund {
 			return fmt.Errorf("%+v is no return of %+v", l, *sold)
 		}
 		sold.Returned += l.Qty
 	}
 	m.lines[e.Order] = lines
+	if total := (&stock.Contents{Lines: lines}).Total(); e.Total != total {
+		return fmt.Errorf("%+v: want the total %v", *e, total)
+	}
 	return nil
 }
 

@@ -379,7 +379,7 @@ func commandAndValues(k Kind, m Meta, sku, text string, qty int64, id stock.Orde
 	case KindPlace:
 		return &Place{Meta: m, SKU: sku, Variant: sku, User: text, Qty: qty, ClientRef: text}, append(values, sku, sku, text, qty, text, int64(0), int64(0), nil, nil)
 	case KindConfirm:
-		return &Confirm{Meta: m, Order: id, PaymentID: text, Revision: qty}, append(values, order, text, qty)
+		return &Confirm{Meta: m, Order: id, PaymentID: text, Revision: qty}, append(values, order, text, qty, int64(0))
 	case KindCancel:
 		return &Cancel{Meta: m, Order: id, Reason: text}, append(values, order, text)
 	case KindReturn:

@@ -65,6 +65,7 @@ const (
 	kindFindRefunds  Kind = 111
 	kindListRefunds  Kind = 112
 	kindListVariants Kind = 113
+	kindGetSupply    Kind = 114
 )
 
 // kinds has a row for each Kind. A row does not compile unless its type has the methods that its
@@ -112,6 +113,7 @@ var kinds = [math.MaxUint8 + 1]Traits{
 	kindGetOrder:   forQuery[GetOrder](Traits{Class: Client}),
 	kindGetOutcome: forQuery[GetOutcome](Traits{Class: Client}),
 	kindCheck:      forQuery[Check](Traits{Class: Client, RefusedFrom: HighPressure, Forecast: true}),
+	kindGetSupply:  forQuery[GetSupply](Traits{Class: Client}),
 	kindGetSKU:     forQuery[GetSKU](Traits{Class: Catalogue}),
 	kindSyncQueue:  forQuery[SyncQueue](Traits{Class: WaitingRoom}),
 

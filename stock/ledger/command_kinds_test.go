@@ -101,7 +101,8 @@ func betweenNodes(r ledger.Request) bool {
 
 // orderField returns the first field in which a client names an order.
 func orderField(r ledger.Request) (stock.OrderID, bool) {
-	if betweenNodes(r) {
+	// The entry node reads the order of a GetSupply first, and checks its owner then.
+	if _, supply := r.(*ledger.GetSupply); supply || betweenNodes(r) {
 		return stock.OrderID{}, false
 	}
 	for _, field := range reflect.ValueOf(r).Elem().Fields() {

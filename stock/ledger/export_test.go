@@ -34,7 +34,12 @@ func (l *Ledger) PreparedOf(name string) (units int64) {
 // keep different values.
 func MakeValid(v any) {
 	switch v := v.(type) {
+	case *stock.Wanted:
+		v.Kind = stock.KindCoupon
+		v.Discounts = stock.DiscountsOf([]stock.Discount{{Promotion: "sale", Amount: 105}})
 	case *stock.Line:
+		v.Kind = stock.KindCoupon
+		v.Discounts = stock.DiscountsOf([]stock.Discount{{Promotion: "sale", Amount: 105}})
 		v.Qty = 103
 		v.Returned = 102
 		v.Discarded = 101
@@ -51,6 +56,7 @@ func MakeValid(v any) {
 	case *stock.Transaction:
 		v.Voters = v.Voters[:1]
 	case *stock.DroppedLine:
+		v.Kind = stock.KindGift
 		v.Code = stock.SoldOut
 	case *stock.Refusal:
 		v.Code = stock.SoldOut

@@ -2,14 +2,17 @@ package ledger
 
 import "holdfast/stock"
 
-// Confirm records the payment of an order. A payment that it refuses for the order's state or for
-// lack of stock can never buy the order, because the shop may then void or refund it (R28).
+// Confirm records the payment of an order. A payment that it refuses for the order's state, its
+// amount or lack of stock can never buy the order, because the shop may void or refund it (R28).
 type Confirm struct {
 	Meta
 	Order     stock.OrderID
 	PaymentID string
-	// Revision is the revision that the buyer was charged for, or 0 for any (R36).
+	// Revision is the revision that the buyer was charged for. It may be 0 only if the order was
+	// never changed (R36).
 	Revision int64
+	// Amount is all that was paid for the order. It is optional (R48).
+	Amount stock.Amount
 }
 
 // Kind implements [Request].
@@ -19,15 +22,17 @@ func (*Confirm) Kind() Kind { return KindConfirm }
 func (c *Confirm) Target() Target { return orderTarget(c.Order) }
 
 func (c *Confirm) fields(codec *stock.Codec) {
-	codeKeyed(codec, KindConfirm, &c.Meta, 3)
+	codeKeyed(codec, KindConfirm, &c.Meta, 4)
 	codec.OrderID(&c.Order)
 	codec.Text(&c.PaymentID, stock.MaxPaymentIDBytes)
 	codec.Int(&c.Revision)
+	codec.Amount(&c.Amount)
 }
 
 // apply records a payment. It never confirms a hold past its deadline, released or not (R3).
 func (c *Confirm) apply(l *Ledger) stock.Outcome {
 	p := l.findPayment(c.Caller, c.Order, c.PaymentID)
+	p.amount = c.Amount
 	if out, final := l.finalConfirm(&p, c.Revision); final {
 		return out
 	}
@@ -41,19 +46,23 @@ func (c *Confirm) apply(l *Ledger) stock.Outcome {
 		l.expireOrder(c.Order.Counter)
 		*r = l.find(c.Order.Counter)
 	}
-	switch {
+	switch mismatch := r.mismatch(c.charge()); {
 	case r.state == stock.StateEntered:
 		return l.refuseConfirm(&p, stock.RefundNotWon, refuseWith(stock.InvalidState, stock.Detail{State: r.state}))
 	case r.state == stock.StateExpired:
 		return l.refuseConfirm(&p, stock.RefundTooLate, refuseWith(stock.OrderExpired, stock.Detail{ExpiredAt: r.ended}))
-	case r.changedFrom(c.Revision):
-		return l.refuseConfirm(&p, stock.RefundChanged, r.revisionMismatch())
+	case mismatch == stock.RefundChanged:
+		return l.refuseConfirm(&p, mismatch, r.revisionMismatch())
+	case mismatch == stock.RefundUnderpaid:
+		return l.refuseConfirm(&p, mismatch, r.underpaid())
 	case r.state == stock.StateOpen && l.frozen:
 		return l.refuseFrozen()
 	case r.state == stock.StateOpen && l.checkOpen(r).Code != 0: // the order stays open (R7)
 		return l.refuseConfirm(&p, stock.RefundSoldOut, l.checkOpen(r))
+	case r.needsRevision(c.charge()):
+		return missingRevision()
 	}
-	return l.sell(c.Order.Counter, r, c.PaymentID)
+	return l.sell(&p)
 }
 
 // checkOpen returns zero if the units for all lines of an open order are available.
@@ -63,13 +72,6 @@ func (l *Ledger) checkOpen(r *row) stock.Outcome {
 		return l.explainStock(code, &d)
 	}
 	return stock.Outcome{}
-}
-
-// changedFrom reports whether a payment names a revision that the order does not have.
-func (r *row) changedFrom(revision int64) bool { return revision != 0 && revision != r.revision() }
-
-func (r *row) revisionMismatch() stock.Outcome {
-	return refuseWith(stock.RevisionMismatch, stock.Detail{Revision: r.revision()})
 }
 
 // refuseConfirm records a refusal whose cause can pass, through a late payment, new stock or a win.
@@ -98,7 +100,7 @@ func (c *Confirm) claim(l *Ledger, _ stock.Time) claim {
 		need.units = p.row.qty
 		refused = l.checkOpen(&p.row).Code != 0
 	}
-	if refused || p.row.changedFrom(c.Revision) {
+	if refused || p.row.mismatch(c.charge()) != 0 {
 		need.refunds = l.refundsWith(&p)
 	}
 	return need
@@ -106,26 +108,27 @@ func (c *Confirm) claim(l *Ledger, _ stock.Time) claim {
 
 // sell records the payment of an order. For an open or expired order, the caller has checked that
 // the units are available.
-func (l *Ledger) sell(counter uint64, r *row, paymentID string) stock.Outcome {
-	l.markSold(counter, r, paymentID, l.now)
-	return stock.Outcome{Code: stock.OK, Order: l.view(counter, r)}
-}
-
-func (l *Ledger) markSold(counter uint64, r *row, paymentID string, at stock.Time) {
+func (l *Ledger) sell(p *payment) stock.Outcome {
+	counter := p.order.Counter
+	r := &p.row
 	l.countSettled(r, stock.StateConfirmed)
 	l.editOrder(counter, r)
 	event := stock.EventPaymentRecorded
-	if !r.sold() {
+	if r.sold() {
+		r.waived = r.returnedValue()
+	} else {
 		event = stock.EventConfirmed
 		l.moveRow(r, stageOf(r.state), stageSold)
 		r.ended = 0 // set if the payment is late
 		r.state = stock.StateConfirmed
-		r.confirmed = at
+		r.confirmed = l.now
 		l.transitions().Confirmed++
 	}
-	r.paymentID = l.scratch(paymentID)
+	r.paymentID = l.scratch(p.id)
+	r.paid = p.amount
 	l.save(counter, r)
 	l.recordOrder(event, counter, r)
+	return stock.Outcome{Code: stock.OK, Order: l.view(counter, r)}
 }
 
 // finalConfirm returns the outcome of a confirm that changes nothing. An order sold in ModeOnOrder
@@ -148,6 +151,8 @@ func (l *Ledger) finalConfirm(p *payment, revision int64) (stock.Outcome, bool) 
 		return refuseWith(stock.OrderExpired, stock.Detail{ExpiredAt: r.ended}), true
 	case p.recorded() && r.changedFrom(revision):
 		return r.revisionMismatch(), true
+	case p.recorded() && l.refunds.At(p.records[0]).reason == stock.RefundUnderpaid:
+		return r.underpaid(), true
 	case p.recorded():
 		return refuse(stock.PaymentRefused), true
 	}

@@ -17,9 +17,11 @@ type demand struct {
 	caller string
 	// qty is the order's total over all variants, and units is by how much that total rises.
 	qty, units int64
-	holdTTLMS  int64
-	ticket     *stock.Ticket
-	options    *PlaceOptions
+	// derived is the part of qty in gifts and coupons. hadGoods is the goods before a change.
+	derived, hadGoods int64
+	holdTTLMS         int64
+	ticket            *stock.Ticket
+	options           *PlaceOptions
 	// A Place of one line may have only the name of its variant. Any other demand has lines; see
 	// setLines.
 	name    string
@@ -63,6 +65,10 @@ type demand struct {
 	freed portions
 }
 
+func (d *demand) goods() int64 { return d.qty - d.derived }
+
+func (d *demand) goodsRise() bool { return d.goods() > d.hadGoods }
+
 // checkSale checks the rules that depend on neither stock nor the user's other orders.
 func (l *Ledger) checkSale(d *demand, now stock.Time) stock.Outcome {
 	if d.qty < 1 {
@@ -93,9 +99,9 @@ func (l *Ledger) checkSale(d *demand, now stock.Time) stock.Outcome {
 	switch {
 	case l.needsTicket(d) && !admitsTicket(&l.queue.Queue, d.ticket):
 		return refuseTicket(&l.queue.Queue, d.ticket)
-	case d.qty > l.spec.MaxQty && d.units > 0:
+	case d.goods() > l.spec.MaxQty && d.goodsRise():
 		return refuseWith(stock.QtyAboveMax, stock.Detail{MaxQty: l.spec.MaxQty})
-	case d.holdTTLMS == 0:
+	case d.holdTTLMS == 0, d.goods() == 0:
 	case d.holdTTLMS < 0:
 		return invalid("hold_ttl_ms", "must be at least 1")
 	case l.conflict(stock.FeatureOwnHold) != nil:
@@ -106,7 +112,13 @@ func (l *Ledger) checkSale(d *demand, now stock.Time) stock.Outcome {
 	return stock.Outcome{}
 }
 
-func (l *Ledger) needsTicket(d *demand) bool { return l.spec.Queue && !d.rise && !l.recovers(d) }
+// needsTicket is true for an order's first units, and for its first goods beside a gift.
+func (l *Ledger) needsTicket(d *demand) bool {
+	if !l.spec.Queue || l.recovers(d) {
+		return false
+	}
+	return !d.rise || (d.hadGoods == 0 && d.goodsRise())
+}
 
 // inFlight is the capacity reserved by proposed commands that are not yet applied. Negative values
 // are capacity that may be released; see fitsWithoutPrepared.

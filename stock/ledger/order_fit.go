@@ -28,8 +28,12 @@ func (d *demand) setLines(lines []Line, has portions, counted int64) {
 func (d *demand) want(lines []Line) {
 	d.lines = lines
 	d.qty = 0
+	d.derived = 0
 	for i := range lines {
 		d.qty += lines[i].Qty // resolve refuses an overflow.
+		if lines[i].Kind != stock.KindGoods {
+			d.derived += lines[i].Qty
+		}
 	}
 	d.units = max(0, d.qty-d.counted)
 }
@@ -132,6 +136,12 @@ type source struct {
 
 // resolve looks up the names of a demand, and refuses the first line that is invalid.
 func (l *Ledger) resolve(d *demand) stock.Outcome {
+	switch {
+	case l.spec.Codes && d.goods() > 0:
+		return refuseCodesAsGoods()
+	case d.derived > 0 && !d.line:
+		return invalid("lines", "can have gifts and coupons only in a transaction")
+	}
 	if len(d.lines) == 0 && !d.line {
 		v, found := l.findVariant(d.name)
 		if !found {
@@ -150,7 +160,13 @@ func (l *Ledger) resolve(d *demand) stock.Outcome {
 		if problem != "" {
 			return invalid("lines", problem)
 		}
+		if line.Picks() && !line.AddsUp() {
+			return invalid("lines", "have "+describe(line)+" with an amount that does not match its price")
+		}
 		name, found := l.resolveLine(d, line)
+		if !found && line.Kind != stock.KindGoods { // It is not a mistake in the shop's request.
+			return refuseWith(stock.VariantNotFound, stock.Detail{Ref: strings.Clone(line.Ref)})
+		}
 		if !found {
 			out := l.refuseVariant(name)
 			out.Detail.Ref = strings.Clone(line.Ref)
@@ -203,7 +219,7 @@ func (t *variantTable) isNamed(s source, name string) bool {
 
 // needsNothing reports whether the order has all units of the demand, so that no rule refuses it.
 func (l *Ledger) needsNothing(d *demand) bool {
-	return d.line && d.units == 0 && l.resolve(d).Code == 0 && len(d.lacks) == 0 && d.anyOf == nil
+	return d.line && d.units == 0 && !d.goodsRise() && l.resolve(d).Code == 0 && len(d.lacks) == 0 && d.anyOf == nil
 }
 
 // checkUnits returns 0 if a demand may take its units now, besides those in flight. Those count for
@@ -445,7 +461,9 @@ func (l *Ledger) pickFrom(d *demand, p *picker, v variant) {
 		p.lines++
 		return
 	}
-	sameLine := func(line Line) bool { return line.Variant == l.variantName(v) && line.Ref == d.anyOf.Ref }
+	sameLine := func(line Line) bool {
+		return line.Variant == l.variantName(v) && line.Kind == d.anyOf.Kind && line.Ref == d.anyOf.Ref
+	}
 	switch i := slices.IndexFunc(d.lines, sameLine); {
 	case i < 0:
 		p.lines++
@@ -455,30 +473,33 @@ func (l *Ledger) pickFrom(d *demand, p *picker, v variant) {
 	}
 }
 
-const reasonMixedPrices = "would have one variant at two prices, because any_of picks the variant of another line; give the line with any_of a different ref"
+const reasonMixedPrices = "would have one variant at two prices, because any_of picks the variant of another line; give it a different ref"
 
 // TooManyLines returns the refusal of an order whose picks exceed stock.MaxLines.
 func TooManyLines() stock.Outcome {
 	return invalid("any_of", "would give the order more than "+strconv.Itoa(stock.MaxLines)+" lines; order fewer units at once")
 }
 
-// contentsOf returns the SKU's lines for a demand that has passed its checks. The amount of the
-// line with any_of is split like its refunds, so that the shares add up to it.
+// contentsOf returns the SKU's lines for a demand that has passed its checks.
 func (l *Ledger) contentsOf(d *demand) stock.Contents {
-	k := stock.Contents{Dropped: d.dropped}
+	k := stock.Contents{Lines: slices.Grow([]stock.Line(nil), len(d.lines)), Dropped: d.dropped}
 	for i := range k.Dropped {
 		k.Dropped[i].SKU = l.spec.SKU
 	}
 	for _, line := range d.lines {
 		if !line.Picks() {
-			k.Lines = addLine(k.Lines, stock.Line{Address: l.address(), Variant: line.Variant, Ref: line.Ref, Qty: line.Qty, Amount: line.Amount})
+			k.Lines = addLine(k.Lines, line.At(l.address()))
 		}
 	}
-	filled := int64(0)
-	for _, p := range d.picks {
-		share := d.anyOf.Amount.Refund(filled, filled+p.Units, d.anyOf.Qty)
-		filled += p.Units
-		k.Lines = addLine(k.Lines, stock.Line{Address: l.address(), Variant: l.variantName(p.Variant), Ref: d.anyOf.Ref, Qty: p.Units, Amount: share})
+	if len(d.picks) > 0 {
+		units := make([]int64, len(d.picks))
+		for i, p := range d.picks {
+			units[i] = p.Units
+		}
+		for i, line := range d.anyOf.Split(l.address(), units) {
+			line.Variant = l.variantName(d.picks[i].Variant)
+			k.Lines = addLine(k.Lines, line)
+		}
 	}
 	k.Sort()
 	return k
@@ -490,8 +511,7 @@ func addLine(lines []stock.Line, line stock.Line) []stock.Line {
 	if !found {
 		return slices.Insert(lines, i, line)
 	}
-	lines[i].Qty += line.Qty
-	lines[i].Amount = lines[i].Amount.Add(line.Amount)
+	lines[i].Merge(&line)
 	return lines
 }
 

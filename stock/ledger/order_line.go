@@ -19,7 +19,7 @@ type Line = stock.Wanted
 
 func compareLines(a, b Line) int {
 	return cmp.Or(strings.Compare(a.SKU, b.SKU), strings.Compare(a.Variant, b.Variant),
-		strings.Compare(a.Ref, b.Ref), slices.Compare(a.AnyOf, b.AnyOf))
+		cmp.Compare(a.Kind, b.Kind), strings.Compare(a.Ref, b.Ref), slices.Compare(a.AnyOf, b.AnyOf))
 }
 
 // describe names the line in a refusal. It shortens the names to keep within stock.MaxReasonBytes.
@@ -62,6 +62,9 @@ func NormalizeLines(requested []Line) (lines []Line, problem string) {
 			continue
 		}
 		same := &lines[len(lines)-1]
+		if same.UnitPrice.Present() || line.UnitPrice.Present() {
+			return nil, "have " + describe(&line) + " twice, with a price; give the lines different refs, or send one line"
+		}
 		if same.Amount.Present() || line.Amount.Present() {
 			return nil, "have " + describe(&line) + " twice, with an amount; give the lines different refs, or send one line"
 		}
@@ -125,7 +128,11 @@ func (c *Place) SetLines(lines []Line) {
 }
 
 // isSimple reports whether a row can store the request without a cart.
-func isSimple(lines []Line) bool { return len(lines) == 1 && lines[0].Ref == "" && !lines[0].Optional }
+func isSimple(lines []Line) bool {
+	return len(lines) == 1 && lines[0].Ref == "" && !lines[0].Optional && !isPriced(&lines[0])
+}
+
+func isPriced(line *Line) bool { return line.UnitPrice.Present() || line.Kind != stock.KindGoods }
 
 // keyedLine is what an idempotency key covers of a line, besides its SKU.
 type keyedLine struct {
@@ -156,10 +163,19 @@ func (k keyedLine) digest(earlier uint64, sku string) uint64 {
 	return uint64(d)
 }
 
+func digestLine(earlier uint64, sku string, line *Line) uint64 {
+	d := statehash.Digest(keyedLineOf(line).digest(earlier, sku))
+	if isPriced(line) {
+		d.Words(uint64(line.Kind), uint64(line.UnitPrice))
+		d.Texts(string(line.Discounts))
+	}
+	return uint64(d)
+}
+
 // DigestLines identifies the normalized lines of a placement for replays.
 func DigestLines(lines []Line) (digest uint64) {
 	for i := range lines {
-		digest = keyedLineOf(&lines[i]).digest(digest, lines[i].SKU)
+		digest = digestLine(digest, lines[i].SKU, &lines[i])
 	}
 	return digest
 }
@@ -195,9 +211,11 @@ func (c *Place) keyed() keyedOrder {
 		k.only = keyedLine{variant: c.Variant, qty: c.Qty, amount: c.Amount}
 	case isSimple(o.Lines):
 		k.only = keyedLineOf(&o.Lines[0])
+	case o.Request != 0:
+		k.digest = o.Request
 	default:
 		for i := range o.Lines {
-			k.digest = keyedLineOf(&o.Lines[i]).digest(k.digest, c.SKU)
+			k.digest = digestLine(k.digest, c.SKU, &o.Lines[i])
 		}
 	}
 	return k

@@ -30,10 +30,10 @@ func maxPageLines(limit int) int { return 8*limit + stock.MaxLines }
 
 // maxOrderPageBytes includes the largest cart, which may be the order that exceeds maxPageLines.
 func maxOrderPageBytes(limit int) int {
-	return limit*stock.MaxOrderBytes + (maxPageLines(limit)+2*stock.MaxLines)*stock.MaxLineBytes
+	return limit*stock.MaxOrderBytes + (maxPageLines(limit)+stock.MaxContentsSize)*stock.MaxLineBytes
 }
 
-// list adds the order of a row to a page, and returns the number of its lines for maxPageLines. For
+// list adds the order of a row to a page, and returns its Contents.Size for maxPageLines. For
 // a reservation, it adds only the ID, and the entry node reads the order from its coordinator.
 func (l *Ledger) list(page *stock.Page, counter uint64, r *row) (lines int) {
 	if r.participant() {
@@ -46,7 +46,7 @@ func (l *Ledger) list(page *stock.Page, counter uint64, r *row) (lines int) {
 	if o.Cart == nil {
 		return 0
 	}
-	return len(o.Cart.Lines) + len(o.Cart.Dropped)
+	return o.Cart.Size()
 }
 
 // Reader is the caller of a listing.

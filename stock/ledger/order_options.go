@@ -2,7 +2,11 @@
 
 package ledger
 
-import "holdfast/stock"
+import (
+	"math"
+
+	"holdfast/stock"
+)
 
 // PlaceOptions are the fields of a Place that most orders lack. Orders with equal options can
 // share them, including their Lines, so they are read-only.
@@ -16,14 +20,18 @@ type PlaceOptions struct {
 	// Lines replace the Variant, Qty and Amount of the Place; see Place.SetLines. They all belong
 	// to Place.SKU, whatever Line.SKU is. At least one of them is required.
 	Lines []Line
+	// Request, unless it is 0, replaces the digest of priced Lines, like BeginPlace.Lines. It
+	// covers what the shop has sent, so a retry is a replay even if its discounts differ (R46).
+	Request uint64
 }
 
 func codePlaceOptions(c *stock.Codec, o *PlaceOptions) {
-	c.Array(4)
+	c.Array(5)
 	c.Int32(&o.Score)
 	c.Text(&o.Wave, stock.MaxWaveNameBytes)
 	c.Bool(&o.Waitlist)
 	codeLines(c, &o.Lines)
+	stock.Uint(c, &o.Request, math.MaxUint64)
 }
 
 // noOptions must stay zero.

@@ -18,8 +18,11 @@ type Pay struct {
 	Meta
 	Order     stock.OrderID
 	PaymentID string
-	// Revision is the revision that the buyer was charged for, or 0 for any (R36).
+	// Revision is the revision that the buyer was charged for. It may be 0 only if the order was
+	// never changed (R36).
 	Revision int64
+	// Amount is all that was paid for the order. It is optional (R48).
+	Amount stock.Amount
 	// Recovery marks a payment that a restore has lost. It may take units of a recovering SKU.
 	Recovery bool
 }
@@ -31,10 +34,11 @@ func (*Pay) Kind() Kind { return KindPay }
 func (c *Pay) Target() Target { return paymentTarget(c.Order) }
 
 func (c *Pay) fields(codec *stock.Codec) {
-	codeKeyed(codec, KindPay, &c.Meta, 5)
+	codeKeyed(codec, KindPay, &c.Meta, 6)
 	codec.OrderID(&c.Order)
 	codec.Text(&c.PaymentID, stock.MaxPaymentIDBytes)
 	codec.Int(&c.Revision)
+	codec.Amount(&c.Amount)
 	codec.Bool(&c.Admin)
 	codec.Bool(&c.Recovery)
 }
@@ -42,6 +46,7 @@ func (c *Pay) fields(codec *stock.Codec) {
 // apply confirms the order or records a refund. Either decision is final.
 func (c *Pay) apply(l *Ledger) stock.Outcome {
 	p := l.findPayment(c.Caller, c.Order, c.PaymentID)
+	p.amount = c.Amount
 	if out, final := l.finalPayment(&p, c.Admin); final {
 		return out
 	}
@@ -62,7 +67,7 @@ func (c *Pay) apply(l *Ledger) stock.Outcome {
 		l.win(c.Order.Counter)
 		p.row = l.find(c.Order.Counter)
 	}
-	if p.row.state == stock.StateExpired && p.row.several() {
+	if p.row.paysInTransaction() {
 		return l.payLate(c, &p)
 	}
 	recovers := c.Recovery && l.recovering()
@@ -70,11 +75,14 @@ func (c *Pay) apply(l *Ledger) stock.Outcome {
 		return l.refuseFrozen()
 	}
 	reason, busy := l.refundReason(&p.row)
+	if reason == 0 {
+		reason = p.row.mismatch(c.charge())
+	}
 	switch {
-	case reason == 0 && p.row.changedFrom(c.Revision):
-		reason = stock.RefundChanged
+	case reason == 0 && p.row.needsRevision(c.charge()):
+		return missingRevision()
 	case reason == 0:
-		return l.sell(c.Order.Counter, &p.row, c.PaymentID)
+		return l.sell(&p)
 	case busy:
 		return refuse(stock.Busy)
 	}
@@ -89,7 +97,7 @@ func (c *Pay) apply(l *Ledger) stock.Outcome {
 }
 
 func (l *Ledger) oweRefund(p *payment) stock.Outcome {
-	l.advanceRefund(p.records[0], stock.EventRefundDue)
+	l.advanceRefund(p.records[0], stock.EventRefundDue, p.amount)
 	return l.paymentOutcome(p)
 }
 
@@ -107,10 +115,10 @@ func (c *Pay) claim(l *Ledger, clock stock.Time) claim {
 	switch {
 	case p.recorded():
 		return need
-	case r.changedFrom(c.Revision):
+	case r.mismatch(c.charge()) != 0:
 	case r.state == stock.StateHeld, r.state == stock.StateConfirmed && len(r.paymentID) == 0:
 		return need
-	case r.state == stock.StateExpired && r.several(): // Any vote may make the refund due.
+	case r.paysInTransaction(): // Any vote may make the refund due.
 		return claim{units: r.qty, refunds: l.refundsWith(&p)}
 	case l.repeatsWin(c, r):
 		need.units = r.qty
@@ -181,7 +189,7 @@ func (l *Ledger) paymentTakesStock(r *row, now stock.Time) bool {
 	if r.state == stock.StateOpen {
 		return true
 	}
-	return late && !r.several()
+	return late && !r.paysInTransaction()
 }
 
 // refundReason returns 0 if a new payment buys the order. See checkLate for busy.

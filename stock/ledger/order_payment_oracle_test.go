@@ -156,7 +156,8 @@ func (a *paymentAudit) checkResult(command ledger.Command, out stock.Outcome) st
 }
 
 func refusesForGood(code stock.Code) bool {
-	return code.DependsOnState() && !code.Executed() && code != stock.Frozen && code != stock.OrderNotFound
+	// InvalidValue is a missing revision, which decides nothing (R48).
+	return code.DependsOnState() && !code.Executed() && code != stock.Frozen && code != stock.OrderNotFound && code != stock.InvalidValue
 }
 
 func (a *paymentAudit) count(out stock.Outcome) {

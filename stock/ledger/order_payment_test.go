@@ -158,8 +158,8 @@ func TestPaymentsBelongToTheOwner(t *testing.T) {
 	held := s.place(3000, "bob", 1)
 	for m, visible := range map[Meta]bool{{Caller: "shop"}: true, {Caller: "other"}: false, {Caller: "root", Admin: true}: true} {
 		for _, r := range []Request{
-			&Pay{m, held, "p", 0, false}, &MarkRefunded{m, held, "p"}, &Amend{Meta: m, Order: held}, &Pay{m, evicted, "p", 0, false}, &MarkRefunded{m, evicted, "p"},
-			&Pay{m, evicted, "other", 0, false}, &MarkRefunded{m, evicted, "other"},
+			&Pay{m, held, "p", 0, stock.NoAmount, false}, &MarkRefunded{m, held, "p"}, &Amend{Meta: m, Order: held}, &Pay{m, evicted, "p", 0, stock.NoAmount, false}, &MarkRefunded{m, evicted, "p"},
+			&Pay{m, evicted, "other", 0, stock.NoAmount, false}, &MarkRefunded{m, evicted, "other"},
 		} {
 			if _, out := new(Admission).Admit(s.Ledger, 3000, &Flight{Req: r}); (out.Code != stock.OrderNotFound) != visible {
 				t.Errorf("%+v: %v", r, out.Code)
@@ -174,7 +174,7 @@ func TestLatePaymentInFlightParksOrders(t *testing.T) {
 	s.want(1000, &Expire{SKU: "tea"}, stock.OK)
 	for clock, want := range map[stock.Time]Action{1499: Park, 1500: Propose} {
 		var a Admission
-		a.Admit(s.Ledger, clock, &Flight{Req: &Pay{Meta{Caller: "shop"}, id, "p", 0, false}})
+		a.Admit(s.Ledger, clock, &Flight{Req: &Pay{Meta{Caller: "shop"}, id, "p", 0, stock.NoAmount, false}})
 		if got, _ := a.Admit(s.Ledger, clock, &Flight{Req: order("tea", "bob", "b", 1)}); got != want {
 			t.Errorf("at %d: action %d, want %d", clock, got, want)
 		}
@@ -185,7 +185,7 @@ func paymentRequests() []Request {
 	m, id := Meta{Caller: "shop", Key: "k", Deadline: 9000}, stock.OrderID{Partition: stock.PartitionOf("tea"), SKU: 1, Counter: 300}
 	return []Request{
 		&Place{Meta: m, SKU: "tea", User: "ann", Qty: 2, HoldTTLMS: 70_000},
-		&Pay{m, id, "pay", 0, false}, &MarkRefunded{m, id, "paid"}, &MarkRefunded{Meta{Key: "k", Admin: true}, id, "paid"},
+		&Pay{m, id, "pay", 0, stock.NoAmount, false}, &MarkRefunded{m, id, "paid"}, &MarkRefunded{Meta{Key: "k", Admin: true}, id, "paid"},
 		&Amend{Meta: m, Order: id, ExpiresAt: 8000},
 		&Create{Meta: m, Spec: stock.Spec{SKU: "cup", MaxHoldMS: 5, LatePaymentMS: 6}},
 		&Update{Meta: m, SKU: "tea", Patch: stock.Patch{MaxHoldMS: new(int64(0))}}, &Update{Meta: m, SKU: "tea", Patch: stock.Patch{LatePaymentMS: new(int64(7))}},
@@ -238,7 +238,7 @@ func TestGoldenPayments(t *testing.T) {
 	if err != nil || !reflect.DeepEqual(rs, paymentRequests()) || !reflect.DeepEqual(outs, paymentOutcomes()) {
 		t.Errorf("read %+v, %+v, %v", rs, outs, err)
 	}
-	if got := b.Hash(); got != 0x5607f3e3f1713e41 {
+	if got := b.Hash(); got != 0xa1689ef89cdfc744 {
 		t.Errorf("state hash changed to %#x", got)
 	}
 }

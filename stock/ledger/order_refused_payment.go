@@ -7,6 +7,7 @@
 package ledger
 
 import (
+	"cmp"
 	"math"
 	"slices"
 	"strings"
@@ -24,6 +25,7 @@ const MaxOrderRefunds = 16
 // refundRecord is a stored Refund, or a declined payment. Counter 0 means no record.
 type refundRecord struct {
 	paymentID     string
+	amount        stock.Amount
 	counter       uint64
 	due, refunded stock.Time
 	// version is 0 while the payment is only declined, which keeps the record out of storage.
@@ -58,7 +60,7 @@ func (f *refundRecord) hash(i uint64) uint64 {
 	d := statehash.Digest(i)
 	d.Texts(f.paymentID)
 	d.Words(uint64(f.reason) | bit(f.ownsOrder)<<6 | uint64(f.issuer)<<7 | uint64(f.caller)<<32)
-	d.Words(f.counter, uint64(f.due), uint64(f.refunded), f.version)
+	d.Words(f.counter, uint64(f.due), uint64(f.refunded), f.version, uint64(f.amount))
 	return uint64(d)
 }
 
@@ -92,6 +94,8 @@ func (l *Ledger) ownerOf(id stock.OrderID, r *row) (caller uint32, known bool) {
 type payment struct {
 	id    string
 	order stock.OrderID
+	// amount is what the command states. A repetition does not replace a stored amount.
+	amount stock.Amount
 	// row is zero if the order is not in memory.
 	row row
 	// owner is the scope: the order's owner if ownsOrder, and otherwise the caller. Any caller can
@@ -155,7 +159,7 @@ func (l *Ledger) decline(p *payment, reason stock.RefundReason) (ok bool) {
 	}
 	f := refundRecord{
 		paymentID: strings.Clone(p.id), counter: p.order.Counter, issuer: p.order.Issuer,
-		caller: l.internCaller(p.owner), ownsOrder: p.ownsOrder, reason: reason,
+		caller: l.internCaller(p.owner), ownsOrder: p.ownsOrder, reason: reason, amount: p.amount,
 	}
 	i := l.refunds.Push(f)
 	l.hash += f.hash(i)
@@ -169,11 +173,13 @@ func refundsExhausted() stock.Outcome {
 }
 
 // advanceRefund makes a record due or paid; event is EventRefundDue or EventRefunded. A record that
-// skips being due has no such event, because a consumer of the feed would pay it again.
-func (l *Ledger) advanceRefund(i uint64, event stock.EventType) {
+// skips being due has no such event, because a consumer of the feed would pay it again. The
+// amount is for a record that has none yet.
+func (l *Ledger) advanceRefund(i uint64, event stock.EventType, amount stock.Amount) {
 	f := l.refunds.Mut(i)
 	l.hash -= f.hash(i)
 	l.countDue(f, -1)
+	f.amount = cmp.Or(f.amount, amount)
 	if f.declined() {
 		f.due = l.now
 	}
@@ -222,7 +228,7 @@ func (l *Ledger) dropRefund(i uint64) {
 func (l *Ledger) viewRefund(f *refundRecord) *stock.Refund {
 	return &stock.Refund{
 		Order: l.orderOfRefund(f), PaymentID: f.paymentID, Owner: l.callers[f.caller],
-		Reason: f.reason, DueAt: f.due, RefundedAt: f.refunded, Version: f.version,
+		Reason: f.reason, Amount: f.amount, DueAt: f.due, RefundedAt: f.refunded, Version: f.version,
 	}
 }
 
@@ -285,7 +291,7 @@ func (c *MarkRefunded) apply(l *Ledger) stock.Outcome {
 	}
 	for _, i := range p.records {
 		if l.refunds.At(i).refunded == 0 {
-			l.advanceRefund(i, stock.EventRefunded)
+			l.advanceRefund(i, stock.EventRefunded, stock.NoAmount)
 		}
 	}
 	return stock.Outcome{Code: stock.OK, Refund: l.viewRefund(l.refunds.At(p.records[0]))}
@@ -321,13 +327,14 @@ func (l *Ledger) finalMark(p *payment) (stock.Outcome, bool) {
 }
 
 func codeRefundRecord(c *stock.Codec, f *refundRecord) {
-	c.Array(9)
+	c.Array(10)
 	stock.Uint(c, &f.issuer, stock.MaxIssuer)
 	stock.Uint(c, &f.counter, stock.MaxOrders)
 	c.Text(&f.paymentID, stock.MaxPaymentIDBytes)
 	stock.Uint(c, &f.caller, math.MaxUint32)
 	c.Bool(&f.ownsOrder)
 	stock.Uint(c, &f.reason, stock.MaxRefundReason)
+	c.Amount(&f.amount)
 	c.Time(&f.due)
 	c.Time(&f.refunded)
 	stock.Uint(c, &f.version, math.MaxUint64)

@@ -42,10 +42,10 @@ func (w *paymentWalk) step(name string) (broken string) {
 	case "return":
 		w.apply(w.now, &Return{Meta: m, Order: w.id, Restock: true})
 	case "confirm":
-		out := w.send(&Confirm{m, w.id, "p", 0})
+		out := w.send(&Confirm{m, w.id, "p", 0, stock.NoAmount})
 		w.bought, w.refused = w.bought || out.Code == stock.OK, w.refused || out.Code != stock.OK
 	case "payments":
-		out := w.send(&Pay{m, w.id, "p", 0, false})
+		out := w.send(&Pay{m, w.id, "p", 0, stock.NoAmount, false})
 		if out.Code != stock.OK || (out.Refund != nil && !slices.Contains(w.Refunds(), *out.Refund)) {
 			return "the payment has no recorded result"
 		}
@@ -123,7 +123,7 @@ func TestRefundIsDueOnlyIfRecorded(t *testing.T) {
 		s.pay(2, ann, fmt.Sprint(i), stock.RefundSoldOut)
 	}
 	s.want(3, &Adjust{SKU: "tea", Delta: 1}, stock.OK)
-	for _, c := range []Command{&Confirm{Meta{}, ann, "new", 0}, &Pay{Meta{}, ann, "new", 0, false}, &MarkRefunded{Meta{}, ann, "new"}} {
+	for _, c := range []Command{&Confirm{Meta{}, ann, "new", 0, stock.NoAmount}, &Pay{Meta{}, ann, "new", 0, stock.NoAmount, false}, &MarkRefunded{Meta{}, ann, "new"}} {
 		s.want(4, c, stock.TooManyRefunds)
 	}
 	s.want(4, &MarkRefunded{Order: ann, PaymentID: "15"}, stock.OK)
@@ -147,9 +147,9 @@ func TestRefundsOfEvictedOrdersAreScoped(t *testing.T) {
 	s := newShop(t, stock.ModeHold, 1)
 	id, partner := s.evictedOrders(1)[0], Meta{Caller: "partner"}
 	for i := range MaxOrderRefunds {
-		s.want(3000, &Pay{partner, id, fmt.Sprint(i), 0, false}, stock.OK)
+		s.want(3000, &Pay{partner, id, fmt.Sprint(i), 0, stock.NoAmount, false}, stock.OK)
 	}
-	s.want(3000, &Pay{partner, id, "more", 0, false}, stock.TooManyRefunds)
+	s.want(3000, &Pay{partner, id, "more", 0, stock.NoAmount, false}, stock.TooManyRefunds)
 	s.want(3001, &MarkRefunded{partner, id, "0"}, stock.OK)
 	if f := s.pay(3002, id, "0", stock.RefundTooLate).Refund; f.Owner != "shop" || f.DueAt != 3002 || f.RefundedAt != 0 {
 		t.Errorf("the shop got the partner's refund: %+v", f)
@@ -173,16 +173,16 @@ func TestAdminGetsNoSecondRefund(t *testing.T) {
 	s := newShop(t, stock.ModeHold, 1)
 	id, ops := s.evictedOrders(1)[0], Meta{Caller: "ops", Admin: true}
 	s.pay(3000, id, "p", stock.RefundTooLate)
-	s.want(3001, &Pay{ops, id, "p", 0, false}, stock.InvalidValue)
+	s.want(3001, &Pay{ops, id, "p", 0, stock.NoAmount, false}, stock.InvalidValue)
 	s.want(3002, &MarkRefunded{Meta{Caller: "shop"}, id, "p"}, stock.OK)
-	s.want(3003, &Pay{ops, id, "p", 0, false}, stock.InvalidValue)
+	s.want(3003, &Pay{ops, id, "p", 0, stock.NoAmount, false}, stock.InvalidValue)
 	if all := s.Refunds(); len(all) != 1 {
 		t.Errorf("one payment has the refunds %+v", all)
 	}
 	// Another key cannot take the refund of an admin key that has reported it.
-	s.want(3004, &Pay{ops, id, "q", 0, false}, stock.OK)
+	s.want(3004, &Pay{ops, id, "q", 0, stock.NoAmount, false}, stock.OK)
 	s.want(3005, &MarkRefunded{Meta{Caller: "partner"}, id, "q"}, stock.OK)
-	if f := s.want(3006, &Pay{ops, id, "q", 0, false}, stock.OK).Refund; f.Owner != "ops" || f.RefundedAt != 0 {
+	if f := s.want(3006, &Pay{ops, id, "q", 0, stock.NoAmount, false}, stock.OK).Refund; f.Owner != "ops" || f.RefundedAt != 0 {
 		t.Errorf("the admin key got %+v", f)
 	}
 }
@@ -198,7 +198,7 @@ func TestRefundsOfACallerAreBounded(t *testing.T) {
 	}
 	partner := Meta{Caller: "partner"}
 	for i := range 45 {
-		send(&Pay{partner, ids[i%3], fmt.Sprint(i), 0, false})
+		send(&Pay{partner, ids[i%3], fmt.Sprint(i), 0, stock.NoAmount, false})
 	}
 	if n := len(s.Refunds()); n != a.MaxRecords+recordsPerUnit {
 		t.Errorf("the partner has %d refunds", n)
@@ -209,11 +209,11 @@ func TestRefundsOfACallerAreBounded(t *testing.T) {
 		command Command
 		want    stock.Code
 	}{
-		{"another payment", &Pay{partner, ids[0], "more", 0, false}, stock.Overloaded},
+		{"another payment", &Pay{partner, ids[0], "more", 0, stock.NoAmount, false}, stock.Overloaded},
 		{"an unreported refund", &MarkRefunded{partner, ids[0], "more"}, stock.Overloaded},
 		{"a recorded refund", &MarkRefunded{partner, ids[0], "0"}, stock.OK},
-		{"a sale", &Pay{partner, held, "sale", 0, false}, stock.OK},
-		{"the shop's payment", &Pay{Meta{Caller: "shop"}, ids[0], "real", 0, false}, stock.OK},
+		{"a sale", &Pay{partner, held, "sale", 0, stock.NoAmount, false}, stock.OK},
+		{"the shop's payment", &Pay{Meta{Caller: "shop"}, ids[0], "real", 0, stock.NoAmount, false}, stock.OK},
 	} {
 		if out := send(c.command); out.Code != c.want {
 			t.Errorf("%s: %v, want %v", c.name, out.Code, c.want)

@@ -12,12 +12,13 @@ import (
 )
 
 // Return refunds units of a sold order; Qty 0 means all remaining units. With Restock the units
-// become available again, otherwise they leave the stock.
+// become available again, otherwise they leave the stock. Coupons and budgets follow the goods;
+// see returnCoupons.
 type Return struct {
 	Meta
 	Order stock.OrderID
 	// SKU, Variant and Ref select one line, and each may be omitted if the others suffice. Without
-	// all three, all lines are returned, and Qty needs an order with one line.
+	// all three, all lines are returned, and Qty needs an order with one line of goods.
 	SKU, Variant string
 	// Ref is nil if it is omitted. An empty Ref selects the line without a label.
 	Ref     *string
@@ -53,16 +54,18 @@ func (c *Return) apply(l *Ledger) stock.Outcome {
 		return out
 	}
 	k := l.cartOf(&r)
-	if out := c.check(l, &r, k.Lines); out.Code != 0 {
+	selected := c.selectFrom(k.Lines)
+	if out := c.check(l, &r, k.Lines, selected); out.Code != 0 {
 		return out
 	}
 	before := slices.Clone(k.Lines)
 	l.edit(counter, &r)
 	for i := range k.Lines {
-		if c.selects(&k.Lines[i]) {
-			c.returnLine(l, &r, &k.Lines[i])
+		if line := &k.Lines[i]; slices.Contains(selected, *line) {
+			l.returnLine(&r, line, cmp.Or(c.Qty, line.Qty-line.Returned), c.Restock)
 		}
 	}
+	l.returnCoupons(&r, k.Lines)
 	if r.coordinator() {
 		l.addDecision(counter, &r, k)
 	}
@@ -75,15 +78,33 @@ func (c *Return) apply(l *Ledger) stock.Outcome {
 	}
 	l.save(counter, &r)
 	l.transitions().Returned++
-	returned, refund := returnedBetween(before, k.Lines)
+	returned, refund := returnedBetween(before, k.Lines, len(r.paymentID) > 0)
 	l.recordReturned(counter, &r, returned)
 	l.addReturn(c, &r, k.Lines)
 	return stock.Outcome{Code: stock.OK, Order: l.view(counter, &r), RefundAmount: refund}
 }
 
+// returnCoupons restocks the coupons and budgets once all goods are returned. The coupon of a gift
+// also waits for that gift, or a buyer could keep one gift after another with a single coupon.
+func (l *Ledger) returnCoupons(r *row, lines []stock.Line) {
+	for i := range lines {
+		coupon := &lines[i]
+		keepsCoupon := func(line stock.Line) bool {
+			isItsGift := line.Kind == stock.KindGift && line.Ref == coupon.Ref
+			return line.Returned < line.Qty && (line.Kind == stock.KindGoods || isItsGift)
+		}
+		if coupon.Kind == stock.KindCoupon && !slices.ContainsFunc(lines, keepsCoupon) {
+			l.returnLine(r, coupon, coupon.Qty-coupon.Returned, true)
+		}
+	}
+}
+
+// returnableOf counts the units of goods and gifts that the buyer still has.
 func returnableOf(lines []stock.Line) (units int64) {
 	for i := range lines {
-		units += lines[i].Qty - lines[i].Returned
+		if lines[i].Kind != stock.KindCoupon {
+			units += lines[i].Qty - lines[i].Returned
+		}
 	}
 	return units
 }
@@ -95,7 +116,28 @@ func (c *Return) ref() string {
 	return *c.Ref
 }
 
-func (c *Return) selects(line *stock.Line) bool { return c.matches(line) == len(selectors) }
+func (c *Return) wholeOrder() bool {
+	return c.SKU == "" && c.Variant == "" && c.Ref == nil && c.Qty == 0
+}
+
+// selectFrom returns the lines that the return names. If lines of several kinds match, it means
+// goods rather than a gift, and a gift rather than a coupon.
+func (c *Return) selectFrom(lines []stock.Line) (selected []stock.Line) {
+	if c.wholeOrder() {
+		return slices.DeleteFunc(slices.Clone(lines), func(line stock.Line) bool { return line.Kind == stock.KindCoupon })
+	}
+	for _, kind := range [...]stock.LineKind{stock.KindGoods, stock.KindGift, stock.KindCoupon} {
+		for i := range lines {
+			if lines[i].Kind == kind && c.matches(&lines[i]) == len(selectors) {
+				selected = append(selected, lines[i])
+			}
+		}
+		if len(selected) > 0 {
+			break
+		}
+	}
+	return selected
+}
 
 // selectors are the fields that select a line.
 var selectors = [...]string{"sku", "variant", "ref"}
@@ -124,17 +166,12 @@ func missingSelector(lines []stock.Line) string {
 	return "ref"
 }
 
-func (c *Return) check(l *Ledger, r *row, lines []stock.Line) stock.Outcome {
-	var selected []stock.Line
+func (c *Return) check(l *Ledger, r *row, lines, selected []stock.Line) stock.Outcome {
 	matches := 0
 	for i := range lines {
 		matches = max(matches, c.matches(&lines[i]))
-		if c.selects(&lines[i]) {
-			selected = append(selected, lines[i])
-		}
 	}
 	returnable := returnableOf(selected)
-	wholeOrder := c.SKU == "" && c.Variant == "" && c.Ref == nil && c.Qty == 0
 	switch {
 	case l.broken:
 		return refuse(stock.Frozen)
@@ -142,9 +179,11 @@ func (c *Return) check(l *Ledger, r *row, lines []stock.Line) stock.Outcome {
 		return refuse(stock.DeadlineExceeded)
 	case c.Qty < 0:
 		return invalid("qty", "must not be negative")
-	case len(selected) == 0:
+	case matches < len(selectors):
 		return invalid(selectors[matches], "matches no line of the order; GET /v1/orders/{id} lists them")
-	case len(selected) > 1 && !wholeOrder:
+	case len(selected) > 0 && selected[0].Kind == stock.KindCoupon:
+		return invalid("sku", "is a coupon or a budget, which comes back with the last goods; return those instead")
+	case len(selected) > 1 && !c.wholeOrder():
 		return invalid(missingSelector(selected), stock.ReasonMissing)
 	case r.state != stock.StateConfirmed:
 		return refuseWith(stock.InvalidState, stock.Detail{State: r.state})
@@ -158,10 +197,9 @@ func (c *Return) check(l *Ledger, r *row, lines []stock.Line) stock.Outcome {
 
 // returnLine adds the returned units to a line. Another SKU moves its units when it receives the
 // decision.
-func (c *Return) returnLine(l *Ledger, r *row, line *stock.Line) {
-	units := cmp.Or(c.Qty, line.Qty-line.Returned)
+func (l *Ledger) returnLine(r *row, line *stock.Line, units int64, restock bool) {
 	discarded := units
-	if c.Restock {
+	if restock {
 		discarded = 0
 	}
 	line.Returned += units
@@ -220,6 +258,8 @@ func (c *Return) preview(l *Ledger) (stock.Outcome, bool) {
 	}
 	if !rt.paid {
 		o.PaymentID = ""
+		o.PaidAmount = stock.NoAmount
+		o.Waived = 0
 	}
 	return stock.Outcome{Code: stock.OK, Replayed: true, Current: r.state, Order: o, RefundAmount: l.refundOfReturn(rt, o)}, true
 }
@@ -231,12 +271,13 @@ func (l *Ledger) refundOfReturn(rt *returnRecord, o *stock.Order) stock.Amount {
 	if rt.previous != 0 {
 		previous = l.returns.At(rt.previous - 1)
 	}
+	before := slices.Clone(o.Lines())
 	if o.Cart == nil {
-		return o.Amount.Refund(previous.total, rt.total, o.Qty)
+		before[0].Returned = previous.total
+	} else {
+		previous.showTotals(before)
 	}
-	before := slices.Clone(o.Cart.Lines)
-	previous.showTotals(before)
-	_, refund := returnedBetween(before, o.Cart.Lines)
+	_, refund := returnedBetween(before, o.Lines(), rt.paid)
 	return refund
 }
 
@@ -284,11 +325,14 @@ func (l *Ledger) indexReturn(i uint64, rt *returnRecord) {
 }
 
 // returnedBetween describes the return that turns before into after. Each of its lines has the
-// returned units as its Qty, and their refund as its Amount.
-func returnedBetween(before, after []stock.Line) (lines []stock.Line, refund stock.Amount) {
+// returned units as its Qty, and their refund as its Amount. An unpaid order refunds 0 (R48).
+func returnedBetween(before, after []stock.Line, paid bool) (lines []stock.Line, refund stock.Amount) {
 	for i, line := range after {
 		if line.Returned > before[i].Returned {
 			line.Amount = line.Amount.Refund(before[i].Returned, line.Returned, line.Qty)
+			if !paid && line.Amount.Present() {
+				line.Amount = stock.AmountOf(0)
+			}
 			line.Qty = line.Returned - before[i].Returned
 			lines = append(lines, line)
 			refund = refund.Add(line.Amount)

@@ -266,7 +266,7 @@ func TestLoweringUsesUpTheTicketAndExtendingDoesNot(t *testing.T) {
 	r.want(opening, r.order("ann", stock.QueuePosition{}), stock.OK)
 	r.want(opening, changeQty(id, "tea", 1, 1), stock.OK)
 	r.want(opening, r.order("ann", stock.QueuePosition{}), stock.TicketUsed)
-	r.want(opening, &Confirm{Order: id, PaymentID: "p"}, stock.OK)
+	r.want(opening, &Confirm{Order: id, PaymentID: "p", Revision: 2}, stock.OK)
 }
 
 // Ann's turn ended with her hold. Three units are available when her payment arrives.
@@ -429,7 +429,7 @@ func TestQueueGoldenFiles(t *testing.T) {
 	if err != nil || !reflect.DeepEqual(rs, queueRequests()) || !reflect.DeepEqual(outs, queueOutcomes()) {
 		t.Errorf("read %+v, %+v, %v", rs, outs, err)
 	}
-	if hash := queueBook(t).Hash(); hash != 0x8613d5e85b768173 {
+	if hash := queueBook(t).Hash(); hash != 0xc3f30a3142954f21 {
 		t.Errorf("the state hash changed to %#x", hash)
 	}
 }

@@ -19,6 +19,9 @@ type row struct {
 	cart          []byte
 	qty, returned int64
 	amount        stock.Amount
+	// paid and waived are Order.PaidAmount and Order.Waived.
+	paid   stock.Amount
+	waived int64
 
 	created, confirmed, ended, expires, updated stock.Time
 
@@ -53,6 +56,8 @@ func (r *row) sold() bool { return r.state.Sold() }
 
 func (r *row) amended() bool { return r.placedQty != 0 }
 
+func (r *row) hasPaymentAmounts() bool { return r.paid.Present() || r.waived != 0 }
+
 // asPlaced returns the quantity and deadline of the original reply.
 func (r *row) asPlaced() (qty int64, expires stock.Time) {
 	if r.amended() {
@@ -65,7 +70,7 @@ func (r *row) returnable() int64 { return r.qty - r.returned }
 
 // codeRow encodes or decodes a row of a snapshot.
 func codeRow(c *stock.Codec, r *row) {
-	c.Array(22)
+	c.Array(24)
 	stock.Uint(c, &r.state, stock.StatePlacing)
 	stock.Uint(c, &r.issuer, stock.MaxIssuer)
 	stock.Uint(c, &r.user, math.MaxUint32)
@@ -76,6 +81,8 @@ func codeRow(c *stock.Codec, r *row) {
 	c.Int(&r.qty)
 	c.Int(&r.returned)
 	c.Amount(&r.amount)
+	c.Amount(&r.paid)
+	c.Int(&r.waived)
 	c.Time(&r.created)
 	c.Time(&r.confirmed)
 	c.Time(&r.ended)
@@ -116,6 +123,9 @@ func (r *row) hash(counter uint64) uint64 {
 	if r.amount.Present() {
 		h = statehash.Mix(statehash.Mix(h, 6), uint64(r.amount))
 	}
+	if r.hasPaymentAmounts() {
+		h = statehash.Mix(statehash.Mix(statehash.Mix(h, 8), uint64(r.paid)), uint64(r.waived))
+	}
 	if chosen := uint64(r.variant) | uint64(r.anyOf)<<32; chosen != 0 {
 		h = statehash.Mix(statehash.Mix(h, 7), chosen)
 	}
@@ -143,6 +153,8 @@ func (l *Ledger) viewInto(o *stock.Order, counter uint64, r *row) {
 		l.showCart(o, &stock.Cart{Revision: k.Revision, Contents: k.Contents})
 	}
 	o.PaymentID = string(r.paymentID)
+	o.PaidAmount = r.paid
+	o.Waived = r.waived
 	o.ReturnedQty = r.returned
 	o.State = r.state
 	o.Qty = r.qty

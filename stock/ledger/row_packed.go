@@ -29,6 +29,7 @@ import (
 //	[issuer]         uvarint; the default is rowBase.issuer
 //	[placed]         the original qty, and the original deadline as a delta from created
 //	[extension]      a byte of more bits, then [score] [wave] [won, a delta from created] [amount]
+//	                 [paid, a delta from amount, and waived]
 //	                 [twice the variant, plus 1 if anyOf follows as a delta from rowBase.anyOf]
 //	cart             the remaining bytes
 type packedRow []byte
@@ -87,6 +88,7 @@ const (
 	packedWon
 	packedAmount
 	packedVariant
+	packedPaid
 
 	packedCart = 1 << 7
 )
@@ -149,7 +151,7 @@ func appendPacked(b []byte, base *rowBase, r *row) []byte {
 	if head&packedPlaced != 0 {
 		b = binary.AppendVarint(binary.AppendVarint(b, r.placedQty), int64(r.placedExpires-r.created))
 	}
-	if r.entry != (rowEntry{}) || r.amount.Present() || r.variant != 0 || r.anyOf != 0 {
+	if r.entry != (rowEntry{}) || r.amount.Present() || r.hasPaymentAmounts() || r.variant != 0 || r.anyOf != 0 {
 		b = r.appendExtension(b, base)
 	}
 	return patchSize(append(b, r.cart...), from)
@@ -159,11 +161,13 @@ func (r *row) appendExtension(b []byte, base *rowBase) []byte {
 	e := &r.entry
 	head := bitIf(e.entered, packedEntered) | bitIf(e.score != 0, packedScore) |
 		bitIf(e.wave != 0, packedWave) | bitIf(e.won != 0, packedWon) | bitIf(r.amount.Present(), packedAmount) |
-		bitIf(r.variant != 0 || r.anyOf != 0, packedVariant)
+		bitIf(r.variant != 0 || r.anyOf != 0, packedVariant) | bitIf(r.hasPaymentAmounts(), packedPaid)
 	b = appendIf(append(b, byte(head)), head&packedScore, int64(e.score))
 	b = appendIf(b, head&packedWave, int64(e.wave))
 	b = appendIf(b, head&packedWon, int64(e.won-r.created))
 	b = appendIf(b, head&packedAmount, int64(r.amount))
+	b = appendIf(b, head&packedPaid, int64(r.paid-r.amount))
+	b = appendIf(b, head&packedPaid, r.waived)
 	picked := bitIf(r.anyOf != 0, 1)
 	b = appendIf(b, head&packedVariant, int64(r.variant)<<1|int64(picked))
 	return appendIf(b, picked, int64(int32(r.anyOf-base.anyOf)))
@@ -306,6 +310,10 @@ func (u *unpacker) extension(r *row, base *rowBase) {
 	r.entry.wave = uint8(u.optional(packedWave))
 	r.entry.won = u.time(packedWon, r.created)
 	r.amount = stock.Amount(u.optional(packedAmount))
+	if u.head&packedPaid != 0 {
+		r.paid = r.amount + stock.Amount(u.varint())
+		r.waived = u.varint()
+	}
 	chosen := u.optional(packedVariant)
 	r.variant = variant(chosen >> 1)
 	if chosen&1 != 0 {

@@ -32,7 +32,7 @@ func (c *Adjust) fields(codec *stock.Codec) {
 
 func (c *Adjust) apply(l *Ledger) stock.Outcome {
 	if a := l.adjustAt[adjustKey(c.Caller, c.Key)]; a != nil {
-		return a.replay(c)
+		return a.replay(c, storedName(&l.spec, c.Variant))
 	}
 	v, refusal := l.selectVariant(c.Variant)
 	switch {
@@ -51,7 +51,7 @@ func (c *Adjust) apply(l *Ledger) stock.Outcome {
 	l.editBalance(v).Adjust(c.Delta, l.now)
 	l.saveBalance(v)
 	l.touch()
-	l.recordSKU(stock.EventAdjusted, skuChange{delta: c.Delta, reason: c.Reason, variant: c.Variant})
+	l.recordSKU(stock.EventAdjusted, skuChange{delta: c.Delta, reason: c.Reason, variant: l.variantName(v)})
 	l.addAdjustment(&adjustment{
 		Caller: strings.Clone(c.Caller), Key: strings.Clone(c.Key), Delta: c.Delta,
 		Reason: strings.Clone(c.Reason), At: l.now, SKU: *l.View(), Variant: l.viewIfNamed(v),
@@ -102,7 +102,7 @@ func (l *Ledger) addAdjustment(a *adjustment) {
 	l.adjustAt[adjustKey(a.Caller, a.Key)] = a
 }
 
-func (a *adjustment) replay(c *Adjust) stock.Outcome {
+func (a *adjustment) replay(c *Adjust, variant string) stock.Outcome {
 	out := stock.Outcome{Code: stock.OK, Replayed: true, SKU: new(a.SKU)}
 	name := ""
 	if a.Variant != nil {
@@ -112,7 +112,7 @@ func (a *adjustment) replay(c *Adjust) stock.Outcome {
 	d := differing(
 		comparison{"delta", c.Delta == a.Delta},
 		comparison{"reason", c.Reason == a.Reason},
-		comparison{"variant", c.Variant == name})
+		comparison{"variant", variant == name})
 	if d != nil {
 		return refuseWith(stock.IdempotencyKeyReused, stock.Detail{Differs: d})
 	}

@@ -14,7 +14,7 @@ type Create struct {
 	// Seed is the secret of a ranked SKU's draw, from crypto/rand. It is not part of the spec, so a
 	// repeated Create ignores it, and no event or row has it.
 	Seed stock.Hash
-	// Variants is empty for a plain SKU. Otherwise Spec.Stock must be 0.
+	// Variants is empty for a plain SKU. Otherwise, and with Spec.Codes, Spec.Stock must be 0.
 	Variants []stock.VariantSpec
 }
 
@@ -39,7 +39,7 @@ func (c *Create) applyToShard(b *Book, at stock.Position) stock.Outcome {
 		return out
 	}
 	variants := c.upserts()
-	if out := checkVariantList(variants, c.Spec.Stock != 0); out.Code != 0 {
+	if out := checkVariantList(&c.Spec, variants, c.Spec.Stock != 0); out.Code != 0 {
 		return out
 	}
 	l := b.create(c.Spec, variants, c.Seed, at)
@@ -95,7 +95,7 @@ func (b *Book) create(spec stock.Spec, variants []UpsertVariant, seed stock.Hash
 	l.index = at.Index
 	l.createdAt = at.Now
 	l.balance = balance.New(spec.Stock, at.Now)
-	if len(variants) > 0 {
+	if len(variants) > 0 || spec.Codes {
 		l.startVariants(digestVariants(variants))
 	}
 	for i := range variants {

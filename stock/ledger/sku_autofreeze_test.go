@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"cmp"
 	"fmt"
 	"testing"
 
@@ -12,6 +13,8 @@ import (
 type trial struct {
 	*entryNode
 	keys int
+	// only places all orders if it is set. Otherwise each order has a new user.
+	only string
 }
 
 func newTrial(t *testing.T, limits stock.AutoFreeze) *trial {
@@ -26,6 +29,8 @@ func (n *trial) key() string {
 	return fmt.Sprint("key-", n.keys)
 }
 
+func (n *trial) user() string { return cmp.Or(n.only, fmt.Sprint("user-", n.keys)) }
+
 func (n *trial) patch(p stock.Patch) *stock.SKU {
 	return n.want(&Update{Meta: Meta{Key: n.key()}, SKU: "coupon", Patch: p}, stock.OK).SKU
 }
@@ -36,11 +41,11 @@ func (n *trial) setFrozen(frozen bool) {
 
 func (n *trial) take(qty int64) stock.OrderID {
 	n.Helper()
-	return n.want(order("coupon", "ann", n.key(), qty), stock.OK).Order.ID
+	return n.want(order("coupon", n.user(), n.key(), qty), stock.OK).Order.ID
 }
 
 func (n *trial) cart(lines quantities) stock.Outcome {
-	return n.run(n.placement("ann", n.key(), lines))
+	return n.run(n.placement(n.user(), n.key(), lines))
 }
 
 func (n *trial) wantFrozen(want bool) {
@@ -86,11 +91,50 @@ func TestAutoFreezeCountsCartsInBothRoles(t *testing.T) {
 			n.run(&Cancel{Order: n.cart(lines).Order.ID})
 			n.wantFrozen(false) // too few orders
 			n.run(&Confirm{Order: n.cart(lines).Order.ID, PaymentID: "p"})
+			n.run(&Confirm{Order: n.cart(lines).Order.ID, PaymentID: "p"})
+			n.run(&Cancel{Order: n.cart(lines).Order.ID})
 			n.wantFrozen(false) // exactly the share
 			n.run(&Cancel{Order: n.cart(lines).Order.ID})
 			n.wantFrozen(true)
 		})
 	}
+}
+
+func TestAutoFreezeCountsEachUserOnce(t *testing.T) {
+	for role, goods := range map[string]string{"participant": "cap", "coordinator": "shoe"} {
+		small, large := quantities{goods: 1, "coupon": 1}, quantities{goods: 1, "coupon": 5}
+		t.Run(role+" alone", func(t *testing.T) {
+			n := newTrial(t, stock.AutoFreeze{MinOrders: 1, MaxAbandonedPercent: 1, MaxUnitsPerMinute: 1})
+			n.only = "mallory"
+			for range 5 {
+				n.run(&Cancel{Order: n.cart(large).Order.ID})
+				n.run(n.change(n.cart(small).Order.ID, 1, large))
+				n.wantFrozen(false)
+			}
+		})
+		t.Run(role+" among others", func(t *testing.T) {
+			n := newTrial(t, stock.AutoFreeze{MaxUnitsPerMinute: 9})
+			n.only = "mallory"
+			for range 20 {
+				n.run(&Cancel{Order: n.cart(small).Order.ID})
+			}
+			n.only = ""
+			n.run(n.change(n.cart(small).Order.ID, 1, large))
+			n.take(3)
+			n.wantFrozen(false)
+			n.take(1)
+			n.wantFrozen(true)
+		})
+	}
+	t.Run("a user who pays has not abandoned", func(t *testing.T) {
+		n := newTrial(t, stock.AutoFreeze{MinOrders: 2, MaxAbandonedPercent: 1})
+		for _, n.only = range []string{"ann", "bob", "eve"} {
+			n.run(&Cancel{Order: n.take(1)})
+			n.run(&Confirm{Order: n.take(1), PaymentID: "p"})
+			n.run(&Cancel{Order: n.take(1)})
+			n.wantFrozen(false)
+		}
+	})
 }
 
 func TestAutoFreezeAndTheOperator(t *testing.T) {
@@ -116,7 +160,7 @@ func TestAutoFreezeStopsABatchOfWins(t *testing.T) {
 	n.patch(stock.Patch{ClosesAt: new(stock.Time(1000))})
 	n.want(&Adjust{Meta: Meta{Key: n.key()}, SKU: "coupon", Delta: -99}, stock.OK)
 	for range 5 {
-		entry := order("coupon", "ann", n.key(), 1)
+		entry := order("coupon", n.user(), n.key(), 1)
 		entry.Options = &PlaceOptions{Waitlist: true}
 		n.want(entry, stock.OK)
 	}
@@ -131,12 +175,14 @@ func TestAutoFreezeStateIsBounded(t *testing.T) {
 	n.take(1)
 	l := n.ledger("coupon")
 	for ; n.now < 2*minuteMS; n.now++ {
-		l.activity.take(n.now, 1)
-		l.activity.take(n.now, 1)
+		for i := range uint32(3) {
+			l.now = n.now
+			l.countTaken(holder{user: 3*uint32(n.now) + i}, 1)
+		}
 	}
 	n.take(1)
-	if got := len(l.activity.Recent); got != minuteMS {
-		t.Errorf("%d sums", got)
+	if got := len(l.activity.Recent); got > maxTakers+minuteMS || l.activity.Units != 3*(minuteMS-1)+1 {
+		t.Errorf("%d sums with %d units", got, l.activity.Units)
 	}
 	n.wantBalances("99/0/0", "97/2/0", "99/0/0", "0/0/0") // They fit into a snapshot.
 	cut, hash := n.book.Cut(), n.book.Hash()

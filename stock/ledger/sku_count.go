@@ -52,6 +52,9 @@ func (p *upsertPlan) planCount(l *Ledger, v variant, c *balance.Count, now stock
 	}
 	after := *before
 	delta := after.Count(c)
+	if l.spec.Codes && after.Net() > before.Net() { // The sender's list may still have a used code.
+		return stock.Outcome{}
+	}
 	p.sums.ReplacePart(before, &after)
 	if p.sums.CheckSum() != nil {
 		return invalid("on_hand", "overflows a counter")
@@ -141,7 +144,7 @@ func (q *GetShortfall) answer(_ *Admission, l *Ledger, _ stock.Time, _ *Flight) 
 	uncovered := min(l.balanceOf(v).Shortfall(), l.balanceOf(v).Held())
 	lines := 0
 	name := stock.NewEncoder(nil)
-	name.Text(&q.Variant, stock.MaxNameBytes)
+	name.Text(new(l.variantName(v)), stock.MaxNameBytes)
 	for counter := l.rows.len(); counter > 0 && uncovered > 0 && len(page.Orders) < MaxShortfallOrders; counter-- {
 		if pg := l.rows.pages[(counter-1)/paged.PageRows]; pg == nil || pg.pending == 0 {
 			counter -= (counter - 1) % paged.PageRows

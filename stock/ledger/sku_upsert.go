@@ -66,7 +66,7 @@ func (c *Upsert) applyToShard(b *Book, at stock.Position) stock.Outcome {
 	if out.Code != stock.OK || c.DryRun {
 		return out
 	}
-	l := b.create(spec, c.Variants, c.Seed, at)
+	l := b.create(spec, withStoredNames(&spec, c.Variants), c.Seed, at)
 	if c.Count != nil {
 		l.balance.SetLastCount(c.Count)
 	}
@@ -77,7 +77,8 @@ func (c *Upsert) applyToShard(b *Book, at stock.Position) stock.Outcome {
 // planCreation returns the spec of the new SKU and the outcome. It changes nothing.
 func (c *Upsert) planCreation(b *Book, now stock.Time) (stock.Spec, stock.Outcome) {
 	hasStock := c.Stock != nil || slices.ContainsFunc(c.Variants, func(u UpsertVariant) bool { return u.Stock != nil })
-	if c.MustExist || c.IfID != 0 || !hasStock {
+	withCodes := c.Patch.Codes != nil && *c.Patch.Codes
+	if c.MustExist || c.IfID != 0 || (!hasStock && !withCodes) {
 		return stock.Spec{}, b.NotFound(c)
 	}
 	spec := c.Patch.ApplyTo(stock.DefaultSpec(c.SKU))
@@ -86,7 +87,7 @@ func (c *Upsert) planCreation(b *Book, now stock.Time) (stock.Spec, stock.Outcom
 	}
 	out := b.checkCreation(c, &spec, c.Seed, now)
 	if out.Code == 0 {
-		out = c.checkVariants()
+		out = c.checkVariants(&spec, withStoredNames(&spec, c.Variants))
 	}
 	for i := 0; i < len(c.Variants) && out.Code == 0; i++ {
 		out = aboutVariant(c.Variants[i].Name, c.Variants[i].checkNew(now))
@@ -100,8 +101,10 @@ func (c *Upsert) planCreation(b *Book, now stock.Time) (stock.Spec, stock.Outcom
 	return spec, stock.Outcome{Code: stock.OK, Result: stock.Created}
 }
 
-func (c *Upsert) checkVariants() stock.Outcome {
-	return checkVariantList(c.Variants, c.Stock != nil || c.Count != nil)
+func (c *Upsert) checkVariants(spec *stock.Spec, list []UpsertVariant) stock.Outcome {
+	// The export of a SKU that has no codes yet has the stock 0.
+	withStock := c.Stock != nil && (*c.Stock != 0 || !spec.Codes)
+	return checkVariantList(spec, list, withStock || c.Count != nil)
 }
 
 // upsertPlan is what an Upsert would do to an existing SKU.
@@ -150,14 +153,15 @@ func (c *Upsert) plan(l *Ledger, now stock.Time) upsertPlan {
 
 // planUnits adds the command's counts and variants to the plan, or returns the first refusal.
 func (p *upsertPlan) planUnits(l *Ledger, c *Upsert, now stock.Time) stock.Outcome {
-	if out := c.checkVariants(); out.Code != 0 {
+	variants := withStoredNames(&l.spec, c.Variants)
+	if out := c.checkVariants(&l.spec, variants); out.Code != 0 {
 		return out
 	}
 	if c.Count != nil && l.hasVariants() {
 		return invalid("variant", stock.ReasonNeedsVariant)
 	}
 	for i := range c.Variants {
-		if out := p.planVariant(l, &c.Variants[i], now); out.Code != 0 {
+		if out := p.planVariant(l, &variants[i], now); out.Code != 0 {
 			return aboutVariant(c.Variants[i].Name, out)
 		}
 	}
@@ -189,7 +193,7 @@ func (l *Ledger) withSKU(c Command, out stock.Outcome) stock.Outcome {
 	}
 	out.SKU = l.View()
 	if u, ok := c.(*Upsert); ok && len(u.Variants) == 1 {
-		v, _ := l.findVariant(u.Variants[0].Name)
+		v, _ := l.findVariant(storedName(&l.spec, u.Variants[0].Name))
 		out.Variant = l.viewIfNamed(v)
 	}
 	return out

@@ -62,7 +62,7 @@ func (h *ledgerHead) problem() string {
 	switch {
 	case h.Creation.SKU != spec.SKU, h.Creation.Mode != spec.Mode:
 		return "the name or the mode has changed since the creation"
-	case h.Variants != nil && (h.Variants.Count == 0 || h.Creation.Stock != 0):
+	case h.Variants != nil && h.Creation.Stock != 0, h.Variants != nil && h.Variants.Count == 0 && !spec.Codes:
 		return "a SKU with variants was not created with variants"
 	case h.Version > h.Index:
 		return "the version is newer than the last command"
@@ -142,14 +142,14 @@ func (h *ledgerHead) activityProblem() string {
 		return "auto_freeze has counts without the setting or without orders"
 	case a.Exceeded != h.Frozen:
 		return "auto_freeze does not match the freeze"
-	case a.Abandoned < 0, a.Abandoned > a.Settled:
-		return "the abandoned orders of auto_freeze are out of range"
+	case !a.Settled.valid(), !a.Paid.valid(), a.Paid.Count > a.Settled.Count:
+		return "the users of auto_freeze do not match their numbers"
 	}
 	var sum int64
-	previous := h.Now - minuteMS
+	previous := h.Now - minuteMS + 1
 	for _, t := range a.Recent {
 		switch {
-		case t.At <= previous, t.At > h.Now:
+		case t.At < previous, t.At > h.Now:
 			return "the units of auto_freeze are not sorted within the last minute"
 		case t.Units < 1:
 			return "auto_freeze has a millisecond without units"
@@ -188,6 +188,8 @@ func (l *Ledger) rowProblem(r *row) string {
 		return "has a state of another mode"
 	case !r.sold() && r.returned != 0:
 		return "has returned units without a sale"
+	case r.waived < 0, !r.sold() && r.hasPaymentAmounts():
+		return "has the amounts of a payment that cannot have bought it"
 	case r.state == stock.StateReturned && r.returnable() != 0:
 		return "is returned, but still has units"
 	}

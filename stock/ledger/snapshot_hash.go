@@ -181,7 +181,7 @@ func hashDetail(d *statehash.Digest, x *stock.Detail) {
 	d.Words(uint64(len(x.Differs)))
 	d.Texts(x.Differs...)
 	d.Words(uint64(x.Order.Issuer), uint64(x.Order.Partition), uint64(x.Order.SKU), x.Order.Counter)
-	d.Ints(x.Ahead, int64(x.CountedAt), x.Revision)
+	d.Ints(x.Ahead, int64(x.CountedAt), x.Revision, x.Total)
 	d.Texts(x.SKU, x.Variant, x.Ref)
 	d.Words(bit(x.OthersSell))
 }

@@ -132,7 +132,7 @@ func TestHashCoversEveryRefund(t *testing.T) {
 	changes := []func(*record){
 		func(*record) {}, func(f *record) { f.paymentID = "q" }, func(f *record) { f.counter++ }, func(f *record) { f.due++ },
 		func(f *record) { f.refunded++ }, func(f *record) { f.version++ }, func(f *record) { f.caller++ }, func(f *record) { f.issuer++ },
-		func(f *record) { f.reason++ }, func(f *record) { f.ownsOrder = true },
+		func(f *record) { f.reason++ }, func(f *record) { f.ownsOrder = true }, func(f *record) { f.amount++ },
 	}
 	distinct(t, "refund", changes, func(change func(*record)) uint64 {
 		f := record{paymentID: "p", counter: 2}
@@ -300,7 +300,7 @@ func TestLevel(t *testing.T) {
 
 // Replicas of different versions compare this hash, so it may change only with a new level.
 func TestGoldenStateHash(t *testing.T) {
-	if got := everyState(t, 300).Hash(); got != 0x3e364722f7b8554 {
+	if got := everyState(t, 300).Hash(); got != 0xe789550e38bb1f4d {
 		t.Errorf("state hash changed to %#x", got)
 	}
 }

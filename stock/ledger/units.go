@@ -83,6 +83,8 @@ type holder struct {
 	wave uint8
 	// placedAt is the log index of the order's placement. If it is 0, the move uses up no ticket.
 	placedAt uint64
+	// had is the order's quantity before a change that raises it, for auto_freeze.
+	had int64
 }
 
 func (r *row) holder() holder {
@@ -143,7 +145,7 @@ func (l *Ledger) moveQuota(h holder, units int64, from, to stage) {
 		l.allocation.Taken[h.wave-1] += taken
 	}
 	if taken > 0 && l.spec.AutoFreeze.MaxUnitsPerMinute != 0 && !l.frozen {
-		l.ensureActivity().take(l.now, taken)
+		l.countTaken(h, taken)
 	}
 
 	used := units * int64(after.used-before.used)

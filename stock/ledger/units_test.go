@@ -54,7 +54,7 @@ func TestOnlyTheUserCanUseUpATicket(t *testing.T) {
 		}
 		id := place("first").Order.ID
 		r.apply(opening, changeQty(id, "tea", 1, 2)) // A restore repairs only carts.
-		r.apply(opening, &Confirm{Order: id, PaymentID: "p"})
+		r.apply(opening, &Confirm{Order: id, PaymentID: "p", Revision: 2})
 		want := stock.TicketUsed
 		if byRestore {
 			want = stock.OK

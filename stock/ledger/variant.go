@@ -123,7 +123,7 @@ func (l *Ledger) refuseVariant(name string) stock.Outcome {
 
 // selectVariant returns the variant that an operator's request names, or its refusal.
 func (l *Ledger) selectVariant(name string) (variant, stock.Outcome) {
-	v, found := l.findVariant(name)
+	v, found := l.findVariant(storedName(&l.spec, name))
 	switch {
 	case found:
 		return v, stock.Outcome{}

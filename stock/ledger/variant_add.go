@@ -45,7 +45,7 @@ func (c *Create) upserts() []UpsertVariant {
 		v := &c.Variants[i]
 		list[i] = UpsertVariant{Name: v.Name, Group: v.Group, Stock: &v.Stock}
 	}
-	return list
+	return withStoredNames(&c.Spec, list)
 }
 
 // digestVariants identifies the variants of a creation, and is 0 if there are none. Their order
@@ -72,7 +72,12 @@ func (l *Ledger) createdVariants() uint64 {
 
 // checkVariantList runs the checks that need no SKU. withStock is set if the command also has a
 // stock or a count for the SKU as a whole.
-func checkVariantList(list []UpsertVariant, withStock bool) stock.Outcome {
+func checkVariantList(spec *stock.Spec, list []UpsertVariant, withStock bool) stock.Outcome {
+	if spec.Codes {
+		if out := checkCodes(list, withStock); out.Code != 0 {
+			return out
+		}
+	}
 	switch {
 	case len(list) == 0:
 		return stock.Outcome{}

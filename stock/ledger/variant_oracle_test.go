@@ -147,6 +147,8 @@ type holding struct {
 	user  string
 	state stock.State
 	units []stock.Units
+	// derived is known only at the coordinator.
+	derived int64
 }
 
 // used returns the units that count towards the user's limit.
@@ -177,17 +179,17 @@ func (a *cartAudit) checkUnits(l *ledger.Ledger) {
 	case *ledger.EraseUser:
 		for id, h := range u.holdings {
 			if h.user == c.User {
-				u.holdings[id] = holding{"", h.state, h.units}
+				u.holdings[id] = holding{"", h.state, h.units, h.derived}
 			}
 		}
 	}
 	for _, o := range u.orders {
 		part := (&stock.Contents{Lines: o.Lines()}).PartOf(stock.Address{SKU: o.SKU, Number: o.ID.SKU})
-		u.holdings[o.ID] = holding{o.User, o.State, part.Units}
+		u.holdings[o.ID] = holding{o.User, o.State, part.Units, part.Derived}
 	}
 	var reserved []stock.OrderID
 	for _, r := range l.Reservations() {
-		u.holdings[r.Order] = holding{r.User, r.State, r.Units}
+		u.holdings[r.Order] = holding{r.User, r.State, r.Units, 0}
 		if r.State.Sold() {
 			reserved = append(reserved, r.Order)
 		}
@@ -205,6 +207,9 @@ func (a *cartAudit) checkUnits(l *ledger.Ledger) {
 		// A step between nodes follows a vote, which has met the limits of its time.
 		if h.used() > was.used() && !betweenNodes(command) {
 			a.checkLimits(row, h)
+		}
+		if goods := h.used() - h.derived; h.state.Unpaid() && goods > max(was.used()-was.derived, row.MaxQty) && !betweenNodes(command) {
+			a.failf("%+v exceeds max_qty of %+v", h, row)
 		}
 	}
 	a.checkVariants(l, row)
@@ -225,9 +230,6 @@ func (a *cartAudit) checkLimits(row *stock.SKU, h holding) {
 	a.note("reaches_limit", used == row.LimitPerUser && len(h.units) > 1)
 	if row.LimitPerUser > 0 && used > row.LimitPerUser && h.user != "" {
 		a.failf("%s has %d units of %+v", h.user, used, row)
-	}
-	if h.state.Unpaid() && h.used() > row.MaxQty {
-		a.failf("%+v exceeds max_qty of %+v", h, row)
 	}
 }
 

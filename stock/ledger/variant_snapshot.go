@@ -143,7 +143,7 @@ func (l *restorer) balancesProblem() string {
 		}
 		return ""
 	}
-	var sums balance.Balance
+	sums := balance.New(0, l.createdAt)
 	for i, orders := range l.sums.variants {
 		b := l.balanceOf(variant(i + 1))
 		if err := b.Check(); err != nil {

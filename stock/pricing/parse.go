@@ -5,10 +5,13 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"math"
 	"regexp"
 	"slices"
 	"time"
 	"unicode/utf8"
+
+	"holdfast/stock"
 )
 
 // Parse checks and indexes the JSON document {"promotions":[...]}. It ignores a member "version",
@@ -59,13 +62,14 @@ func parsePromotion(raw []byte, position int) (Promotion, error) {
 	o := readObject(raw, "each promotion")
 	o.require("id", "scope", "type")
 	p := Promotion{
-		ID:       o.text("id", checkID),
-		Scope:    member(o, "scope", "a string", oneOf(scopes)),
-		Type:     member(o, "type", "a string", oneOf(types)),
-		StartsAt: o.time("starts_at"),
-		EndsAt:   o.time("ends_at"),
-		Code:     o.text("code", checkLabel),
-		Coupon:   o.text("coupon", checkSKU),
+		ID:        o.text("id", checkID),
+		Scope:     member(o, "scope", "a string", oneOf(scopes[:])),
+		Type:      member(o, "type", "a string", oneOf(types[:])),
+		StartsAt:  o.time("starts_at"),
+		EndsAt:    o.time("ends_at"),
+		Code:      o.text("code", checkCode),
+		Coupon:    o.text("coupon", stock.CheckSKU),
+		Exclusive: o.flag("exclusive"),
 	}
 	if o.has("rollout_percent") {
 		p.RolloutPercent = new(o.integer("rollout_percent", 0, 100))
@@ -73,8 +77,8 @@ func parsePromotion(raw []byte, position int) (Promotion, error) {
 	if !p.EndsAt.IsZero() && !p.EndsAt.After(p.StartsAt) {
 		o.fail("ends_at", "must be after starts_at")
 	}
-	p.readScope(o)
-	p.readType(o)
+	p.readConditions(o)
+	p.readEffect(o)
 
 	err := o.finish(fmt.Sprintf("a promotion with scope %s and type %s", p.Scope, p.Type))
 	if err == nil {
@@ -88,54 +92,93 @@ func parsePromotion(raw []byte, position int) (Promotion, error) {
 	return p, err
 }
 
-func (p *Promotion) readScope(o *object) {
+func (p *Promotion) readConditions(o *object) {
 	switch p.Scope {
-	case Item, Bundle:
-		o.requireFor("skus", "scope "+string(p.Scope))
+	case Item:
+		if !o.has("tags") && !o.has("exclude_tags") {
+			o.requireFor("skus", "scope item, unless tags or exclude_tags select the lines")
+		}
+	case Bundle:
+		o.requireFor("skus", "scope bundle")
 	case Shop:
 		o.requireFor("shop", "scope shop")
 		p.Shop = o.text("shop", checkLabel)
 	}
-	p.SKUs = member(o, "skus", "a list of strings", checkSKUs)
+	p.SKUs = o.names("skus", "SKU", stock.CheckSKU)
 	if p.Scope == Bundle && len(p.SKUs) > MaxLines {
 		o.fail("skus", fmt.Sprintf("must fit into an order, which has at most %d lines", MaxLines))
 	}
+	p.Tags = o.names("tags", "tag", checkLabel)
+	p.ExcludeTags = o.names("exclude_tags", "tag", checkLabel)
+	if namesOf(p.Tags).hasAny(p.ExcludeTags) {
+		o.fail("exclude_tags", "must not repeat one of tags")
+	}
+	p.MinAmount = o.integer("min_amount", 0, MaxAmount)
+	p.MinQty = o.integer("min_qty", 1, stock.MaxStock)
 }
 
-func checkSKUs(skus []string) string {
-	if len(skus) == 0 {
-		return "must not be empty"
-	}
-	seen := map[string]bool{}
-	for _, sku := range skus {
-		if reason := checkSKU(sku); reason != "" {
-			return "has an invalid name: a SKU " + reason
-		}
-		if seen[sku] {
-			return fmt.Sprintf("lists %q twice", sku)
-		}
-		seen[sku] = true
-	}
-	return ""
-}
-
-func (p *Promotion) readType(o *object) {
+func (p *Promotion) readEffect(o *object) {
 	switch p.Type {
+	case BuyGet:
+		p.readBuyGet(o)
 	case Discount:
-		o.requireFor("percent_off", "type discount")
-		p.PercentOff = o.integer("percent_off", 1, 100)
-		p.MaxOff = o.integer("max_off", 1, MaxAmount)
+		p.readDiscount(o)
 	case Threshold:
 		o.requireFor("tiers", "type threshold")
 		member(o, "tiers", "a list", p.readTiers)
 	case Gift:
 		o.requireFor("gift", "type gift")
-		p.Gift = o.text("gift", checkSKU)
-		p.MinAmount = o.integer("min_amount", 0, MaxAmount)
+		p.Gift = o.text("gift", stock.CheckSKU)
 		if p.Gift == p.Coupon {
 			o.fail("coupon", "must not be the gift, whose stock limits the promotion already")
 		}
+		if o.has("budget") {
+			o.fail("budget", "counts money saved, and a gift saves none; limit the stock of the gift instead")
+		}
 	}
+	p.Budget = member(o, "budget", "the name of a SKU whose stock is the budget in minor units", stock.CheckSKU)
+	if p.Budget != "" && p.Budget == p.Coupon {
+		o.fail("budget", "must not be the coupon, because a budget counts money and a coupon counts orders")
+	}
+}
+
+func (p *Promotion) readBuyGet(o *object) {
+	o.requireFor("buy", "type buy_get")
+	o.requireFor("get", "type buy_get")
+	p.Buy = o.integer("buy", 1, stock.MaxStock)
+	p.Get = o.integer("get", 1, stock.MaxStock)
+	p.GetSKUs = o.names("get_skus", "SKU", stock.CheckSKU)
+	if namesOf(p.SKUs).hasAny(p.GetSKUs) {
+		o.fail("get_skus", "must not repeat one of skus; omit it to reduce the cheapest units of skus")
+	}
+	p.readReduction(o)
+}
+
+func (p *Promotion) readDiscount(o *object) {
+	if !o.has("amount_off") {
+		o.requireFor("percent_off", "type discount, unless it has amount_off")
+	} else if o.has("percent_off") {
+		o.fail("amount_off", "cannot be combined with percent_off; use max_off to cap a percentage")
+	}
+	p.AmountOff = o.integer("amount_off", 1, MaxAmount)
+	p.PerUnit = o.flag("per_unit")
+	if p.PerUnit && p.AmountOff == 0 {
+		o.fail("per_unit", "needs amount_off; a percentage applies to each unit already")
+	}
+	p.readReduction(o)
+}
+
+// readReduction reads the members that the types Discount and BuyGet share.
+func (p *Promotion) readReduction(o *object) {
+	const shape = "a number from 0.01 to 100 with at most two decimals, without quotes"
+	p.PercentOff = member(o, "percent_off", shape, func(percent float64) string {
+		if percent <= 0 || percent > 100 || math.Round(100*percent)/100 != percent {
+			return "must be " + shape
+		}
+		return ""
+	})
+	p.MaxOff = o.integer("max_off", 1, MaxAmount)
+	p.MaxUnits = o.integer("max_units", 1, stock.MaxStock)
 }
 
 // readTiers sets p.Tiers, and returns why the list is invalid, or "".
@@ -239,8 +282,35 @@ func (o *object) text(name string, check func(string) string) string {
 	return member(o, name, "a string", check)
 }
 
+func (o *object) flag(name string) bool {
+	return member(o, name, "true or false", func(bool) string { return "" })
+}
+
+// names reads a list of distinct names. what describes one of them in errors.
+func (o *object) names(name, what string, check func(string) string) []string {
+	return member(o, name, "a list of strings", func(list []string) string {
+		if len(list) == 0 {
+			return "must not be empty"
+		}
+		seen := map[string]bool{}
+		for _, entry := range list {
+			if reason := check(entry); reason != "" {
+				return fmt.Sprintf("has an invalid name: a %s %s", what, reason)
+			}
+			if seen[entry] {
+				return fmt.Sprintf("lists %q twice", entry)
+			}
+			seen[entry] = true
+		}
+		return ""
+	})
+}
+
 func (o *object) integer(name string, low, high int64) int64 {
 	shape := fmt.Sprintf("an integer from %d to %d, without quotes or a decimal point", low, high)
+	if high == MaxAmount {
+		shape += "; write 5.00 as 500"
+	}
 	return member(o, name, shape, func(n int64) string { return checkRange(n, low, high) })
 }
 

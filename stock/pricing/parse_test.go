@@ -15,17 +15,29 @@ func TestInvalidPromotionIsNamedWithItsField(t *testing.T) {
 		discount  = `"scope":"platform","type":"discount"`
 		valid     = discount + `,"percent_off":5`
 		threshold = `"scope":"platform","type":"threshold"`
+		gift      = `"scope":"platform","type":"gift","gift":"g"`
+		buyGet    = `"scope":"platform","type":"buy_get","buy":1`
 	)
 	for field, cases := range map[string][]string{
 		"id":              {valid + `},{"id":"p",` + valid},
 		"scope":           {`"type":"discount"`, `"scope":"cart","type":"discount"`},
 		"type":            {`"scope":"platform","type":"Discount"`},
-		"percent_off":     {discount, discount + `,"percent_off":0`, discount + `,"percent_off":101`, discount + `,"percent_off":2.5`, valid + `,"percent_off":50`},
+		"percent_off":     {discount, discount + `,"percent_off":0`, discount + `,"percent_off":101`, discount + `,"percent_off":2.555`, valid + `,"percent_off":50`},
 		"max_off":         {valid + `,"max_off":0`, valid + `,"max_off":1000000000000001`, valid + `,"max_off":"5"`},
-		"min_amount":      {valid + `,"min_amount":100`},
+		"min_amount":      {valid + `,"min_amount":-1`},
+		"min_qty":         {valid + `,"min_qty":0`},
+		"max_units":       {valid + `,"max_units":0`, gift + `,"max_units":1`},
+		"amount_off":      {valid + `,"amount_off":5`, discount + `,"amount_off":9.5`, buyGet + `,"get":1,"amount_off":5`},
+		"per_unit":        {valid + `,"per_unit":true`},
+		"exclusive":       {valid + `,"exclusive":"yes"`},
+		"tags":            {valid + `,"tags":[]`, valid + `,"tags":[""]`},
+		"exclude_tags":    {valid + `,"tags":["a"],"exclude_tags":["a"]`},
+		"get":             {buyGet, buyGet + `,"get":0`},
+		"get_skus":        {buyGet + `,"get":1,"skus":["a"],"get_skus":["a"]`},
+		"budget":          {gift + `,"budget":"b"`, valid + `,"coupon":"b","budget":"b"`},
 		"skus":            {`"scope":"item","type":"discount"`, valid + `,"skus":[]`, valid + `,"skus":["a","a"]`, valid + `,"skus":[null]`, valid + `,"skus":"a"`},
 		"shop":            {`"scope":"shop","type":"discount"`, valid + `,"shop":"north"`},
-		"code":            {valid + `,"code":""`, valid + `,"code":null`, valid + `,"code":2030`},
+		"code":            {valid + `,"code":""`, valid + `,"code":" "`, valid + `,"code":null`, valid + `,"code":2030`},
 		"Code":            {valid + `,"Code":"a"`},
 		"gift":            {`"scope":"platform","type":"gift"`},
 		"coupon":          {valid + `,"coupon":".."`, `"scope":"platform","type":"gift","gift":"g","coupon":"g"`},
@@ -56,7 +68,7 @@ func TestInvalidDocuments(t *testing.T) {
 	}
 	mustParse(t, many(MaxPromotions))
 	mustParse(t, `{"version":3,"promotions":[]}`)
-	long := strings.Repeat("s", maxSKUBytes)
+	long := strings.Repeat("s", stock.MaxNameBytes)
 	for want, doc := range map[string]string{
 		"valid JSON":             `{"promotions":[]}x`,
 		"must be an object":      `[]`,
@@ -88,20 +100,21 @@ func FuzzParse(f *testing.F) {
 	})
 }
 
-// A quote must not contain lines that an order would refuse.
-func TestLimitsAreThoseOfOrders(t *testing.T) {
-	got := [...]int64{MaxLines, MaxAmount, maxUserBytes, maxQty}
-	want := [...]int64{stock.MaxLines, stock.MaxAmount, stock.MaxUserBytes, stock.MaxStock}
-	if got != want {
-		t.Errorf("%v, want %v", got, want)
-	}
-	names := []string{".", "..", "\xff"}
-	for i := range 300 {
-		names = append(names, string(rune(i)), strings.Repeat("s", i))
-	}
-	for _, name := range names {
-		if (checkSKU(name) == "") != (stock.CheckSKU(name) == "") {
-			t.Errorf("the checks differ for %q", name)
+func TestEveryPercentageIsExact(t *testing.T) {
+	for n := int64(1); n <= hundredPercent; n++ {
+		doc := fmt.Appendf(nil, `{"id":"p","scope":"platform","type":"discount","percent_off":%d.%02d}`, n/100, n%100)
+		p, err := parsePromotion(doc, 1)
+		if got := newRule(p).percent.of(MaxAmount); err != nil || got != MaxAmount/hundredPercent*n {
+			t.Fatalf("%s saves %d: %v", doc, got, err)
 		}
+	}
+}
+
+func TestLimitsFitThoseOfOrders(t *testing.T) {
+	if withSaving := steps - len(scopes); withSaving > stock.MaxDiscounts {
+		t.Errorf("a line can get %d discounts", withSaving)
+	}
+	if got := firstLines(MaxLines).count(); got != MaxLines {
+		t.Errorf("a lineSet has only %d lines", got)
 	}
 }

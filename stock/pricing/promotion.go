@@ -1,20 +1,22 @@
 // Package pricing computes what a cart costs under a set of promotions. It is a pure function
-// beside the order path: it has no clock and no I/O, and it reserves nothing. Coupons and gifts are
-// SKUs, so the cart that follows a quote limits, holds and returns them.
+// outside the log: it has no clock and no I/O, and it reserves nothing. Coupons, budgets and gifts
+// are SKUs, so the order that is made from a quote limits, holds and returns them.
 //
 // A quote takes three calls:
 //
 //  1. [Parse] checks the promotions and indexes them, once for each version of the set.
 //  2. [Set.Match] selects the promotions that concern a cart. The caller then reads the
-//     availability of [Match.SKUs].
+//     supply of [Match.Needs].
 //  3. [Match.Quote] applies them. Start reading there.
 //
 // Amounts are integers in the currency's minor unit. For every quote:
 //
 //	line.Amount = qty * unit price - sum of line.Discounts >= 0
 //	Total       = Subtotal - Discount = sum of line.Amount
+//	units of a SKU in gifts and Coupons <= max(its supply - its units in the goods, 0)
 //
-// Neither the order of the lines nor that of the promotions affects the result.
+// Neither the order of the lines nor that of the promotions affects the result. Every priced
+// order runs steps 2 and 3, so they build no maps, and their cost does not depend on quantities.
 package pricing
 
 import (
@@ -25,6 +27,8 @@ import (
 	"time"
 	"unicode"
 	"unicode/utf8"
+
+	"holdfast/stock"
 )
 
 // Limits of a set and of a request.
@@ -32,15 +36,12 @@ const (
 	MaxPromotions = 1000
 	MaxSetBytes   = 512 << 10 // as compact JSON
 	MaxTiers      = 20
-	MaxAmount     = 1_000_000_000_000_000 // of any price or sum, in minor units
-	MaxLines      = 100                   // of an order, including gifts and coupons
-	MaxCodes      = 20
+	MaxAmount     = stock.MaxAmount // of any price or sum, in minor units
+	MaxLines      = stock.MaxLines  // of an order, including gifts and coupons
+	MaxCodes      = 20              // further codes of a request count as unknown
 	MaxExcluded   = 100
-
-	maxLabelBytes = 64 // of a code or a shop
-	maxSKUBytes   = 128
-	maxUserBytes  = 255
-	maxQty        = 1<<53 - 1
+	MaxTags       = 20 // of a line
+	MaxLabelBytes = 64 // of a promotion's code, a shop or a tag
 )
 
 // Scope selects the lines that a promotion prices together.
@@ -48,7 +49,7 @@ type Scope string
 
 // The scopes.
 const (
-	Item     Scope = "item"     // each of SKUs by itself, with all its lines
+	Item     Scope = "item"     // each SKU by itself, with all its lines
 	Bundle   Scope = "bundle"   // the complete sets of one unit of each of SKUs
 	Shop     Scope = "shop"     // the lines of Shop
 	Platform Scope = "platform" // all lines
@@ -59,35 +60,53 @@ type Type string
 
 // The types.
 const (
-	Discount  Type = "discount"  // PercentOff, up to MaxOff
+	BuyGet    Type = "buy_get"   // PercentOff on Get units for every Buy units
+	Discount  Type = "discount"  // PercentOff or AmountOff
 	Threshold Type = "threshold" // the highest of Tiers that is reached
-	Gift      Type = "gift"      // one unit of Gift, from MinAmount on
+	Gift      Type = "gift"      // one unit of Gift
 )
 
 // Scopes, and the types within a scope, apply in this order.
 var (
-	scopes = []Scope{Item, Bundle, Shop, Platform}
-	types  = []Type{Discount, Threshold, Gift}
+	scopes = [...]Scope{Item, Bundle, Shop, Platform}
+	types  = [...]Type{BuyGet, Discount, Threshold, Gift}
 )
+
+// steps is the number of pairs of a scope and a type.
+const steps = len(scopes) * len(types)
 
 // Promotion is one rule. A member that is absent has its zero value.
 type Promotion struct {
-	ID    string   `json:"id"`
-	Scope Scope    `json:"scope"`
-	Type  Type     `json:"type"`
-	SKUs  []string `json:"skus,omitempty"` // optional for the scopes Shop and Platform
-	Shop  string   `json:"shop,omitempty"`
+	ID    string `json:"id"`
+	Scope Scope  `json:"scope"`
+	Type  Type   `json:"type"`
 
-	PercentOff int64  `json:"percent_off,omitempty"`
-	MaxOff     int64  `json:"max_off,omitempty"`
-	Tiers      []Tier `json:"tiers,omitempty"` // in any order
-	MinAmount  int64  `json:"min_amount,omitempty"`
-	Gift       string `json:"gift,omitempty"` // a SKU
+	// The conditions. The first four select lines, which must reach the minimums together.
+	SKUs        []string `json:"skus,omitempty"`
+	Shop        string   `json:"shop,omitempty"`
+	Tags        []string `json:"tags,omitempty"` // a line needs one of them
+	ExcludeTags []string `json:"exclude_tags,omitempty"`
+	MinAmount   int64    `json:"min_amount,omitempty"`
+	MinQty      int64    `json:"min_qty,omitempty"`
 
+	// The effect.
+	Buy        int64    `json:"buy,omitempty"`
+	Get        int64    `json:"get,omitempty"`
+	GetSKUs    []string `json:"get_skus,omitempty"`
+	PercentOff float64  `json:"percent_off,omitempty"` // at most two decimals
+	AmountOff  int64    `json:"amount_off,omitempty"`
+	PerUnit    bool     `json:"per_unit,omitempty"`
+	MaxOff     int64    `json:"max_off,omitempty"`
+	MaxUnits   int64    `json:"max_units,omitempty"`
+	Tiers      []Tier   `json:"tiers,omitempty"` // in any order
+	Gift       string   `json:"gift,omitempty"`  // a SKU
+
+	Exclusive      bool      `json:"exclusive,omitempty"`
 	StartsAt       time.Time `json:"starts_at,omitzero"` // inclusive
 	EndsAt         time.Time `json:"ends_at,omitzero"`   // exclusive
 	Code           string    `json:"code,omitempty"`
 	Coupon         string    `json:"coupon,omitempty"`          // a SKU; each order takes one unit
+	Budget         string    `json:"budget,omitempty"`          // a SKU that counts money saved
 	RolloutPercent *int64    `json:"rollout_percent,omitempty"` // nil means 100
 }
 
@@ -112,45 +131,6 @@ func (e *InvalidError) Error() string {
 	return fmt.Sprintf("promotion %s: %s %s", e.Promotion, e.Field, e.Reason)
 }
 
-// saving returns what p takes from lines that cost amount, and the minimum amount of the tier or
-// the gift, which breaks ties.
-func (p *Promotion) saving(amount int64) (off, minAmount int64) {
-	switch p.Type {
-	case Discount:
-		off = amount * p.PercentOff / 100
-		if p.MaxOff > 0 {
-			off = min(off, p.MaxOff)
-		}
-	case Threshold:
-		for _, tier := range p.Tiers {
-			if minAmount <= tier.MinAmount && tier.MinAmount <= amount {
-				off = min(tier.Off, amount)
-				minAmount = tier.MinAmount
-			}
-		}
-	case Gift:
-		minAmount = p.MinAmount
-	}
-	return off, minAmount
-}
-
-// minimum returns the lowest amount for which p gives anything. A promotion that would save 0 is
-// not applied, so that it does not use up a coupon.
-func (p *Promotion) minimum() int64 {
-	switch p.Type {
-	case Discount:
-		return (100 + p.PercentOff - 1) / p.PercentOff
-	case Threshold:
-		lowest := int64(MaxAmount)
-		for _, tier := range p.Tiers {
-			lowest = min(lowest, tier.MinAmount)
-		}
-		return max(lowest, 1)
-	default:
-		return p.MinAmount
-	}
-}
-
 // The following checks return why a value is invalid, or "".
 
 var validID = regexp.MustCompile(`^[A-Za-z0-9._-]{1,64}$`)
@@ -172,13 +152,14 @@ func checkText(s string, maxBytes int) string {
 	return ""
 }
 
-func checkLabel(s string) string { return checkText(s, maxLabelBytes) }
+func checkLabel(s string) string { return checkText(s, MaxLabelBytes) }
 
-func checkSKU(s string) string {
-	if s == "." || s == ".." {
-		return "must not be . or .."
+func checkCode(s string) string {
+	reason := checkLabel(s)
+	if reason == "" && stock.NormalizeCode(s) == "" {
+		return "must have characters that a buyer can see and type"
 	}
-	return checkText(s, maxSKUBytes)
+	return reason
 }
 
 func checkRange(n, low, high int64) string {

@@ -7,11 +7,13 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"holdfast/stock"
 )
 
 var (
-	now      = time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
-	openSKUs = map[string]bool{"gift": true, "coupon": true, "a": true}
+	now   = time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
+	units = map[string]int64{"gift": 2, "coupon": 1, "budget": 300, "a": 3, "codes": 2}
 )
 
 type failer interface{ Fatal(...any) }
@@ -28,17 +30,28 @@ func mustParse(t failer, doc string) *Set {
 	return set
 }
 
-// quote reads only the availabilities that the match names, as the API does.
+// quote reads only the supply that the match needs, as an entry node does. The SKU "codes" has the
+// single-use codes ONE, TWO and USED.
 func quote(set *Set, r Request) (Quote, error) {
 	m, err := set.Match(r, now)
 	if err != nil {
 		return Quote{}, err
 	}
-	open := map[string]bool{}
-	for _, sku := range m.SKUs() {
-		open[sku] = openSKUs[sku]
+	supply := map[string]stock.Supply{}
+	for _, need := range m.Needs() {
+		s := stock.Supply{Units: units[need.SKU], Codes: need.SKU == "codes"}
+		for _, code := range m.Codes() {
+			free := code == "ONE" || code == "TWO"
+			if s.Codes && (free || code == "USED") {
+				s.Known = append(s.Known, code)
+			}
+			if s.Codes && free {
+				s.Free = append(s.Free, code)
+			}
+		}
+		supply[need.SKU] = s
 	}
-	return m.Quote(open)
+	return m.Quote(supply, nil)
 }
 
 func mustQuote(t failer, set *Set, r Request) Quote {
@@ -57,7 +70,7 @@ func Example() {
 		{Identity: Identity{SKU: "scarf"}, Qty: 2, UnitPrice: 2000},
 		{Identity: Identity{SKU: "shoe"}, Qty: 1, UnitPrice: 5000},
 	}}, time.Now())
-	quote, _ := match.Quote(nil)
+	quote, _ := match.Quote(nil, nil)
 	for _, line := range quote.Lines {
 		fmt.Println(line.SKU, line.Amount)
 	}
@@ -74,13 +87,13 @@ const stacked = `
 	{"id":"welcome","scope":"platform","type":"discount","percent_off":5,"code":"HELLO","coupon":"coupon"}`
 
 func TestPromotionsStack(t *testing.T) {
-	r := Request{User: "ann", Codes: []string{"hello", "Typo"}, Lines: []Line{{plain("shoe"), 2, 6000, "north"}}}
+	r := Request{User: "ann", Codes: []string{"hello", "Typo"}, Lines: []Line{{plain("shoe"), 2, 6000, "north", nil}}}
 	got, _ := json.Marshal(mustQuote(t, mustParse(t, document(stacked)), r))
-	want := `{"subtotal":12000,"discount":2640,"total":9360,"lines":[{"sku":"shoe","qty":2,"amount":9360,"discounts":` +
-		`[{"promotion":"shoes","amount":1200},{"promotion":"welcome","amount":540},{"promotion":"spend","amount":900}]}],` +
-		`"applied":["shoes","socks","spend","welcome"],"skipped":[],"unknown_codes":["Typo"],` +
-		`"coupons":[{"promotion":"welcome","sku":"coupon"}],"order_lines":[{"sku":"shoe","qty":2,"amount":9360},` +
-		`{"sku":"gift","qty":1,"amount":0,"optional":true},{"sku":"coupon","qty":1,"amount":0}]}`
+	want := `{"subtotal":12000,"discount":2640,"total":9360,"lines":[` +
+		`{"sku":"shoe","kind":"goods","qty":2,"unit_price":6000,"amount":9360,"discounts":` +
+		`[{"promotion":"shoes","amount":1200},{"promotion":"welcome","amount":540},{"promotion":"spend","amount":900}]},` +
+		`{"sku":"gift","ref":"socks","kind":"gift","qty":1,"unit_price":0,"amount":0,"discounts":[]}],` +
+		`"applied":["shoes","socks","spend","welcome"],"skipped":[],"unknown_codes":["Typo"]}`
 	if string(got) != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}
@@ -88,29 +101,14 @@ func TestPromotionsStack(t *testing.T) {
 
 func TestPromotionsSeeTheLinesOfASKUTogether(t *testing.T) {
 	r := Request{User: "ann", Lines: []Line{
-		{Identity{SKU: "shoe", Variant: "42"}, 1, 3000, ""},
-		{Identity{SKU: "shoe", AnyOf: []string{"small"}, Ref: "child"}, 1, 1000, ""},
+		{Identity{SKU: "shoe", Variant: "42"}, 1, 3000, "", nil},
+		{Identity{SKU: "shoe", AnyOf: []string{"small"}, Ref: "child"}, 1, 1000, "", nil},
 	}}
 	set := mustParse(t, document(`
 		{"id":"capped","scope":"item","type":"discount","skus":["shoe"],"percent_off":50,"max_off":400},
 		{"id":"incomplete","scope":"bundle","type":"discount","skus":["cap","shoe"],"percent_off":50}`))
-	got, _ := json.Marshal(mustQuote(t, set, r).OrderLines)
-	const want = `[{"sku":"shoe","any_of":["small"],"ref":"child","qty":1,"amount":900},{"sku":"shoe","variant":"42","qty":1,"amount":2700}]`
-	if string(got) != want {
-		t.Errorf("got  %s\nwant %s", got, want)
-	}
-}
-
-func TestGiftThatIsAlsoBoughtIsAnotherLine(t *testing.T) {
-	set := mustParse(t, document(`{"id":"p","scope":"platform","type":"gift","gift":"a"},
-		{"id":"q","scope":"platform","type":"discount","percent_off":50,"coupon":"a"}`))
-	r := Request{User: "ann", Lines: []Line{{plain("a"), 1, 5, ""}, {Identity{SKU: "a", Ref: "gift-1"}, 1, 7, ""}}}
-	var refs []string
-	for _, line := range mustQuote(t, set, r).OrderLines {
-		refs = append(refs, line.Ref)
-	}
-	if want := []string{"", "gift-1", "gift-2", "coupon-1"}; !slices.Equal(refs, want) {
-		t.Errorf("the labels are %q, want %q", refs, want)
+	if got := summary(mustQuote(t, set, r)); got != "900 2700" {
+		t.Errorf("the lines cost %s", got)
 	}
 }
 
@@ -131,7 +129,7 @@ func TestSkipped(t *testing.T) {
 		"incomplete bundle":     {`"scope":"bundle","skus":["a","c"],"type":"discount","percent_off":5`, "[]"},
 	} {
 		set := mustParse(t, document(`{"id":"z",`+half+`},{"id":"p",`+c.members+`}`))
-		r := Request{User: "ann", Codes: []string{"hello"}, Lines: []Line{{plain("a"), 1, 60, ""}, {plain("b"), 1, 40, ""}}}
+		r := Request{User: "ann", Codes: []string{"hello"}, Lines: []Line{{plain("a"), 1, 60, "", nil}, {plain("b"), 1, 40, "", nil}}}
 		if got := fmt.Sprint(mustQuote(t, set, r).Skipped); got != c.want {
 			t.Errorf("%s: %s, want %s", name, got, c.want)
 		}
@@ -162,7 +160,7 @@ func TestRolloutsAreEvenAndIndependent(t *testing.T) {
 func cartOf(lines int) Request {
 	r := Request{User: "ann"}
 	for i := range lines {
-		r.Lines = append(r.Lines, Line{plain(fmt.Sprint("sku-", i)), 2, int64(1000 + i), "north"})
+		r.Lines = append(r.Lines, Line{plain(fmt.Sprint("sku-", i)), 2, int64(1000 + i), "north", nil})
 	}
 	return r
 }
@@ -173,24 +171,26 @@ func TestInvalidRequests(t *testing.T) {
 		lines []Line
 		field string
 	}{
-		"no lines":           {nil, "lines"},
-		"no units":           {[]Line{{plain("a"), 0, 1, ""}}, "lines[0].qty"},
-		"negative price":     {[]Line{{plain("a"), 1, 1, ""}, {plain("b"), 1, -1, ""}}, "lines[1].unit_price"},
-		"product wraps to 0": {[]Line{{plain("a"), 1 << 32, 1 << 32, ""}}, "lines"},
-		"sum too high":       {[]Line{{plain("a"), 1, MaxAmount, ""}, {plain("b"), 1, 1, ""}}, "lines"},
-		"too many units":     {[]Line{{plain("a"), maxQty, 0, ""}, {plain("a"), 1, 0, ""}}, "lines"},
-		"two prices":         {[]Line{{plain("a"), 1, 1, ""}, {plain("a"), 1, 2, ""}}, "lines"},
-		"two shops":          {[]Line{{plain("a"), 1, 1, ""}, {plain("a"), 1, 1, "north"}}, "lines"},
-		"two picks":          {[]Line{{Identity{SKU: "a", AnyOf: []string{"x"}}, 1, 1, ""}, {Identity{SKU: "a", AnyOf: []string{"y"}}, 1, 1, ""}}, "lines"},
-		"no room for a gift": {cartOf(MaxLines).Lines, "lines"},
+		"no lines":             {nil, "lines"},
+		"no units":             {[]Line{{plain("a"), 0, 1, "", nil}}, "lines[0].qty"},
+		"negative price":       {[]Line{{plain("a"), 1, 1, "", nil}, {plain("b"), 1, -1, "", nil}}, "lines[1].unit_price"},
+		"product wraps to 0":   {[]Line{{plain("a"), 1 << 32, 1 << 32, "", nil}}, "lines"},
+		"sum too high":         {[]Line{{plain("a"), 1, MaxAmount, "", nil}, {plain("b"), 1, 1, "", nil}}, "lines"},
+		"too many units":       {[]Line{{plain("a"), stock.MaxStock, 0, "", nil}, {plain("a"), 1, 0, "", nil}}, "lines"},
+		"two prices":           {[]Line{{plain("a"), 1, 1, "", nil}, {plain("a"), 1, 2, "", nil}}, "lines"},
+		"two shops":            {[]Line{{plain("a"), 1, 1, "", nil}, {plain("a"), 1, 1, "north", nil}}, "lines"},
+		"two picks":            {[]Line{{Identity{SKU: "a", AnyOf: []string{"x"}}, 1, 1, "", nil}, {Identity{SKU: "a", AnyOf: []string{"y"}}, 1, 1, "", nil}}, "lines"},
+		"no room for a coupon": {cartOf(MaxLines).Lines, "lines"},
+		"two lists of tags":    {linesOf("a 1 1 new, a 1 1"), "lines"},
+		"an empty tag":         {[]Line{{plain("a"), 1, 1, "", []string{""}}}, "lines[0].tags[0]"},
 	} {
-		_, err := quote(set, Request{User: "ann", Lines: c.lines})
+		_, err := quote(set, Request{User: "ann", Codes: []string{"hello"}, Lines: c.lines})
 		if invalid, ok := errors.AsType[*InvalidError](err); !ok || invalid.Field != c.field {
 			t.Errorf("%s: %v, want an error in %s", name, err, c.field)
 		}
 	}
 	mustQuote(t, set, cartOf(MaxLines-1))
-	mustQuote(t, set, Request{User: "ann", Lines: []Line{{plain("shoe"), 1, MaxAmount, ""}}})
+	mustQuote(t, set, Request{User: "ann", Lines: []Line{{plain("shoe"), 1, MaxAmount, "", nil}}})
 }
 
 // BenchmarkQuote prices 20 lines that match 10 promotions. The other promotions are for other SKUs,
@@ -199,7 +199,7 @@ func BenchmarkQuote(b *testing.B) {
 	for _, size := range []int{10, MaxPromotions} {
 		var promotions []Promotion
 		for i := range size {
-			p := Promotion{ID: fmt.Sprint("p", i), Scope: scopes[i%4], Type: Discount, PercentOff: int64(1 + i%20)}
+			p := Promotion{ID: fmt.Sprint("p", i), Scope: scopes[i%4], Type: Discount, PercentOff: float64(1 + i%20)}
 			switch p.Scope {
 			case Item, Bundle:
 				p.SKUs = []string{fmt.Sprint("sku-", 2*i), fmt.Sprint("sku-", 2*i+1)}
@@ -221,6 +221,31 @@ func BenchmarkQuote(b *testing.B) {
 			for b.Loop() {
 				if q := mustQuote(b, set, r); len(q.Applied)+len(q.Skipped) != 10 {
 					b.Fatalf("want 10 matches: %+v", q)
+				}
+			}
+		})
+	}
+}
+
+// BenchmarkOneLine prices the most common order, with 100 promotions in the set.
+func BenchmarkOneLine(b *testing.B) {
+	for _, matching := range []int{3, 100} {
+		var promotions []Promotion
+		for i := range 100 {
+			p := Promotion{ID: fmt.Sprint("p", i), Scope: Platform, Type: Discount, PercentOff: float64(1 + i%20)}
+			if i >= matching || i%2 == 0 {
+				p.Scope = Item
+				p.SKUs = []string{fmt.Sprint("sku-", i/matching)}
+			}
+			promotions = append(promotions, p)
+		}
+		set, r := newSet(promotions), cartOf(1)
+		b.Run(fmt.Sprint("matching=", matching), func(b *testing.B) {
+			b.ReportAllocs()
+			for b.Loop() {
+				m, _ := set.Match(r, now)
+				if q, _ := m.Price(nil, nil); len(m.candidates) != matching || q.Discount == 0 {
+					b.Fatalf("%+v", q)
 				}
 			}
 		})

@@ -81,6 +81,12 @@ func changed(was, is stock.Order, at stock.Position) string {
 		return "confirmed after its deadline"
 	case is.State == stock.StateExpired && is.ExpiresAt > at.Now:
 		return "expired before its deadline"
+	case is.PaidAmount.Present() && is.Refunded().Value() > is.PaidAmount.Value():
+		return "refunded more than was paid"
+	}
+	if was.PaymentID == "" {
+		was.PaidAmount = is.PaidAmount
+		was.Waived = is.Waived
 	}
 	was.State = is.State
 	was.PaymentID = is.PaymentID

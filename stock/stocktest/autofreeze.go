@@ -9,24 +9,52 @@ import (
 
 // history is what the orders of a SKU with limits have done. It forgets nothing until it is reset.
 type history struct {
-	paid, abandoned int64
-	taken           map[stock.Time]int64
+	// paid has the users with a settled order, and is true for those who have paid for one.
+	paid  map[string]bool
+	taken []taking
 }
 
-func (s *sku) noteTaken(at stock.Position, units int64) {
-	if s.row.AutoFreeze.MaxUnitsPerMinute == 0 {
+type taking struct {
+	at    stock.Time
+	buyer string
+	units int64
+}
+
+// noteTaken records that an order has risen to a quantity.
+func (s *sku) noteTaken(at stock.Position, r *row, from, to int64) {
+	limit := int64(s.row.AutoFreeze.MaxUnitsPerMinute)
+	room := min(to, limit/2+1)
+	for _, t := range s.history.taken {
+		if t.buyer == r.buyer && at.Now < t.at+60_000 {
+			room -= t.units
+		}
+	}
+	if limit > 0 && room > 0 && to > from {
+		s.history.taken = append(s.history.taken, taking{at.Now, r.buyer, min(room, to-from)})
+	}
+}
+
+// noteEnd records the end of an order that awaits its payment.
+func (s *sku) noteEnd(r *row, end stock.State) {
+	if s.row.AutoFreeze == (stock.AutoFreeze{}) || !r.pending() || r.order.Qty == 0 {
 		return
 	}
-	if s.history.taken == nil {
-		s.history.taken = map[stock.Time]int64{}
+	if s.history.paid == nil {
+		s.history.paid = map[string]bool{}
 	}
-	s.history.taken[at.Now] += units
+	s.history.paid[r.buyer] = s.history.paid[r.buyer] || end == stock.StateConfirmed
 }
 
-// noteEnd increments one of the history's counters, if the row is an order that awaits its payment.
-func (s *sku) noteEnd(r *row, counter *int64) {
-	if s.row.AutoFreeze != (stock.AutoFreeze{}) && r.pending() && r.order.Qty > 0 {
-		*counter++
+// rename follows the erasure of a user's name.
+func (h *history) rename(from, to string) {
+	if paid, ok := h.paid[from]; ok {
+		h.paid[to] = paid
+		delete(h.paid, from)
+	}
+	for i := range h.taken {
+		if h.taken[i].buyer == from {
+			h.taken[i].buyer = to
+		}
 	}
 }
 
@@ -36,16 +64,21 @@ func (s *sku) enforce(at stock.Position, limits stock.AutoFreeze) {
 		s.history = history{}
 		return
 	}
-	var units int64
-	for when, n := range s.history.taken {
-		if at.Now < when+60_000 {
-			units += n
+	var units, abandoned int64
+	for _, t := range s.history.taken {
+		if at.Now < t.at+60_000 {
+			units += t.units
 		}
 	}
-	orders := s.history.paid + s.history.abandoned
+	for _, paid := range s.history.paid {
+		if !paid {
+			abandoned++
+		}
+	}
+	users := int64(len(s.history.paid))
 	percent := int64(limits.MaxAbandonedPercent)
 	tooFast := limits.MaxUnitsPerMinute > 0 && units > int64(limits.MaxUnitsPerMinute)
-	tooFewPaid := percent > 0 && orders >= int64(limits.MinOrders) && s.history.abandoned > orders*percent/100
+	tooFewPaid := percent > 0 && users >= int64(limits.MinOrders) && abandoned > max(1, users*percent/100)
 	if tooFast || tooFewPaid {
 		s.row.Frozen = true
 		s.history = history{}

@@ -19,6 +19,8 @@ type cartState struct {
 	of          stock.OrderID
 	seq         uint64
 	until       stock.Time
+	// derived is a reservation's units in gifts and coupons.
+	derived int64
 
 	// request has the lines of the placement. Of several SKUs, only their digest is known.
 	request    []ledger.Line
@@ -43,6 +45,7 @@ type transaction struct {
 	expiresAt stock.Time
 	// payment is set for a late payment.
 	payment string
+	paid    stock.Amount
 	// own has the coordinator's lines after its pick.
 	own []stock.Line
 }
@@ -56,10 +59,11 @@ func (s *sku) address() stock.Address { return stock.Address{SKU: s.row.SKU, Num
 // partOf adds up the lines of a ledger by variant.
 func partOf(lines []stock.Line, a stock.Address) stock.Part {
 	own := linesOf(lines, a)
+	p := stock.Part{Address: a, Derived: total(own) - goodsIn(own)}
 	for i := range own {
+		own[i].Kind = stock.KindGoods
 		own[i].Ref = ""
 	}
-	p := stock.Part{Address: a}
 	for _, l := range merged(own) {
 		p.Units = append(p.Units, stock.Units{Variant: l.Variant, Qty: l.Qty, Returned: l.Returned, Discarded: l.Discarded})
 	}
@@ -155,7 +159,7 @@ func (s *sku) checkPlan(p *ledger.Plan) stock.Outcome {
 		return refusedBy(p.Refusal.SKU, stock.Outcome{Code: p.Refusal.Code, Detail: p.Refusal.Detail})
 	case len(p.Parts) == 0:
 		return refuse(stock.Outdated)
-	case s.checkSeveral().Code != 0 && (len(p.Parts) > 1 || p.Parts[0].Address != s.address()):
+	case s.checkSeveral().Code != 0 && (len(p.Parts) > 1 || p.Parts[0].Address != s.address() || slices.ContainsFunc(p.Parts[0].Lines, isDerived)):
 		return refusedBy(s.row.SKU, s.checkSeveral())
 	}
 	return stock.Outcome{}
@@ -246,13 +250,17 @@ func (s *sku) begin(r *row, at stock.Position, t *transaction, d demand) stock.O
 	if out := r.join(); out.Transaction.Voters != nil {
 		return out
 	}
+	if t.payment != "" {
+		return s.commitLate(r, at, nil)
+	}
 	return s.commit(r, at, nil)
 }
 
 // rises reports whether a part needs units that an order lacks.
 func rises(p stock.WantedPart, order []stock.Line) bool {
 	lines := named(p.Address, p.Lines)
-	return len(lines) < len(p.Lines) || beyond(lines, linesOf(order, p.Address)) != nil
+	had := linesOf(order, p.Address)
+	return len(lines) < len(p.Lines) || beyond(lines, had) != nil || goodsIn(lines) > goodsIn(had)
 }
 
 // voters follow from the stored lines (R32).
@@ -367,7 +375,7 @@ func (s *sku) replaceUnits(r *row, at stock.Position, vote record, next []stock.
 	s.giveBack(r, -rise)
 	if r.order.State == stock.StateHeld {
 		s.unhold(at, beyond(append(r.own(), vote.takes...), next))
-		s.noteTaken(at, max(0, rise))
+		s.noteTaken(at, r, r.order.Qty, total(next))
 	}
 }
 
@@ -420,7 +428,7 @@ func (r *row) decision() *stock.Decision {
 func (r *row) status() (s stock.Status) {
 	if o := &r.order; !r.placing {
 		s = stock.Status{
-			State: o.State, Lines: len(o.Cart.Lines) + len(o.Cart.Dropped),
+			State: o.State, Lines: o.Cart.Size(),
 			CreatedAt: o.CreatedAt, ConfirmedAt: o.ConfirmedAt, EndedAt: max(o.CancelledAt, o.ExpiredAt, o.ReturnedAt),
 		}
 	}

@@ -1,6 +1,7 @@
 package stocktest
 
 import (
+	"cmp"
 	"slices"
 
 	"holdfast/stock"
@@ -97,6 +98,8 @@ func (o *Oracle) upsertExisting(s *sku, at stock.Position, c *ledger.Upsert) sto
 		return refuseWith(stock.SKUExists, stock.Detail{Differs: differs})
 	case no.Code != 0:
 		return no
+	case s.row.Codes && (c.Count != nil || *cmp.Or(c.Stock, new(int64)) != 0):
+		return invalidValue("stock", "is not allowed on a SKU with codes; send the codes as variants")
 	}
 	before := s.row
 	list := c.Variants
@@ -153,6 +156,8 @@ func (s *sku) count(at stock.Position, v *variant, c balance.Count) stock.Outcom
 		return refuseWith(stock.StaleCount, stock.Detail{CountedAt: v.lastReturn})
 	case v.SoldTotal == stock.MaxStock:
 		return invalidValue("sku", "has sold more units than sold_total can count")
+	case s.row.Codes && left > v.Available-v.Shortfall && left+v.Held+v.Sold <= stock.MaxStock:
+		return stock.Outcome{}
 	case s.row.Shortfall-v.Shortfall-left > stock.MaxStock, s.row.Stock-v.Available+left > stock.MaxStock:
 		return overflow("on_hand")
 	}

@@ -110,8 +110,8 @@ func (g *generator) place() ledger.Command {
 	return g.withLines(c)
 }
 
-// amount returns an amount for about half of the lines. No decision about stock depends on it, so
-// it follows from the positions of the step and the line, and a failure has fewer rolls to shrink.
+// amount returns an amount for about half of the lines. It follows from the positions of the step
+// and the line, so that a failure has fewer rolls to shrink.
 func (g *generator) amount(line int) stock.Amount {
 	values := []int64{0, 1, 100, 9999, stock.MaxAmount}
 	if i := (len(g.steps) + 3*line) % 11; i < len(values) {

@@ -226,7 +226,7 @@ func (s *sku) enter(r *row, at stock.Position, c *ledger.Place) stock.Outcome {
 func (s *sku) win(r *row, at stock.Position) {
 	s.row.Entries--
 	s.hold(at, r.own())
-	s.noteTaken(at, r.order.Qty)
+	s.noteTaken(at, r, 0, r.order.Qty)
 	s.touch(at)
 	r.order.State = stock.StateHeld
 	r.order.ExpiresAt = at.Now.Add(s.row.HoldTTLMS)

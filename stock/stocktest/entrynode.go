@@ -220,10 +220,10 @@ func (g *generator) beginPlace() ledger.Command {
 	for i := range 2 + g.roll(2) {
 		lines = append(lines, g.line(g.skus()[(first+oneOf(g, i, i, 0))%3]))
 	}
-	lines = g.normalized(lines)
-	coordinator := &lines[max(0, slices.IndexFunc(lines, func(l ledger.Line) bool { return !l.Optional }))]
+	lines = g.normalized(g.withDerived(lines))
+	coordinator := &lines[max(0, slices.IndexFunc(lines, func(l ledger.Line) bool { return !l.Optional && l.Kind == stock.KindGoods }))]
 	coordinator.Optional = false
-	if lines[0].SKU == lines[len(lines)-1].SKU {
+	if lines[0].SKU == lines[len(lines)-1].SKU && !slices.ContainsFunc(lines, isDerived) {
 		c := &ledger.Place{Meta: g.meta(), User: g.numbered("u", g.roll(3)), Ticket: g.ticket(coordinator.SKU)}
 		c.SetLines(lines)
 		return c
@@ -263,7 +263,7 @@ func (g *generator) changedLines(o *stock.Order) []ledger.Line {
 	if len(lines) == 0 || g.roll(2) == 1 {
 		lines = append(lines, g.line(oneOf(g, skus...)))
 	}
-	lines = g.normalized(lines)
+	lines = g.normalized(g.withDerived(lines))
 	for i, l := range lines {
 		for _, had := range o.Lines() {
 			if l.Optional && l.SKU == had.SKU && l.Variant == had.Variant && l.Ref == had.Ref {
@@ -335,7 +335,10 @@ func required(lines []ledger.Line, dropped []stock.DroppedLine) (kept []ledger.L
 			l.Amount = l.HadAmount
 		}
 		if l.Qty > 0 {
-			kept = append(kept, ledger.Line{SKU: l.SKU, Variant: l.Variant, Ref: l.Ref, AnyOf: l.AnyOf, Qty: l.Qty, Amount: l.Amount})
+			l.Optional = false
+			l.Had = 0
+			l.HadAmount = stock.NoAmount
+			kept = append(kept, l)
 		}
 	}
 	return kept
@@ -377,7 +380,9 @@ func several(o *stock.Order) bool { return (&row{order: *o}).several() }
 
 func soldCart(o *stock.Order) bool { return o.State.Sold() && several(o) }
 
-func unsoldCart(o *stock.Order) bool { return (held(o) || expired(o)) && several(o) }
+func unsoldCart(o *stock.Order) bool {
+	return (held(o) || expired(o)) && (several(o) || (&row{order: *o}).hasDerived())
+}
 
 // payLate pays a cart after its hold, and often interferes with the payment's transaction.
 func (g *generator) payLate(o *stock.Order) ledger.Command {

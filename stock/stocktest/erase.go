@@ -80,6 +80,7 @@ func (s *sku) erase(user, alias string) {
 			s.records[i].buyer = alias
 		}
 	}
+	s.history.rename(user, alias)
 	s.evictedUnits[alias] = s.evictedUnits[user]
 	delete(s.evictedUnits, user)
 	if s.queue != nil {

@@ -6,6 +6,7 @@ package stocktest
 import (
 	"cmp"
 	"math"
+	"slices"
 
 	"holdfast/stock"
 	"holdfast/stock/ledger"
@@ -13,7 +14,7 @@ import (
 
 func asWanted(lines []stock.Line) (wanted []ledger.Line) {
 	for _, l := range lines {
-		wanted = append(wanted, ledger.Line{SKU: l.SKU, Variant: l.Variant, Ref: l.Ref, Qty: l.Qty, Amount: l.Amount})
+		wanted = append(wanted, ledger.Line{SKU: l.SKU, Variant: l.Variant, Kind: l.Kind, Ref: l.Ref, Qty: l.Qty, Amount: l.Amount})
 	}
 	return wanted
 }
@@ -37,9 +38,9 @@ func (s *sku) shortage(d demand) stock.RefundReason {
 
 // retake is shortage after a batch of releases. It is busy if more holds are due, or if the units
 // that others have prepared since a time would suffice.
-func (o *Oracle) retake(s *sku, at stock.Position, d demand, since stock.Time) (reason stock.RefundReason, busy bool) {
+func (s *sku) retake(at stock.Position, d demand, since stock.Time, batch *int64) (reason stock.RefundReason, busy bool) {
 	reason = s.shortage(d)
-	for n := int64(0); reason != 0 && n < o.settings.ExpiryBatch && s.releaseNext(at); n++ {
+	for ; reason != 0 && *batch > 0 && s.releaseNext(at); *batch-- {
 		reason = s.shortage(d)
 	}
 	no := s.lacksStock(d)
@@ -49,13 +50,17 @@ func (o *Oracle) retake(s *sku, at stock.Position, d demand, since stock.Time) (
 	return reason, reason != 0 && s.withoutPrepared(since, d.order).shortage(d) == 0
 }
 
-// payLate is payOrder for an expired order with several SKUs.
+// payLate is payOrder for an expired order with several SKUs or derived lines.
 func (o *Oracle) payLate(s *sku, r *row, at stock.Position, c *ledger.Pay) (_ stock.RefundReason, out stock.Outcome) {
 	window := o.settings.RetentionMS
-	for _, l := range r.lines() {
+	for _, l := range ofKind(r.lines(), stock.KindGoods) {
 		window = min(window, r.windows[l.Address])
 	}
+	if !r.several() {
+		window = min(o.settings.RetentionMS, s.row.LatePaymentMS)
+	}
 	d := r.again()
+	d.Lines = r.lateLines(r.address())
 	switch {
 	case r.open != nil && r.open.payment == c.PaymentID:
 		return 0, r.join()
@@ -63,26 +68,28 @@ func (o *Oracle) payLate(s *sku, r *row, at stock.Position, c *ledger.Pay) (_ st
 		return 0, refuse(stock.Busy)
 	case s.lateBy(r, at.Now) >= stock.Time(window):
 		return stock.RefundTooLate, out
-	case d.qty() == 0:
-	case s.deleted():
+	}
+	d, no := o.retakeLines(s, at, d, c.Recovery)
+	switch {
+	case no.Code == stock.Aborted:
+		return 0, refuse(stock.Busy)
+	case no.Code == stock.SoldOut:
 		return stock.RefundSoldOut, out
-	case s.row.Frozen && (!c.Recovery || !s.row.Recovering):
-		return 0, s.frozen()
-	default:
-		reason, busy := o.retake(s, at, d, 0)
-		if busy {
-			return 0, refuse(stock.Busy)
-		}
-		if reason != 0 {
-			return reason, out
-		}
-	}
-	if r.changedFrom(c.Revision) {
+	case no.Code == stock.LimitExceeded:
+		return stock.RefundLimitExceeded, out
+	case no.Code != 0:
+		return 0, no
+	case r.changedFrom(c.Revision):
 		return stock.RefundChanged, out
+	case r.costsMore(c.Amount):
+		return stock.RefundUnderpaid, out
+	case r.ambiguous(c.Revision):
+		return 0, missingRevision()
 	}
-	t := &transaction{payment: c.PaymentID}
+	t := &transaction{payment: c.PaymentID, paid: c.Amount}
+	t.Dropped = d.dropped
 	for _, a := range r.participants() {
-		t.Parts = append(t.Parts, stock.WantedPart{Address: a, Lines: asWanted(unitsIn(partOf(r.lines(), a)))})
+		t.Parts = append(t.Parts, stock.WantedPart{Address: a, Lines: r.lateLines(a)})
 	}
 	return 0, s.begin(r, at, t, d)
 }
@@ -98,33 +105,40 @@ func (o *Oracle) voteLate(s *sku, at stock.Position, c *ledger.Prepare) stock.Ou
 	}
 	d := s.demandOf(c.Caller, c.Ask)
 	d.buyer = buyer
-	if s.row.Frozen && !s.recovers(d) {
-		return s.frozen()
-	}
 	d.ticket = nil
-	switch reason, busy := o.retake(s, at, d, 0); {
-	case busy:
-		return refuse(stock.Aborted)
-	case reason != 0 && s.row.Recovering:
-		return s.frozen()
-	case reason == stock.RefundLimitExceeded:
-		return refuse(stock.LimitExceeded)
-	case reason != 0:
-		return refuse(stock.SoldOut)
+	d, no := o.retakeLines(s, at, d, c.Ticket.IsRecovery())
+	switch {
+	case no.Code != 0:
+		return no
+	case len(d.Lines) == 0:
+		return refuse(d.dropped[0].Code)
 	}
-	s.reserve(at, d, record{seq: c.Seq, until: c.Until, late: true})
-	return s.yes(nil)
+	vote := record{seq: c.Seq, until: c.Until, late: true, pick: stock.Contents{Dropped: d.dropped}}
+	s.reserve(at, d, vote)
+	return s.yes(vote.pick)
+}
+
+// commitLate sells the order without the gifts that a SKU has dropped.
+func (s *sku) commitLate(r *row, at stock.Position, votes []stock.Vote) stock.Outcome {
+	t := r.open
+	lost := t.Dropped
+	for _, vote := range votes {
+		lost = slices.Concat(lost, vote.Dropped)
+	}
+	s.keepTerms(r, votes)
+	r.open = nil
+	r.loseGifts(lost)
+	s.unhold(at, beyond(s.takeRecord(r.order.ID).takes, r.own()))
+	return s.sell(r, at, t.payment, t.paid)
 }
 
 // decideLate gives the payment its decision, unless it has got one meanwhile (R28).
 func (s *sku) decideLate(r *row, at stock.Position, c *ledger.Decide) stock.Outcome {
 	p := s.payment(r, "", c.Order, r.open.payment)
+	p.blank.Amount = r.open.paid
 	undecided := len(p.known) == 0 && !p.full && at.Now < r.until
 	if undecided && c.Commit {
-		s.keepTerms(r, c.Votes)
-		s.takeRecord(c.Order)
-		r.open = nil
-		return s.sell(r, at, p.blank.PaymentID)
+		return s.commitLate(r, at, c.Votes)
 	}
 	s.abort(r, at)
 	out := refuse(stock.Aborted)

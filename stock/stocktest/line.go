@@ -68,7 +68,7 @@ func beyond(a, b []stock.Line) (rest []stock.Line) {
 // merged returns the lines sorted, with those of one identity added up.
 func merged(lines []stock.Line) (all []stock.Line) {
 	compare := func(a, b stock.Line) int {
-		return slices.Compare([]string{a.SKU, a.Variant, a.Ref}, []string{b.SKU, b.Variant, b.Ref})
+		return slices.Compare([]string{a.SKU, a.Variant, string(rune(a.Kind)), a.Ref}, []string{b.SKU, b.Variant, string(rune(b.Kind)), b.Ref})
 	}
 	for _, l := range lines {
 		i, found := slices.BinarySearchFunc(all, l, compare)
@@ -80,6 +80,7 @@ func merged(lines []stock.Line) (all []stock.Line) {
 		all[i].Returned += l.Returned
 		all[i].Discarded += l.Discarded
 		all[i].Amount = all[i].Amount.Add(l.Amount)
+		all[i] = withSaving(all[i])
 	}
 	return all
 }
@@ -123,6 +124,7 @@ type demand struct {
 	// has includes prepared units. counted is what they add to the user's total.
 	has       []stock.Line
 	counted   int64
+	hadGoods  int64
 	holdTTLMS int64
 	ticket    *stock.Ticket
 	// single is set for a Place, which alone may become an entry, and votes for a Prepare.
@@ -157,7 +159,7 @@ func (d *demand) anyOf() ledger.Line {
 func named(a stock.Address, wanted []ledger.Line) (lines []stock.Line) {
 	for _, l := range wanted {
 		if len(l.AnyOf) == 0 {
-			lines = append(lines, stock.Line{Address: a, Variant: l.Variant, Ref: l.Ref, Qty: l.Qty, Amount: l.Amount})
+			lines = append(lines, l.At(a))
 		}
 	}
 	return lines
@@ -166,10 +168,18 @@ func named(a stock.Address, wanted []ledger.Line) (lines []stock.Line) {
 // lacks returns the units that the named lines must take.
 func (d *demand) lacks() []stock.Line { return beyond(named(stock.Address{}, d.Lines), d.has) }
 
-func (d *demand) needsNothing() bool { return d.units() == 0 && d.anyOf().Qty == 0 && d.lacks() == nil }
+func (d *demand) needsNothing() bool {
+	return d.units() == 0 && !d.goodsRise() && d.anyOf().Qty == 0 && d.lacks() == nil
+}
 
 func (s *sku) checkNames(d demand) stock.Outcome {
+	if s.row.Codes && wantedGoods(d.Lines) > 0 {
+		return invalidValue("sku", "has single-use codes, which cannot be ordered as goods; send the code in codes")
+	}
 	for _, l := range d.Lines {
+		if isDerived(l) && s.variant(l.Variant) == nil {
+			return naming("", l.Ref, refuse(stock.VariantNotFound))
+		}
 		for _, name := range l.AnyOf {
 			if s.expand(name) == nil {
 				return naming(name, l.Ref, s.unknown(name, ""))
@@ -196,11 +206,11 @@ func (s *sku) pick(d demand) (picks []stock.Line) {
 		if qty <= 0 || !s.mayTake(d, name) {
 			continue
 		}
-		l := stock.Line{Address: s.address(), Variant: name, Ref: w.Ref, Qty: qty}
+		l := stock.Line{Address: s.address(), Variant: name, Ref: w.Ref, Qty: qty, UnitPrice: w.UnitPrice}
 		if w.Amount.Present() {
 			l.Amount = stock.AmountOf(share(w.Amount, before+qty, w.Qty) - share(w.Amount, before, w.Qty))
 		}
-		picks = append(picks, l)
+		picks = append(picks, withSaving(l))
 	}
 	return picks
 }
@@ -233,7 +243,7 @@ func (s *sku) lacksStock(d demand) stock.Outcome {
 	switch mixed := s.mixedPrice(d); {
 	case w.Qty == 0:
 	case mixed != "":
-		return naming(mixed, "", invalidValue("lines", "would have one variant at two prices, because any_of picks the variant of another line; give the line with any_of a different ref"))
+		return naming(mixed, "", invalidValue("lines", "would have one variant at two prices, because any_of picks the variant of another line; give it a different ref"))
 	case len(s.contents(d).Lines) > 100:
 		return ledger.TooManyLines()
 	case total(s.pick(d)) < w.Qty:
@@ -246,11 +256,11 @@ func (s *sku) lacksStock(d demand) stock.Outcome {
 func (s *sku) mixedPrice(d demand) (variant string) {
 	price := func(l ledger.Line) int64 { return l.Amount.Value() / l.Qty }
 	differ := func(a, b ledger.Line) bool {
-		return a.Amount.Present() != b.Amount.Present() || price(a) > price(b)+1 || price(b) > price(a)+1
+		return a.UnitPrice != b.UnitPrice || a.Amount.Present() != b.Amount.Present() || price(a) > price(b)+1 || price(b) > price(a)+1
 	}
 	for _, p := range s.pick(d) {
 		for _, l := range d.Lines {
-			if l.Variant == p.Variant && l.Ref == p.Ref && differ(l, d.anyOf()) {
+			if l.Variant == p.Variant && l.Kind == p.Kind && l.Ref == p.Ref && differ(l, d.anyOf()) {
 				variant = p.Variant
 			}
 		}

@@ -48,7 +48,9 @@ func (o *Oracle) place(s *sku, at stock.Position, c *ledger.Place) stock.Outcome
 	})
 }
 
-func simple(lines []ledger.Line) bool { return len(lines) == 1 && lines[0].Ref == "" }
+func simple(lines []ledger.Line) bool {
+	return len(lines) == 1 && lines[0].Ref == "" && !lines[0].UnitPrice.Present()
+}
 
 func replay(r *row, c *ledger.Place) stock.Outcome {
 	if r.fence {
@@ -65,7 +67,7 @@ func replay(r *row, c *ledger.Place) stock.Outcome {
 			field{"variant", is.Variant == was.Variant},
 			field{"any_of", slices.Equal(is.AnyOf, was.AnyOf)})
 	} else {
-		fields = append(fields, field{"lines", ledger.DigestLines(lines) == r.digest})
+		fields = append(fields, field{"lines", cmp.Or(optionsOf(c).Request, ledger.DigestLines(lines)) == r.digest})
 	}
 	fields = append(fields,
 		field{"client_ref", c.ClientRef == r.order.ClientRef},
@@ -123,13 +125,13 @@ func (s *sku) checkSale(now stock.Time, d demand) stock.Outcome {
 	switch {
 	case options.Code != 0:
 		return options
-	case ticket.Code != 0 && !d.rise():
+	case ticket.Code != 0 && d.needsTicket():
 		return ticket
-	case d.qty() > spec.MaxQty && d.units() > 0: // An order keeps its terms (R7).
+	case wantedGoods(d.Lines) > spec.MaxQty && d.goodsRise(): // An order keeps its terms (R7).
 		return refuseWith(stock.QtyAboveMax, stock.Detail{MaxQty: spec.MaxQty})
 	case d.holdTTLMS != 0 && spec.Mode == stock.ModeOnOrder:
 		return invalidValue("hold_ttl_ms", "is not allowed in mode on_order")
-	case d.holdTTLMS > s.maxHold():
+	case d.holdTTLMS > s.maxHold() && wantedGoods(d.Lines) > 0:
 		return refuseWith(stock.HoldAboveMax, stock.Detail{Limit: s.maxHold()})
 	}
 	return stock.Outcome{}
@@ -141,7 +143,7 @@ func (o *Oracle) blocked(s *sku, now stock.Time, d demand) stock.Outcome {
 	used := s.used(d.buyer)
 	short := s.lacksStock(d)
 	switch {
-	case !d.rise() && !s.recovers(d) && s.queue != nil && int(d.ticket.Cohort) < s.queue.gaveBack[d.buyer]:
+	case d.needsTicket() && !s.recovers(d) && s.queue != nil && int(d.ticket.Cohort) < s.queue.gaveBack[d.buyer]:
 		return refuse(stock.TicketUsed)
 	case !d.rise() && s.row.Mode != stock.ModeOnOrder && s.waiting()+s.votes() >= o.settings.MaxOpenOrders:
 		return refuseWith(stock.Overloaded, stock.Detail{Bound: "max_open_orders_per_sku"})
@@ -187,7 +189,7 @@ func (s *sku) addOrder(issuer stock.Issuer, at stock.Position, c *ledger.Place, 
 		Mode: s.row.Mode, CreatedAt: at.Now, UpdatedAt: at.Now, Version: at.Index,
 	}, false)
 	r.request = requested(c)
-	r.digest = ledger.DigestLines(r.request)
+	r.digest = cmp.Or(optionsOf(c).Request, ledger.DigestLines(r.request))
 	setContents(&r.order, 1, contents)
 	if simple(r.request) && len(contents.Lines) == 1 {
 		r.order.Cart = nil
@@ -204,10 +206,10 @@ func (s *sku) accept(r *row, at stock.Position, c *ledger.Place) stock.Outcome {
 		order.State = stock.StateHeld
 		order.ExpiresAt = expires
 		s.hold(at, r.own())
-		s.noteTaken(at, order.Qty)
+		s.noteTaken(at, r, 0, order.Qty)
 	case stock.ModeOnOrder:
 		s.hold(at, r.own())
-		s.sell(r, at, "")
+		s.sell(r, at, "", stock.NoAmount)
 	case stock.ModeOnPayment:
 		order.State = stock.StateOpen
 		order.ExpiresAt = expires
@@ -235,6 +237,7 @@ func (o *Oracle) fence(s *sku, at stock.Position, c *ledger.Fence) stock.Outcome
 
 func (s *sku) confirm(r *row, at stock.Position, c *ledger.Confirm) stock.Outcome {
 	p := s.payment(r, c.Caller, c.Order, c.PaymentID)
+	p.blank.Amount = c.Amount
 	paid := r.order.State == stock.StateConfirmed || r.order.State == stock.StateReturned
 	switch {
 	case paid && r.order.PaymentID == c.PaymentID:
@@ -249,6 +252,8 @@ func (s *sku) confirm(r *row, at stock.Position, c *ledger.Confirm) stock.Outcom
 		return refuseWith(stock.OrderExpired, stock.Detail{ExpiredAt: r.order.ExpiredAt})
 	case len(p.known) > 0 && r.changedFrom(c.Revision):
 		return revisionMismatch(r)
+	case len(p.known) > 0 && p.known[0].Reason == stock.RefundUnderpaid:
+		return underpaid(r)
 	case len(p.known) > 0:
 		return refuse(stock.PaymentRefused)
 	case p.full:
@@ -257,7 +262,7 @@ func (s *sku) confirm(r *row, at stock.Position, c *ledger.Confirm) stock.Outcom
 		return refuse(stock.Frozen)
 	case late(&c.Meta, at.Now):
 		return refuse(stock.DeadlineExceeded)
-	case s.row.Recovering && (r.entered() || r.order.State == stock.StateExpired || r.changedFrom(c.Revision)):
+	case s.row.Recovering && (r.entered() || r.order.State == stock.StateExpired || r.changedFrom(c.Revision) || r.costsMore(c.Amount)):
 		return s.frozen()
 	case r.entered(): // The shop may void the payment, so it must not buy the order after a win.
 		s.decline(p, stock.RefundNotWon)
@@ -271,18 +276,21 @@ func (s *sku) confirm(r *row, at stock.Position, c *ledger.Confirm) stock.Outcom
 	case r.changedFrom(c.Revision):
 		s.decline(p, stock.RefundChanged)
 		return revisionMismatch(r)
+	case r.costsMore(c.Amount):
+		s.decline(p, stock.RefundUnderpaid)
+		return underpaid(r)
 	case paid:
-		r.order.PaymentID = c.PaymentID
-		r.touch(at)
-		return r.outcome()
+		return r.recordPayment(at, c.PaymentID, c.Amount)
 	case r.order.State == stock.StateOpen:
-		return s.payOpen(r, p, at)
+		return s.payOpen(r, p, at, c.Revision)
+	case r.ambiguous(c.Revision):
+		return missingRevision()
 	}
-	return s.sell(r, at, c.PaymentID)
+	return s.sell(r, at, c.PaymentID, c.Amount)
 }
 
 // payOpen takes stock for an open order, or declines the payment for good (R7).
-func (s *sku) payOpen(r *row, p payment, at stock.Position) stock.Outcome {
+func (s *sku) payOpen(r *row, p payment, at stock.Position, revision int64) stock.Outcome {
 	if s.row.Frozen {
 		return s.frozen()
 	}
@@ -290,15 +298,18 @@ func (s *sku) payOpen(r *row, p payment, at stock.Position) stock.Outcome {
 		s.decline(p, stock.RefundSoldOut)
 		return no
 	}
+	if r.ambiguous(revision) {
+		return missingRevision()
+	}
 	s.hold(at, r.own())
-	return s.sell(r, at, p.blank.PaymentID)
+	return s.sell(r, at, p.blank.PaymentID, p.blank.Amount)
 }
 
 // sell confirms an order whose units are held.
-func (s *sku) sell(r *row, at stock.Position, payment string) stock.Outcome {
-	s.noteEnd(r, &s.history.paid)
+func (s *sku) sell(r *row, at stock.Position, payment string, amount stock.Amount) stock.Outcome {
+	s.noteEnd(r, stock.StateConfirmed)
 	if r.order.State != stock.StateHeld {
-		s.noteTaken(at, r.order.Qty)
+		s.noteTaken(at, r, 0, r.order.Qty)
 	}
 	s.addDecision(r, at)
 	s.sellHeld(at, r.own())
@@ -306,6 +317,7 @@ func (s *sku) sell(r *row, at stock.Position, payment string) stock.Outcome {
 	r.order.ExpiredAt = 0
 	r.order.State = stock.StateConfirmed
 	r.order.PaymentID = payment
+	r.order.PaidAmount = amount
 	r.order.ConfirmedAt = at.Now
 	r.touch(at)
 	return r.outcome()
@@ -329,7 +341,7 @@ func (s *sku) cancel(r *row, at stock.Position, c *ledger.Cancel) stock.Outcome 
 		s.release(r, at)
 		return invalidState(r, 0)
 	}
-	s.noteEnd(r, &s.history.abandoned)
+	s.noteEnd(r, stock.StateCancelled)
 	s.markCancelled(r, at, at.Now)
 	return r.outcome()
 }

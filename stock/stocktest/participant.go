@@ -20,8 +20,9 @@ type record struct {
 	// takes are held. Only units, the rise of the order's sum, count for the user.
 	takes []stock.Line
 	units int64
-	// pick has the lines of the last vote, if that had any_of.
-	pick []stock.Line
+	goods int64
+	// pick has the lines of the last vote, if that had any_of, or the gifts that it dropped.
+	pick stock.Contents
 	late bool
 	// unpaid is set if the record counts towards MaxUnpaid.
 	unpaid bool
@@ -92,6 +93,7 @@ func (s *sku) demandOf(caller string, a ledger.Ask) demand {
 		PlaceOptions: ledger.PlaceOptions{Lines: a.Lines, Wave: r.entry().Wave},
 		order:        a.Order, caller: caller, buyer: a.User, ticket: a.Ticket,
 		has: append(r.units(), v.takes...), counted: total(r.units()) + v.units,
+		hadGoods: max(goodsIn(r.units())-r.derived, v.goods),
 	}
 	if v.voted {
 		d.buyer = v.buyer
@@ -128,15 +130,15 @@ func (o *Oracle) Check(now stock.Time, q *ledger.Check) stock.Outcome {
 	if no.Code != 0 {
 		return no
 	}
-	out := s.yes(nil)
+	out := s.yes(stock.Contents{})
 	if slices.ContainsFunc(q.Lines, func(l ledger.Line) bool { return l.Optional || len(l.AnyOf) > 0 }) {
 		out.Vote.Contents = s.contents(d)
 	}
 	return out
 }
 
-func (s *sku) yes(pick []stock.Line) stock.Outcome {
-	vote := stock.Vote{Contents: stock.Contents{Lines: pick}, ClosesAt: s.row.ClosesAt, LatePaymentMS: s.row.LatePaymentMS}
+func (s *sku) yes(pick stock.Contents) stock.Outcome {
+	vote := stock.Vote{Contents: pick, ClosesAt: s.row.ClosesAt, LatePaymentMS: s.row.LatePaymentMS}
 	return stock.Outcome{Code: stock.OK, Vote: &vote}
 }
 
@@ -192,7 +194,7 @@ func (o *Oracle) prepare(s *sku, at stock.Position, c *ledger.Prepare) stock.Out
 	}
 	vote := record{seq: c.Seq, until: c.Until}
 	if d.anyOf().Qty > 0 {
-		vote.pick = s.contents(d).Lines
+		vote.pick = s.contents(d)
 	}
 	s.reserve(at, d, vote)
 	return s.yes(vote.pick)
@@ -209,6 +211,7 @@ func (s *sku) reserve(at stock.Position, d demand, vote record) {
 	vote.buyer = d.buyer
 	vote.takes = slices.Concat(earlier.takes, takes)
 	vote.units = earlier.units + d.units()
+	vote.goods = max(earlier.goods, wantedGoods(d.Lines))
 	vote.unpaid = earlier.unpaid || (d.units() > 0 && !d.rise() && !vote.late)
 	s.records = append(s.records, vote)
 	s.hadOrders = true
@@ -256,6 +259,7 @@ func (o *Oracle) applyStatus(s *sku, at stock.Position, c *ledger.Resolve) {
 	}
 	if committed && r.pending() {
 		s.replaceUnits(r, at, v, lines)
+		r.derived = c.Part.Derived
 		setContents(&r.order, 0, stock.Contents{Lines: lines})
 	} else {
 		s.unhold(at, v.takes)
@@ -299,13 +303,13 @@ func (s *sku) followOrder(r *row, at stock.Position, c *ledger.Resolve, paidLate
 	case len(c.Part.Units) == 0:
 		s.markCancelled(r, at, at.Now)
 	case c.State == stock.StateCancelled:
-		s.noteEnd(r, &s.history.abandoned)
+		s.noteEnd(r, stock.StateCancelled)
 		s.markCancelled(r, at, c.EndedAt)
 	case c.State == stock.StateExpired:
 		s.release(r, at)
 	case c.State != stock.StateHeld:
 		if !paidLate { // Otherwise the order has counted as abandoned.
-			s.noteEnd(r, &s.history.paid)
+			s.noteEnd(r, stock.StateConfirmed)
 		}
 		s.sellHeld(at, r.own())
 		r.order.State = stock.StateConfirmed

@@ -131,8 +131,10 @@ func (o *Oracle) pay(s *sku, r *row, p payment, at stock.Position, c *ledger.Pay
 	case len(p.known) > 0 && s.row.Recovering:
 		return s.frozen()
 	case len(p.known) > 0:
+		p.known[0].Amount = cmp.Or(p.known[0].Amount, c.Amount)
 		return refundDue(r, p.known[0], at)
 	}
+	p.blank.Amount = c.Amount
 	reason := stock.RefundTooLate
 	if r != nil {
 		var out stock.Outcome
@@ -152,7 +154,7 @@ func (o *Oracle) payOrder(s *sku, r *row, at stock.Position, c *ledger.Pay) (_ s
 	if s.due(r, at.Now) {
 		s.release(r, at)
 	}
-	lostWin := c.Recovery && s.row.Recovering && r.entered() && !r.changedFrom(c.Revision)
+	lostWin := c.Recovery && s.row.Recovering && r.entered() && !r.changedFrom(c.Revision) && !r.costsMore(c.Amount)
 	if lostWin && r.order.Qty <= s.variant(r.order.Variant).Available && s.fitsWave(r.entry().Wave, r.order.Qty) {
 		s.win(r, at)
 	}
@@ -166,7 +168,7 @@ func (o *Oracle) payOrder(s *sku, r *row, at stock.Position, c *ledger.Pay) (_ s
 		return stock.RefundCancelled, out
 	case state == stock.StateEntered, state == stock.StateLost:
 		return stock.RefundNotWon, out
-	case state == stock.StateExpired && r.several():
+	case state == stock.StateExpired && (r.several() || r.hasDerived()):
 		return o.payLate(s, r, at, c)
 	case state == stock.StateExpired && s.lateBy(r, at.Now) >= window:
 		return stock.RefundTooLate, out
@@ -178,7 +180,7 @@ func (o *Oracle) payOrder(s *sku, r *row, at stock.Position, c *ledger.Pay) (_ s
 			return stock.RefundSoldOut, out
 		}
 	default:
-		reason, busy := o.retake(s, at, r.again(), at.Now-1000)
+		reason, busy := s.retake(at, r.again(), at.Now-1000, new(o.settings.ExpiryBatch))
 		if busy {
 			return 0, refuse(stock.Busy)
 		}
@@ -189,20 +191,22 @@ func (o *Oracle) payOrder(s *sku, r *row, at stock.Position, c *ledger.Pay) (_ s
 	switch state := r.order.State; {
 	case r.changedFrom(c.Revision):
 		return stock.RefundChanged, out
+	case r.costsMore(c.Amount):
+		return stock.RefundUnderpaid, out
+	case r.ambiguous(c.Revision):
+		return 0, missingRevision()
 	case state == stock.StateConfirmed:
-		r.order.PaymentID = c.PaymentID
-		r.touch(at)
-		return 0, r.outcome()
+		return 0, r.recordPayment(at, c.PaymentID, c.Amount)
 	case state != stock.StateHeld:
 		s.hold(at, r.own())
 	}
-	return 0, s.sell(r, at, c.PaymentID)
+	return 0, s.sell(r, at, c.PaymentID, c.Amount)
 }
 
 func (s *sku) markRefunded(r *row, p payment, at stock.Position, m *ledger.Meta) stock.Outcome {
 	switch {
 	case r != nil && r.order.PaymentID == p.blank.PaymentID:
-		return refuseWith(stock.PaymentBoughtOrder, stock.Detail{Returnable: returnable(r.lines())})
+		return refuseWith(stock.PaymentBoughtOrder, stock.Detail{Returnable: returnable(ofKind(r.lines(), stock.KindGoods, stock.KindGift))})
 	case len(p.known) > 0:
 	case p.full:
 		return refuse(stock.TooManyRefunds)

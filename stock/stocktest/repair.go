@@ -26,9 +26,10 @@ func (o *Oracle) repair(s *sku, at stock.Position, c *ledger.Repair) stock.Outco
 	step := &ledger.Resolve{Status: c.Status, Part: c.Part}
 	step.Until = 0
 	covered := s.covers(c.Order, c.Part) || !needsUnits(c.State)
+	heldAgain := c.State == stock.StateHeld || (c.State == stock.StateConfirmed && total(unitsIn(c.Part)) < r.order.Qty)
 	switch {
 	case !r.sold():
-	case c.State == stock.StateHeld:
+	case heldAgain:
 		covered = covered && r.order.ReturnedQty == 0 && !s.deleted()
 	default:
 		covered = covered && total(unitsIn(c.Part)) == r.order.Qty && (c.State == stock.StateConfirmed || c.State == stock.StateReturned)
@@ -38,7 +39,7 @@ func (o *Oracle) repair(s *sku, at stock.Position, c *ledger.Repair) stock.Outco
 	}
 	if r.sold() && step.Part.Units == nil {
 		s.undoSale(r, at, stock.StateCancelled)
-	} else if r.sold() && c.State == stock.StateHeld {
+	} else if r.sold() && heldAgain {
 		s.undoSale(r, at, stock.StateHeld)
 	}
 	o.applyStatus(s, at, step)
@@ -50,14 +51,19 @@ func (s *sku) repairOrder(r *row, at stock.Position, c *ledger.Repair) {
 	case r.seq == 0:
 		return
 	case cancels && r.pending():
-		s.noteEnd(r, &s.history.abandoned)
+		s.noteEnd(r, stock.StateCancelled)
 		s.markCancelled(r, at, at.Now)
 	case cancels && r.order.State == stock.StateConfirmed:
 		p := s.payment(r, "", c.Order, r.order.PaymentID)
+		if paid := r.order.PaidAmount; paid.Present() {
+			p.blank.Amount = stock.AmountOf(paid.Value() - r.refunded())
+		}
 		s.undoSale(r, at, stock.StateCancelled)
 		if !p.full {
 			refundDue(r, s.decline(p, stock.RefundCancelled), at)
 		}
+	case c.Gifts != nil:
+		s.repairGifts(r, at, c.Gifts)
 	case r.open != nil:
 		s.abort(r, at)
 	}
@@ -93,6 +99,7 @@ func (s *sku) undoSale(r *row, at stock.Position, to stock.State) {
 	order := &r.order
 	order.State = to
 	order.PaymentID = ""
+	order.PaidAmount = stock.NoAmount
 	order.ConfirmedAt = 0
 	order.ReturnedAt = 0
 	r.returns = nil

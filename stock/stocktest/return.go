@@ -43,12 +43,41 @@ func (s *sku) applyReturn(r *row, at stock.Position, c *ledger.Return) stock.Out
 			refund = stock.AmountOf(refund.Value() + share(l.Amount, l.Returned+units, l.Qty) - share(l.Amount, l.Returned, l.Qty))
 		}
 	}
+	if giveCouponsBack(after) {
+		refund = refund.Add(stock.AmountOf(0))
+	}
+	if r.order.PaymentID == "" && refund.Present() {
+		refund = stock.AmountOf(0)
+	}
 	s.addDecision(r, at)
 	s.takeBack(r, at, after)
 	r.returns = append(r.returns, returnRecord{*c, r.order, refund})
 	out := r.outcome()
 	out.RefundAmount = refund
 	return out
+}
+
+// giveCouponsBack returns the coupons from which the buyer has nothing left, and reports whether
+// there were any.
+func giveCouponsBack(lines []stock.Line) (some bool) {
+	if returnable(ofKind(lines, stock.KindGoods)) > 0 {
+		return false
+	}
+	keptGifts := map[string]int64{}
+	for _, gift := range ofKind(lines, stock.KindGift) {
+		keptGifts[gift.Ref] += gift.Qty - gift.Returned
+	}
+	for i, l := range lines {
+		if l.Kind == stock.KindCoupon && l.Returned == 0 && keptGifts[l.Ref] == 0 {
+			lines[i].Returned = l.Qty
+			some = true
+		}
+	}
+	return some
+}
+
+func ofKind(lines []stock.Line, kinds ...stock.LineKind) []stock.Line {
+	return slices.DeleteFunc(slices.Clone(lines), func(l stock.Line) bool { return !slices.Contains(kinds, l.Kind) })
 }
 
 // selectLines returns the lines that a return means, or its refusal.
@@ -71,6 +100,14 @@ func selectLines(lines []stock.Line, c *ledger.Return) ([]stock.Line, stock.Outc
 		if len(lines) == 0 {
 			return nil, invalidValue(m.name, "matches no line of the order; GET /v1/orders/{id} lists them")
 		}
+	}
+	lines = ofKind(lines, stock.KindGoods, stock.KindGift)
+	switch goods := ofKind(lines, stock.KindGoods); {
+	case !needsOne:
+	case len(lines) == 0:
+		return nil, invalidValue("sku", "is a coupon or a budget, which comes back with the last goods; return those instead")
+	case len(goods) > 0:
+		lines = goods
 	}
 	for _, m := range members {
 		if needsOne && slices.ContainsFunc(lines, func(l stock.Line) bool { return m.of(l) != m.of(lines[0]) }) {

@@ -100,7 +100,7 @@ type generator struct {
 
 // mix selects optional groups of commands. A short sequence reaches the corners of a rule more
 // often if it has fewer kinds of commands.
-type mix struct{ payments, queues, counts, erasures, deletions, carts, entries, autoFreezes, shadows, recoveries, variants bool }
+type mix struct{ payments, queues, counts, erasures, deletions, carts, entries, autoFreezes, shadows, recoveries, variants, prices bool }
 
 // generate returns n steps: Init, Open, two Creates, then random commands.
 func generate(roll func(int) int, n int, m mix) []Step {
@@ -132,6 +132,7 @@ func (g *generator) setSettings() ledger.Command {
 
 func (g *generator) emit(c ledger.Command) {
 	g.addSeed(c)
+	g.addCharge(c)
 	if c.Head() != nil {
 		g.keyed = append(g.keyed, len(g.steps))
 	}

@@ -35,6 +35,7 @@ func (g *generator) newSKU(m ledger.Meta, name string) ledger.Command {
 		c.Variants[i].Stock = oneOf(g, 2, 1, 3, 0, c.Spec.Stock/4, min(c.Spec.Stock, 8))
 	}
 	c.Spec.Stock = 0
+	c.Spec.Codes = g.prices && name == g.skus()[2] && c.Spec.Mode == stock.ModeHold && !c.Spec.Queue
 	return c
 }
 
@@ -50,7 +51,7 @@ func (g *generator) counters(sku, name string) variant {
 func (g *generator) variantOf(sku string) string {
 	s, _ := g.oracle.find(sku)
 	switch {
-	case !g.variants, s == nil:
+	case !g.variants, s == nil, len(s.variants) == 0:
 		return ""
 	case g.roll(50) == 49:
 		return oneOf(g, "", "xl", "small")
@@ -86,15 +87,18 @@ func (g *generator) normalized(drawn []ledger.Line) (lines []ledger.Line) {
 	for i, l := range drawn {
 		conflicts := func(o ledger.Line) bool {
 			picks := len(o.AnyOf)+len(l.AnyOf) > 0
-			return o.SKU == l.SKU && o.Variant == l.Variant && (o.Ref == l.Ref || picks)
+			return o.SKU == l.SKU && o.Variant == l.Variant && ((o.Kind == l.Kind && o.Ref == l.Ref) || picks)
 		}
 		l.Amount = min(g.amount(i), stock.AmountOf(stock.MaxAmount/int64(len(drawn))))
+		if g.prices {
+			l = g.priced(l)
+		}
 		if !slices.ContainsFunc(lines, conflicts) {
 			lines = append(lines, l)
 		}
 	}
 	slices.SortFunc(lines, func(a, b ledger.Line) int {
-		return slices.Compare([]string{a.SKU, a.Variant, a.Ref}, []string{b.SKU, b.Variant, b.Ref})
+		return slices.Compare([]string{a.SKU, a.Variant, string(rune(a.Kind)), a.Ref}, []string{b.SKU, b.Variant, string(rune(b.Kind)), b.Ref})
 	})
 	return lines
 }

@@ -162,7 +162,7 @@ func (s *sku) releaseNext(at stock.Position) bool {
 }
 
 func (s *sku) release(r *row, at stock.Position) {
-	s.noteEnd(r, &s.history.abandoned)
+	s.noteEnd(r, stock.StateExpired)
 	s.addDecision(r, at)
 	s.freeUnits(r, at)
 	r.order.State = stock.StateExpired
@@ -229,15 +229,15 @@ func once(done map[scope]remembered, at stock.Position, m *ledger.Meta, run func
 func (o *Oracle) create(at stock.Position, c *ledger.Create) stock.Outcome {
 	s, no := o.owner(c.Spec.SKU, c)
 	if s != nil {
-		return once(s.done, at, &c.Meta, func() stock.Outcome { return s.createAgain(&c.Spec, c.Variants) })
+		return once(s.done, at, &c.Meta, func() stock.Outcome { return s.createAgain(&c.Spec, spelledVariants(c)) })
 	}
 	if no.Code != stock.SKUNotFound {
 		return no
 	}
 	s = &sku{
 		creation: c.Spec, evictedUnits: map[string]int64{}, refused: map[retryKey]remembered{}, done: map[scope]remembered{},
-		row:              stock.SKU{Spec: c.Spec, CreatedAt: at.Now, Version: at.Index, DrawsAt: c.Spec.DrawAt},
-		createdWith:      c.Variants,
+		row:              stock.SKU{Spec: c.Spec, CreatedAt: at.Now, CountedAt: at.Now, Version: at.Index, DrawsAt: c.Spec.DrawAt},
+		createdWith:      spelledVariants(c),
 		evictedWaveUnits: map[string]int64{},
 	}
 	if s.ranked() {
@@ -252,10 +252,10 @@ func (o *Oracle) create(at stock.Position, c *ledger.Create) stock.Outcome {
 			return no
 		}
 		o.add(s)
-		for _, v := range c.Variants {
+		for _, v := range s.createdWith {
 			s.addVariant(at, v)
 		}
-		if len(c.Variants) == 0 {
+		if len(c.Variants) == 0 && !c.Spec.Codes {
 			s.addVariant(at, stock.VariantSpec{Stock: c.Spec.Stock})
 		}
 		s.switchFeatures(at, &c.Spec)
@@ -289,6 +289,7 @@ func (s *sku) createAgain(spec *stock.Spec, variants []stock.VariantSpec) stock.
 		{"delete_after_ms", spec.DeleteAfterMS == was.DeleteAfterMS},
 		{"auto_freeze", spec.AutoFreeze == was.AutoFreeze},
 		{"shadow_ttl_ms", shadowTTL(spec) == shadowTTL(was)},
+		{"codes", spec.Codes == was.Codes},
 		{"variants", slices.Equal(variants, s.createdWith)},
 	}...)
 	if differs != nil {
@@ -366,10 +367,10 @@ func set[T any](field, value *T) {
 func (o *Oracle) adjust(s *sku, at stock.Position, c *ledger.Adjust) stock.Outcome {
 	for i := range s.adjusted {
 		if scopeOf(&s.adjusted[i].command.Meta) == scopeOf(&c.Meta) {
-			return s.adjusted[i].replay(c)
+			return s.adjusted[i].replay(c, &s.row.Spec)
 		}
 	}
-	v := s.variant(c.Variant)
+	v := s.variant(spelled(&s.row.Spec, c.Variant))
 	switch {
 	case late(&c.Meta, at.Now):
 		return refuse(stock.DeadlineExceeded)
@@ -380,7 +381,7 @@ func (o *Oracle) adjust(s *sku, at stock.Position, c *ledger.Adjust) stock.Outco
 	case c.Delta > stock.MaxStock-s.row.Stock:
 		return naming(c.Variant, "", overflow("delta"))
 	}
-	mayFit := func() bool { return v.Held > 0 && s.releaseDue(at.Now, []string{c.Variant}) }
+	mayFit := func() bool { return v.Held > 0 && s.releaseDue(at.Now, []string{v.Name}) }
 	for range o.settings.ExpiryBatch {
 		if v.Available+c.Delta >= 0 || !mayFit() || !s.releaseNext(at) {
 			break
@@ -391,21 +392,21 @@ func (o *Oracle) adjust(s *sku, at stock.Position, c *ledger.Adjust) stock.Outco
 	case s.hasVariants() && mayFit():
 		return refuse(stock.Busy)
 	default:
-		return refuseWith(stock.InsufficientStock, stock.Detail{Available: v.Available, Variant: c.Variant})
+		return refuseWith(stock.InsufficientStock, stock.Detail{Available: v.Available, Variant: v.Name})
 	}
 	v.CountedAt = max(v.CountedAt, at.Now)
-	s.book(at, c.Variant, stock.Variant{Available: c.Delta})
+	s.book(at, v.Name, stock.Variant{Available: c.Delta})
 	out := s.outcome()
 	out.Variant = s.shown(c.Variant)
 	s.adjusted = append(s.adjusted, adjustment{*c, at.Now, s.row, out.Variant})
 	return out
 }
 
-func (a *adjustment) replay(c *ledger.Adjust) stock.Outcome {
+func (a *adjustment) replay(c *ledger.Adjust, spec *stock.Spec) stock.Outcome {
 	differs := differing(
 		field{"delta", c.Delta == a.command.Delta},
 		field{"reason", c.Reason == a.command.Reason},
-		field{"variant", c.Variant == a.command.Variant})
+		field{"variant", spelled(spec, c.Variant) == spelled(spec, a.command.Variant)})
 	if differs != nil {
 		return refuseWith(stock.IdempotencyKeyReused, stock.Detail{Differs: differs})
 	}

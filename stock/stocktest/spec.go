@@ -3,7 +3,7 @@ package stocktest
 import "holdfast/stock"
 
 // EverySetting returns a valid spec in which no setting has its default, except for the settings
-// of ranks and waves, which exclude others. It is the spec of a real SKU.
+// of ranks, waves and codes, which exclude others. It is the spec of a real SKU.
 func EverySetting(name string) stock.Spec {
 	const opens stock.Time = 4_070_908_800_000 // 2099-01-01
 	return stock.Spec{
@@ -25,6 +25,11 @@ func ExampleOf(s *stock.SKUSetting, name string) stock.Spec {
 		spec.Allocation = stock.AllocationRaffle
 		spec.DrawAt = spec.OpensAt + 1000
 		spec.PublicSource = "drand round 5000000"
+	case "codes":
+		spec.Mode = stock.ModeHold
+		spec.Queue = false
+		spec.Stock = 0
+		spec.Codes = true
 	case "shadow_ttl_ms":
 		spec.ShadowTTLMS = 90_000
 	case "window_ms":
@@ -49,6 +54,7 @@ func setImmutable(spec *stock.Spec, p *stock.Patch) {
 	set(&spec.PublicSource, p.PublicSource)
 	set(&spec.Waves, p.Waves)
 	set(&spec.ShadowTTLMS, p.ShadowTTLMS)
+	set(&spec.Codes, p.Codes)
 }
 
 // differingImmutable names the settings that a patch would change although they are immutable.
@@ -62,7 +68,8 @@ func differingImmutable(was *stock.Spec, p *stock.Patch) []string {
 		field{"window_ms", spec.WindowMS == was.WindowMS},
 		field{"public_source", spec.PublicSource == was.PublicSource},
 		field{"waves", spec.Waves == was.Waves},
-		field{"shadow_ttl_ms", shadowTTL(&spec) == shadowTTL(was)})
+		field{"shadow_ttl_ms", shadowTTL(&spec) == shadowTTL(was)},
+		field{"codes", spec.Codes == was.Codes})
 }
 
 // checkAllocation returns the refusal of a forbidden combination of settings, or zero.
@@ -91,6 +98,8 @@ func checkAllocation(spec *stock.Spec) stock.Outcome {
 		return invalidValue("waves", "is not allowed in mode on_payment")
 	case spec.DeleteAfterMS != 0 && spec.ClosesAt == 0:
 		return invalidValue("delete_after_ms", "requires closes_at")
+	case spec.Codes && spec.Queue:
+		return invalidValue("codes", "is not allowed with a queue, ranks or waves")
 	}
 	return stock.Outcome{}
 }

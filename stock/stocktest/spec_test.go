@@ -60,7 +60,7 @@ func TestGeneratorDrawsEverySetting(t *testing.T) {
 	for seed := range uint64(100) {
 		for _, step := range slices.Concat(
 			stocktest.RandomPayments(seed, 60), stocktest.RandomQueues(seed, 60), stocktest.RandomCarts(seed, 10), stocktest.RandomAllocations(seed, 60),
-			stocktest.RandomAutoFreezes(seed, 20), stocktest.RandomShadows(seed, 10),
+			stocktest.RandomAutoFreezes(seed, 20), stocktest.RandomShadows(seed, 10), stocktest.RandomPrices(seed, 5),
 		) {
 			for _, s := range stock.SKUSettings() {
 				if c, ok := step.Command.(*ledger.Create); ok && !valueOf(s, c.Spec).Equal(valueOf(s, defaults)) {

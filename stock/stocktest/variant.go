@@ -19,7 +19,7 @@ type variant struct {
 	lastReturn stock.Time
 }
 
-func (s *sku) hasVariants() bool { return s.row.Variants > 0 }
+func (s *sku) hasVariants() bool { return s.row.Variants > 0 || s.row.Codes }
 
 // variant returns the variant of a name, or nil.
 func (s *sku) variant(name string) *variant {
@@ -144,7 +144,7 @@ func naming(variant, ref string, no stock.Outcome) stock.Outcome {
 
 // shown returns Outcome.Variant.
 func (s *sku) shown(name string) *stock.Variant {
-	if v := s.variant(name); v != nil && name != "" {
+	if v := s.variant(spelled(&s.row.Spec, name)); v != nil && name != "" {
 		return new(v.Variant)
 	}
 	return nil
@@ -162,6 +162,7 @@ func (o *Oracle) Variants() (all []stock.Variant) {
 
 // upsertVariant adds or counts one variant of an existing SKU, or returns the refusal.
 func (s *sku) upsertVariant(at stock.Position, u ledger.UpsertVariant) stock.Outcome {
+	u.Name = spelled(&s.row.Spec, u.Name)
 	switch v := s.variant(u.Name); {
 	case v != nil && u.Group != "" && u.Group != v.Group:
 		return invalidValue("group", "cannot be changed; omit it, or add a variant with another name")

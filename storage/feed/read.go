@@ -114,7 +114,7 @@ func EventBytes(e *stock.Event) int {
 	n := eventBytes + len(e.SKU) + len(e.User) + len(e.ClientRef) + len(e.Key) + len(e.PaymentID) + len(e.Owner) +
 		len(e.Reason) + len(e.Wave) + len(e.PublicValue) + len(e.Variant)
 	for _, line := range e.Lines {
-		n += itemBytes + len(line.SKU) + len(line.Variant) + len(line.Ref)
+		n += itemBytes + len(line.SKU) + len(line.Variant) + len(line.Ref) + len(line.Discounts)
 	}
 	for _, v := range e.Variants {
 		n += itemBytes + len(v.Name) + len(v.Group)

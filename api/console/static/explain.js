@@ -97,7 +97,10 @@ const facts = {
   outcome_unknown: ['held', 'Outcome unknown'],
 };
 
-const lineText = ({ sku, variant, ref, qty }) => `${number(qty)} × ${itemName(sku, variant)}${ref ? ` “${ref}”` : ''}`;
+function lineText({ sku, variant, kind, ref, qty }) {
+  const label = kind === 'goods' ? ref && ` “${ref}”` : ` (${kind} of ${ref})`;
+  return `${number(qty)} × ${itemName(sku, variant)}${label ?? ''}`;
+}
 
 function row(f, now) {
   const [colour, label] = f.won ? ['held', 'Won'] : facts[f.type] ?? ['muted', refusal(f.type.replace(/^order\./, '').replace('.', '_'))];
@@ -105,6 +108,7 @@ function row(f, now) {
     ? [refusal(f.code), f.count > 1 && `${number(f.count)} times since ${moment(f.first_at, now)}`, `on ${f.node}`]
     : [f.lines ? f.lines.map(lineText).join(', ') : f.qty && plural(f.qty, 'unit'), f.expires_at && `until ${moment(f.expires_at, now)}`,
       f.score && `score ${number(f.score)}`, f.wave && `wave ${f.wave}`, f.incentive && `incentive ${number(f.incentive)}`,
+      f.total !== undefined && `total ${number(f.total)}`, f.paid_amount !== undefined && `paid ${number(f.paid_amount)}`,
       f.payment_id && `payment ${f.payment_id}`, f.owner && `key ${f.owner}`,
       f.late && 'late', f.reason && words(f.reason)];
   const { order } = f;

@@ -53,11 +53,12 @@ async function readSKUs(state, view) {
   await Promise.all(Array.from({ length: parallelReads }, read));
 }
 
-const skusOf = (p) => [p.coupon, p.gift].filter(Boolean);
+const skusOf = (p) => [p.coupon, p.budget, p.gift].filter(Boolean);
 
 function pageOf(view) {
   const wanted = view.search.trim().toLowerCase();
-  const matches = (p) => [p.id, p.code, p.shop, ...skusOf(p), ...(p.skus ?? [])].some((text) => text?.toLowerCase().includes(wanted));
+  const matches = (p) => [p.id, p.code, p.shop, skusOf(p), p.skus, p.get_skus, p.tags, p.exclude_tags].flat()
+    .some((text) => text?.toLowerCase().includes(wanted));
   const all = view.set?.promotions.filter(matches) ?? [];
   const first = view.first < all.length ? view.first : 0; // The set may have shrunk.
   return { rows: all.slice(first, first + pageSize), first, total: all.length };
@@ -75,11 +76,11 @@ export function promotionsView(state) {
   const { set, error, search } = state.promotions, page = pageOf(state.promotions);
   return h('main.promotions', h('section.card',
     h('label.prefix', 'Search', h('input', {
-      id: 'search', type: 'search', value: search, maxlength: 128, placeholder: 'ID, code, shop or SKU', autocomplete: 'off',
+      id: 'search', type: 'search', value: search, maxlength: 128, placeholder: 'ID, code, shop, tag or SKU', autocomplete: 'off',
       autocapitalize: 'none', spellcheck: 'false', oninput: (event) => show(state, { search: event.target.value, first: 0 }),
     })),
     h('p.error', { role: 'alert' }, error && `Cannot ${set ? 'refresh' : 'list'} the promotions. ${error}`),
-    page.total > 0 ? table('Promotions', ['Promotion', 'State', 'Offer', 'Coupon and gift'], page.rows.map((p) => row(state, p)))
+    page.total > 0 ? table('Promotions', ['Promotion', 'State', 'Offer', 'Coupon, budget and gift'], page.rows.map((p) => row(state, p)))
       : !error && h('p.placeholder', emptyText(set, search)),
     page.total > 0 && pager(state, page)));
 }
@@ -105,7 +106,8 @@ function row(state, p) {
     h('td.state', { 'data-colour': colour }, h('span', { 'aria-hidden': 'true' }, symbol, ' '), label,
       time('from', p.starts_at), time('until', p.ends_at)),
     h('td.offer', offerText(p), h('div.note', scopeText(p))),
-    h('td.budgets', p.coupon && budget(state, 'Coupon', p.coupon), p.gift && budget(state, 'Gift', p.gift)));
+    h('td.budgets', p.coupon && budget(state, 'Coupon', p.coupon), p.budget && budget(state, 'Budget', p.budget),
+      p.gift && budget(state, 'Gift', p.gift)));
 }
 
 // promotionState uses the reasons for which a quote skips a promotion, whatever the cart.
@@ -122,15 +124,33 @@ function promotionState({ promotions, now }, p) {
 const shortList = (items, separator) => items.slice(0, shownItems).join(separator)
   + (items.length > shownItems ? ` and ${number(items.length - shownItems)} more` : '');
 
-function offerText(p) {
+function effectText(p) {
   if (p.type === 'threshold') return shortList(p.tiers.map((t) => `${number(t.off)} off from ${number(t.min_amount ?? 0)}`), ' · ');
-  const from = p.min_amount ? ` from ${number(p.min_amount)}` : '';
-  if (p.type === 'gift') return `A gift${from}`;
-  return `${p.percent_off} % off${from}${p.max_off ? `, at most ${number(p.max_off)}` : ''}`;
+  if (p.type === 'gift') return 'A gift';
+  if (p.amount_off) return `${number(p.amount_off)} off${p.per_unit ? ' each unit' : ''}`;
+  if (p.type !== 'buy_get') return `${p.percent_off} % off`;
+  const rewards = p.get_skus ? ` of ${shortList(p.get_skus, ', ')}` : '';
+  return `Buy ${number(p.buy)}, get ${number(p.get)}${rewards} ${p.percent_off < 100 ? `at ${p.percent_off} % off` : 'free'}`;
 }
 
-function scopeText({ scope, shop, skus }) {
-  return `${scope === 'shop' ? `shop ${shop}` : scope}: ${skus?.length > 0 ? shortList(skus, ', ') : 'all SKUs'}`;
+const unitsText = (n) => `${number(n)} ${n === 1 ? 'unit' : 'units'}`;
+
+function offerText(p) {
+  return [
+    effectText(p) + (p.min_amount ? ` from ${number(p.min_amount)}` : ''),
+    p.min_qty && `from ${unitsText(p.min_qty)}`,
+    p.max_units && `on up to ${unitsText(p.max_units)}`,
+    p.max_off && `at most ${number(p.max_off)}`,
+    p.exclusive && 'exclusive',
+  ].filter(Boolean).join(', ');
+}
+
+function scopeText({ scope, shop, skus, tags, exclude_tags: excluded }) {
+  return [
+    `${scope === 'shop' ? `shop ${shop}` : scope}: ${skus?.length > 0 ? shortList(skus, ', ') : 'all SKUs'}`,
+    tags && `tagged ${shortList(tags, ', ')}`,
+    excluded && `not tagged ${shortList(excluded, ', ')}`,
+  ].filter(Boolean).join(' · ');
 }
 
 function budget({ promotions, now }, kind, name) {

@@ -37,13 +37,14 @@ export const openVariants = (sku) => ({
   trail: [firstPage], // the { cursor, offset } of the visited pages; the last is the wanted page
   page: null, // the last response, with its offset
   error: null,
+  secret: false, // The variants are single-use codes, which this key cannot read.
   search: null, // { text } of a running or failed search
 });
 
 export async function loadVariants(state) {
   const { sku } = state.watch;
   if (state.variants.sku !== sku?.sku) state.variants = openVariants(sku?.sku);
-  if (sku?.variant_count) await fetchPage(state.variants);
+  if (sku?.variant_count && !state.variants.secret) await fetchPage(state.variants);
   return {};
 }
 
@@ -51,6 +52,7 @@ async function fetchPage(panel) {
   const { trail } = panel, { cursor, offset } = trail.at(-1);
   const { page, error } = await readPage(panel.sku, cursor, pageSize).then((p) => ({ page: { ...p, offset } }), (e) => ({ error: e }));
   if (trail !== panel.trail) return;
+  panel.secret = error?.code === 'forbidden';
   if (error?.code === 'invalid_value') panel.trail = [firstPage]; // The SKU was created again.
   Object.assign(panel, { page: page ?? panel.page, error: error && `Cannot refresh the variants. ${error.message}` });
 }
@@ -83,6 +85,7 @@ export function variantPanel(state) {
   const { sku, variant_count: count } = state.watch.sku;
   if (!count) return null;
   const panel = state.variants.sku === sku ? state.variants : openVariants(sku), { page, error, search } = panel;
+  if (panel.secret) return null;
   const paged = count > pageSize && page;
   const range = paged ? `${number(page.offset + 1)} to ${number(page.offset + page.variants.length)} of ${number(count)}` : null;
   return h('section.card.variants',

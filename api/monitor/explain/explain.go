@@ -76,6 +76,9 @@ type Fact struct {
 	Owner     string          `json:"owner,omitempty"`
 	Late      bool            `json:"late,omitempty"`
 	Reason    string          `json:"reason,omitempty"`
+	// Total is what the order costs. PaidAmount is what the payment has named, also for a refund.
+	Total      *int64 `json:"total,omitempty"`
+	PaidAmount *int64 `json:"paid_amount,omitempty"`
 	// Score is set for order.entered, and Won for the order.held of an entry.
 	Score     int32  `json:"score,omitempty"`
 	Won       bool   `json:"won,omitempty"`
@@ -170,12 +173,13 @@ func (e *Evidence) Explain(now time.Time) *Explanation {
 
 // order is the result of the events of an order.
 type order struct {
-	Fact              // the event that set state
-	state      string // empty if only events without a state were found
-	lines      []Line // without returned units
-	expiresAt  *meta.Timestamp
-	wonAt      time.Time // zero unless the order was an entry and has won
-	refundsDue []Fact
+	Fact               // the event that set state
+	state       string // empty if only events without a state were found
+	lines       []Line // without returned units
+	expiresAt   *meta.Timestamp
+	wonAt       time.Time // zero unless the order was an entry and has won
+	refundsDue  []Fact
+	total, paid *int64
 }
 
 // stateAfter returns the state that an event of the named type gives its order, or "".
@@ -197,6 +201,10 @@ func replay(events []Fact) (orders []*order) {
 			o = &order{Fact: f}
 			byID[f.Order] = o
 			orders = append(orders, o)
+		}
+		if f.Total != nil { // Refunds have no total, so their amounts are not the order's.
+			o.total = f.Total
+			o.paid = cmp.Or(f.PaidAmount, o.paid)
 		}
 		if f.Won {
 			o.wonAt = f.At.Time
@@ -337,6 +345,11 @@ func (w *writer) orders(orders []*order) {
 		}
 		if released := o.state == "expired" || o.state == "cancelled"; released && len(o.Lines) > 0 {
 			w.add("It was for %s.", units)
+		}
+		if o.paid != nil {
+			w.add("Its total is %d, and %d was paid.", *o.total, *o.paid)
+		} else if o.total != nil {
+			w.add("Its total is %d.", *o.total)
 		}
 		for _, f := range o.refundsDue {
 			if f.User == "" && f.Owner != "" { // any key can name an order that has left memory

@@ -127,3 +127,14 @@ func TestAnyDeletedLineIsLabelled(t *testing.T) {
 		}
 	}
 }
+
+func TestSummaryHasTheMoney(t *testing.T) {
+	events := cartEvents("1 order.confirmed 2 1,2 payment.refund_due 0 0")
+	events[0].Lines[1] = Line{SKU: "socks", Kind: "gift", Ref: "spring", Qty: 1}
+	events[0].Total, events[0].PaidAmount = new(int64(900)), new(int64(950))
+	events[1].PaidAmount = new(int64(1))
+	const want = "1 unit of socks (gift of promotion spring) at 20:00:01 UTC. Its total is 900, and 950 was paid."
+	if x := (&Evidence{Events: events}).Explain(opening); !strings.Contains(x.Summary, want) {
+		t.Error(x.Summary)
+	}
+}

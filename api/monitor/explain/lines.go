@@ -17,6 +17,7 @@ type Line struct {
 	SKU     string `json:"sku"`
 	Variant string `json:"variant,omitempty"`
 	Ref     string `json:"ref,omitempty"`
+	Kind    string `json:"kind"`
 	Qty     int64  `json:"qty"`
 	// Number is that of the SKU, which tells it from a successor with its name.
 	Number uint32 `json:"-"`
@@ -28,7 +29,9 @@ func (l Line) String() string {
 	if l.Variant != "" {
 		details = append(details, "variant "+l.Variant)
 	}
-	if l.Ref != "" {
+	if l.derived() {
+		details = append(details, l.Kind+" of promotion "+l.Ref)
+	} else if l.Ref != "" {
 		details = append(details, "ref "+l.Ref)
 	}
 	text := plural(l.Qty, "unit") + " of " + l.SKU
@@ -38,20 +41,24 @@ func (l Line) String() string {
 	return text + " (" + strings.Join(details, ", ") + ")"
 }
 
+func (l Line) derived() bool {
+	return l.Kind == stock.KindGift.String() || l.Kind == stock.KindCoupon.String()
+}
+
 // allLines returns a copy of the lines of an order's event, even if Lines omits its only line.
 func (f *Fact) allLines() []Line {
 	if len(f.Lines) > 0 || f.Order == "" {
 		return slices.Clone(f.Lines)
 	}
 	id, _ := stock.ParseOrderID(f.Order)
-	return []Line{{SKU: f.SKU, Qty: f.Qty, Number: id.SKU}}
+	return []Line{{SKU: f.SKU, Kind: stock.KindGoods.String(), Qty: f.Qty, Number: id.SKU}}
 }
 
 // subtract removes returned units, and the lines that have none left.
 func (o *order) subtract(returned []Line) {
 	for _, back := range returned {
 		for i, line := range o.lines {
-			if line.SKU == back.SKU && line.Variant == back.Variant && line.Ref == back.Ref {
+			if line.SKU == back.SKU && line.Variant == back.Variant && line.Kind == back.Kind && line.Ref == back.Ref {
 				o.lines[i].Qty -= back.Qty
 			}
 		}

@@ -103,6 +103,7 @@ func describeLostOrders(orders []backup.LostOrder) ([]jsonObject, table) {
 			"client_ref": o.ClientRef, "payment_id": o.PaymentID, "promoted_state": promoted,
 			"id_reused": o.Reused, "lines": lines, "owner": o.Caller,
 		})
+		setAmount(list[len(list)-1], "paid_amount", o.PaidAmount)
 		if len(lines) == 1 { // as in the API
 			maps.Copy(list[len(list)-1], lines[0])
 		}
@@ -122,17 +123,25 @@ func describeLostOrders(orders []backup.LostOrder) ([]jsonObject, table) {
 }
 
 func describeLostLine(p stock.Line) jsonObject {
-	line := jsonObject{"sku": p.SKU, "qty": p.Qty, "returned_qty": p.Returned}
+	line := jsonObject{"sku": p.SKU, "qty": p.Qty, "returned_qty": p.Returned, "kind": p.Kind.String()}
 	if p.Variant != "" {
 		line["variant"] = p.Variant
 	}
 	if p.Ref != "" {
 		line["ref"] = p.Ref
 	}
-	if p.Amount.Present() {
-		line["amount"] = p.Amount.Value()
+	setAmount(line, "amount", p.Amount)
+	setAmount(line, "unit_price", p.UnitPrice)
+	if p.UnitPrice.Present() {
+		line["discounts"] = append([]stock.Discount{}, p.Discounts.List()...)
 	}
 	return line
+}
+
+func setAmount(object jsonObject, name string, amount stock.Amount) {
+	if amount.Present() {
+		object[name] = amount.Value()
+	}
 }
 
 func describeLostRefunds(refunds []backup.LostRefund) ([]jsonObject, table) {
@@ -152,6 +161,7 @@ func describeLostRefunds(refunds []backup.LostRefund) ([]jsonObject, table) {
 			"order": f.Order.String(), "payment_id": f.PaymentID, "owner": f.Owner, "reason": f.Reason.String(),
 			"state": state, "promoted_state": promoted,
 		})
+		setAmount(list[len(list)-1], "amount", f.Amount)
 	}
 	return list, t
 }

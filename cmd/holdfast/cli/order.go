@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math"
 	"slices"
 	"strings"
@@ -49,11 +50,13 @@ const placeExamples = `  holdfast order place sneaker --user ada
   holdfast order place gig --any-of stalls,balcony --qty 2 --user ada
   holdfast order place sneaker cap=2 --optional socks --user ada
   holdfast order place shoe=1:6000,variant=42 cap=2:3000 --user ada
+  holdfast order place cap=2,unit-price=2500 --code hello --expected-total 4750 --user ada
   holdfast order place ticket --user ada --wave members --waitlist`
 
 const placeHelp = `Place an order. Several lines are held together or not at all.
 AMOUNT is what the buyer pays for all units of a line, in the currency's minor unit, such as cents.
 A line can end in ,variant=NAME or ,any-of=NAMES, and in ,ref=LABEL.
+With ,unit-price=AMOUNT on every line, the promotions apply; they also see ,shop=NAME and ,tags=NAMES.
 Repeating the command with the same --key never creates a second order.
 It fails if the key's order has expired or lost, or was cancelled or returned.
 Without --key, a new key is generated and printed before the request is sent.`
@@ -78,12 +81,13 @@ func (a *app) placeCommand(r *remote) *cobra.Command {
 	score := f.Int64("score", 0, "rank of the entry, for a SKU with the allocation score; the highest wins")
 	f.StringVar(&order.Wave, "wave", "", "name of the user's wave, for a SKU with waves")
 	f.BoolVar(&order.Waitlist, "waitlist", false, "wait for units as an entry, instead of being refused for stock")
+	addPricingFlags(cmd, &order.Codes)
 	ttl := f.Duration("hold-ttl", 0, "time until this order expires (default: the SKU's)")
 	keyFlag := f.String("key", "", "idempotency key (default: generated)")
 	retry := f.Bool("retry", false, "retry with the same key until the outcome is known or --timeout expires")
 	cmd.RunE = r.run(func(ctx context.Context, c *client.Client, args []string) error {
 		var err error
-		order.Amount, err = amountFlag(cmd)
+		order.Amount, order.ExpectedTotal, err = orderAmounts(cmd)
 		if err != nil {
 			return err
 		}
@@ -146,7 +150,7 @@ func (a *app) orderUpdateCommand(r *remote) *cobra.Command {
   holdfast order update hmmk7m2q111 --line gig,variant=F12 --line gig,any-of=stalls`,
 		Long: `Change the lines or extend the deadline of an unpaid order. --line and --optional name all lines
 that the order has afterwards. If the change is refused, the order keeps its units.
-A line that has an amount needs a new one if its quantity changes.`,
+Nothing about a price is inherited, so repeat all amounts, or all unit prices and codes.`,
 	}
 	var patch client.OrderPatch
 	f := cmd.Flags()
@@ -157,10 +161,11 @@ A line that has an amount needs a new one if its quantity changes.`,
 	required := f.StringArray("line", nil, "`SKU[=QTY[:AMOUNT]]` that the order has afterwards; repeatable")
 	optional := f.StringArray("optional", nil, "`SKU[=QTY[:AMOUNT]]` like --line, but its refusal does not fail the change")
 	ticket := f.String("ticket", "", "queue ticket of the user, for a new line with a queue")
+	addPricingFlags(cmd, &patch.Codes)
 	expires := f.String("expires-at", "", "later deadline, RFC 3339")
 	cmd.RunE = r.run(func(ctx context.Context, c *client.Client, args []string) error {
 		var err error
-		patch.Amount, err = amountFlag(cmd)
+		patch.Amount, patch.ExpectedTotal, err = orderAmounts(cmd)
 		if err != nil {
 			return err
 		}
@@ -275,21 +280,33 @@ func orderTable(orders ...client.Order) table {
 	return t
 }
 
-// amountTables has a row for each line with an amount, and one for the refund of a return.
-func amountTables(orders []client.Order) (amounts, refunds table) {
-	amounts = newTable("ID", "SKU", "AMOUNT")
+// amountTables has the lines with an amount, the totals, and the refund of a return.
+func amountTables(orders []client.Order) (amounts, totals, refunds table) {
+	amounts = newTable("ID", "SKU", "KIND", "UNIT PRICE", "DISCOUNTS", "AMOUNT")
+	totals = newTable("ID", "TOTAL", "PAID")
 	refunds = newTable("ID", "REFUND")
 	for _, o := range orders {
 		for _, line := range o.Lines {
 			if line.Amount != nil {
-				amounts.add(o.ID, lineName(line.SKU, line.Variant, line.Ref), *line.Amount)
+				amounts.add(o.ID, lineName(line.SKU, line.Variant, line.Ref), line.Kind, line.UnitPrice, joinDiscounts(line.Discounts), line.Amount)
 			}
 		}
+		if o.Total != nil || o.PaidAmount != nil {
+			totals.add(o.ID, o.Total, o.PaidAmount)
+		}
 		if o.RefundAmount != nil {
-			refunds.add(o.ID, *o.RefundAmount)
+			refunds.add(o.ID, o.RefundAmount)
 		}
 	}
-	return amounts, refunds
+	return amounts, totals, refunds
+}
+
+func joinDiscounts(discounts []client.Discount) string {
+	var parts []string
+	for _, d := range discounts {
+		parts = append(parts, fmt.Sprintf("%s=%d", d.Promotion, d.Amount))
+	}
+	return strings.Join(parts, ",")
 }
 
 // orderTables adds tables for the orders with a score, a wave, a win, a loss or amounts.
@@ -300,8 +317,8 @@ func orderTables(orders ...client.Order) []table {
 			t.add(o.ID, o.Score, o.Wave, o.Incentive, o.WonAt, o.LostAt)
 		}
 	}
-	amounts, refunds := amountTables(orders)
-	return withRows(orderTable(orders...), t, amounts, refunds)
+	amounts, totals, refunds := amountTables(orders)
+	return withRows(orderTable(orders...), t, amounts, totals, refunds)
 }
 
 func (a *app) printOrder(o client.Order, err error) error {

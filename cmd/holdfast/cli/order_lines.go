@@ -58,6 +58,9 @@ func setLines(order *client.NewOrder, required, optional []string, s selection, 
 		return usagef("--amount needs one SKU without an amount; write SKU=QTY:AMOUNT instead")
 	case len(lines) == 1:
 		order.Amount = cmp.Or(order.Amount, lines[0].Amount)
+		order.UnitPrice = lines[0].UnitPrice
+		order.Shop = lines[0].Shop
+		order.Tags = lines[0].Tags
 		order.SKU = lines[0].SKU
 		order.Variant = lines[0].Variant
 		order.AnyOf = lines[0].AnyOf
@@ -87,11 +90,14 @@ func parseLines(required, optional []string, ticket string) (lines []client.NewL
 }
 
 // lineMember matches only the known members, because a name may contain "," too.
-var lineMember = regexp.MustCompile(`,(variant|any-of|ref)=`)
+var lineMember = regexp.MustCompile(`,(variant|any-of|ref|unit-price|shop|tags)=`)
 
 func parseLine(arg string) (client.NewLine, error) {
 	values := lineMember.Split(arg, -1)
 	line, err := parseUnits(values[0])
+	if err != nil {
+		return line, err
+	}
 	for i, member := range lineMember.FindAllStringSubmatch(arg, -1) {
 		switch value := values[i+1]; {
 		case member[1] == "any-of":
@@ -100,11 +106,20 @@ func parseLine(arg string) (client.NewLine, error) {
 			line.Variant = value
 		case member[1] == "ref" && line.Ref == "":
 			line.Ref = value
+		case member[1] == "tags":
+			line.Tags = append(line.Tags, strings.Split(value, ",")...)
+		case member[1] == "shop" && line.Shop == "":
+			line.Shop = value
+		case member[1] == "unit-price" && line.UnitPrice == nil:
+			line.UnitPrice, err = parseAmount(value)
+			if err != nil {
+				return line, usagef("the unit price in %q %v", arg, err)
+			}
 		default:
 			return line, usagef("%q has %s twice; write a line for each", arg, member[1])
 		}
 	}
-	return line, err
+	return line, nil
 }
 
 // lineName names a line as an argument would. It is one cell of a table, so that the other columns
@@ -151,13 +166,26 @@ func parseAmount(text string) (*int64, error) {
 	return &n, nil
 }
 
-// amountFlag returns the value of --amount, or nil without that flag.
-func amountFlag(cmd *cobra.Command) (amount *int64, err error) {
-	if flag := cmd.Flag("amount"); flag.Changed {
+// amountFlag returns the value of a flag such as --amount, or nil without that flag.
+func amountFlag(cmd *cobra.Command, name string) (amount *int64, err error) {
+	if flag := cmd.Flag(name); flag.Changed {
 		amount, err = parseAmount(flag.Value.String())
 	}
 	if err != nil {
-		return nil, usagef("--amount %v", err)
+		return nil, usagef("--%s %v", name, err)
 	}
 	return amount, nil
+}
+
+// addPricingFlags adds the flags of an order whose lines have unit prices.
+func addPricingFlags(cmd *cobra.Command, codes *[]string) {
+	cmd.Flags().StringArrayVar(codes, "code", nil, "`CODE` of a promotion, for lines with unit prices; repeatable")
+	cmd.Flags().String("expected-total", "", "`AMOUNT` that the buyer has seen; any other total is refused")
+}
+
+// orderAmounts returns the values of --amount and --expected-total.
+func orderAmounts(cmd *cobra.Command) (amount, total *int64, _ error) {
+	amount, amountErr := amountFlag(cmd, "amount")
+	total, totalErr := amountFlag(cmd, "expected-total")
+	return amount, total, cmp.Or(amountErr, totalErr)
 }

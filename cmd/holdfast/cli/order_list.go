@@ -62,12 +62,12 @@ func (a *app) refundsCommand(r *remote) *cobra.Command {
 		Long:    "List the refunds that are due, of all SKUs. Pay each back, then run holdfast order refunded.",
 		RunE: r.run(func(ctx context.Context, c *client.Client, _ []string) error {
 			list := []dueRefundJSON{}
-			t := newTable("ID", "SKU", "PAYMENT", "REASON", "DUE")
+			t := newTable("ID", "SKU", "PAYMENT", "REASON", "DUE", "AMOUNT")
 			err := allPages(func(cursor string) (string, error) {
 				page, err := c.RefundsDue(ctx, cursor, listPageSize)
 				for _, f := range page.Refunds {
 					list = append(list, dueRefundJSON{f, apiTime(f.DueAt)})
-					t.add(f.OrderID, f.SKU, f.PaymentID, f.Reason, &f.DueAt)
+					t.add(f.OrderID, f.SKU, f.PaymentID, f.Reason, &f.DueAt, f.Amount)
 				}
 				return page.NextCursor, err
 			})

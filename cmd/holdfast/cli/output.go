@@ -29,6 +29,11 @@ func (t *table) add(cells ...any) {
 			row[i] = yesNo(v)
 		case *time.Time:
 			row[i] = showTime(v)
+		case *int64:
+			row[i] = "-"
+			if v != nil {
+				row[i] = fmt.Sprint(*v)
+			}
 		default:
 			row[i] = orDash(fmt.Sprint(v))
 		}

@@ -21,31 +21,36 @@ func withPayment(r *remote, cmd *cobra.Command, run func(ctx context.Context, c 
 	return cmd
 }
 
-func revisionFlag(cmd *cobra.Command) *int64 {
-	return cmd.Flags().Int64("revision", 0, "revision of the order that the user was charged for (default: any)")
+// withCharge is like withPayment, and adds the flags that describe the payment.
+func withCharge(r *remote, cmd *cobra.Command, run func(ctx context.Context, c *client.Client, id string, charge client.Charge) error) *cobra.Command {
+	revision := cmd.Flags().Int64("revision", 0, "revision of the order that the user was charged for (required if the order was changed)")
+	cmd.Flags().String("amount", "", "`AMOUNT` that was paid, in the currency's minor unit; less than the total does not buy")
+	return withPayment(r, cmd, func(ctx context.Context, c *client.Client, id, payment string) error {
+		amount, err := amountFlag(cmd, "amount")
+		if err != nil {
+			return err
+		}
+		return run(ctx, c, id, client.Charge{PaymentID: payment, Amount: amount, Revision: *revision})
+	})
 }
 
 func (a *app) confirmCommand(r *remote) *cobra.Command {
-	cmd := &cobra.Command{
+	return withCharge(r, &cobra.Command{
 		Use: "confirm ID", Short: "Record the payment of an order",
-		Example: "  holdfast order confirm hmmk7m2q111 --payment-id pay-1",
-	}
-	revision := revisionFlag(cmd)
-	return withPayment(r, cmd, func(ctx context.Context, c *client.Client, id, payment string) error {
-		o, err := c.ConfirmForRevision(ctx, id, payment, *revision)
+		Example: "  holdfast order confirm hmmk7m2q111 --payment-id pay-1 --amount 4750",
+	}, func(ctx context.Context, c *client.Client, id string, charge client.Charge) error {
+		o, err := c.Confirm(ctx, id, charge)
 		a.adviseRetry(err, "")
 		return a.printOrder(o, err)
 	})
 }
 
 func (a *app) payCommand(r *remote) *cobra.Command {
-	cmd := &cobra.Command{
+	return withCharge(r, &cobra.Command{
 		Use: "pay ID", Short: "Report a payment, which buys the order or is due for a refund",
-		Example: "  holdfast order pay hmmk7m2q111 --payment-id pay-1",
-	}
-	revision := revisionFlag(cmd)
-	return withPayment(r, cmd, func(ctx context.Context, c *client.Client, id, payment string) error {
-		p, err := c.ReportPaymentForRevision(ctx, id, payment, *revision)
+		Example: "  holdfast order pay hmmk7m2q111 --payment-id pay-1 --amount 4750",
+	}, func(ctx context.Context, c *client.Client, id string, charge client.Charge) error {
+		p, err := c.ReportPayment(ctx, id, charge)
 		a.adviseRetry(err, "")
 		if err != nil {
 			return err

@@ -79,14 +79,17 @@ func readPromotions(in io.Reader) (*pricing.Set, error) {
 
 // keepAsWritten turns values that YAML would convert into strings, which pricing.Parse rejects
 // where they do not fit. Otherwise 9.00 would mean 9 cents, 0100 would mean 64, and a time without
-// a zone would be in UTC.
+// a zone would be in UTC. Only a percentage may have decimals.
 func keepAsWritten(n *yaml.Node) {
 	isConvertedInt := n.Tag == "!!int" && !json.Valid([]byte(n.Value))
 	if isConvertedInt || n.Tag == "!!float" || n.Tag == "!!timestamp" {
 		n.Tag = "!!str"
 	}
-	for _, child := range n.Content {
-		keepAsWritten(child)
+	for i, child := range n.Content {
+		isPercentage := n.Kind == yaml.MappingNode && i%2 == 1 && n.Content[i-1].Value == "percent_off"
+		if !isPercentage || !json.Valid([]byte(child.Value)) {
+			keepAsWritten(child)
+		}
 	}
 }
 
@@ -130,7 +133,7 @@ func (a *app) warnOfUnusableSKUs(ctx context.Context, c *client.Client, list []p
 	skus, err := readPromotionStock(ctx, c, list)
 	for _, s := range skus {
 		if s.Note != "" {
-			fmt.Fprintf(a.Err, "warning: quotes skip the promotions with the coupon or gift %s: %s\n", s.SKU, s.Note)
+			fmt.Fprintf(a.Err, "warning: orders skip the promotions with the coupon, budget or gift %s: %s\n", s.SKU, s.Note)
 		}
 	}
 	if err != nil {
@@ -192,21 +195,21 @@ func describePromotion(p pricing.Promotion) string {
 	return fmt.Sprintf("%s %s: %s", p.Scope, p.Type, strings.Join(parts, ", "))
 }
 
-// promotionStock has the counters of a coupon or a gift.
+// promotionStock has the counters of a coupon, a budget or a gift.
 type promotionStock struct {
 	SKU       string `json:"sku"`
 	Stock     int64  `json:"stock"`
 	Available int64  `json:"available"`
 	Held      int64  `json:"held"`
 	Sold      int64  `json:"sold"`
-	// Note is "frozen", "not_found", "needs_mode_hold" or "has_variants" if that keeps carts from
-	// taking a unit.
+	// Note is "frozen", "not_found", "needs_mode_hold", "has_variants" or "codes_need_coupon" if
+	// that keeps carts from taking a unit.
 	Note string `json:"note,omitempty"`
 }
 
 func (a *app) promotionsShowCommand(r *remote) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "show", Short: "Show the promotions, with the counters of their coupons and gifts", Args: exactly(),
+		Use: "show", Short: "Show the promotions, with the counters of their coupons, budgets and gifts", Args: exactly(),
 		Example: "  holdfast promotions show",
 	}
 	// --timeout applies to each request, because a set can have 2,000 coupons and gifts.
@@ -239,6 +242,7 @@ func readPromotionStock(ctx context.Context, c *client.Client, list []pricing.Pr
 	names := map[string]bool{}
 	for _, p := range list {
 		names[p.Coupon] = true
+		names[p.Budget] = true
 		names[p.Gift] = true
 	}
 	delete(names, "")
@@ -255,7 +259,9 @@ func readPromotionStock(ctx context.Context, c *client.Client, list []pricing.Pr
 			s.Note = "frozen"
 		case sku.Mode != "hold":
 			s.Note = "needs_mode_hold"
-		case sku.VariantCount > 0:
+		case sku.Codes && slices.ContainsFunc(list, func(p pricing.Promotion) bool { return p.Gift == name || p.Budget == name }):
+			s.Note = "codes_need_coupon"
+		case sku.VariantCount > 0 && !sku.Codes:
 			s.Note = "has_variants"
 		}
 		all = append(all, s)

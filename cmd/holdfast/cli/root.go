@@ -87,7 +87,7 @@ func Run(p Process) int {
 func (a *app) root() *cobra.Command {
 	root := groupCommand("holdfast", "Sell limited stock without overselling", "  holdfast demo",
 		a.serveCommand(), a.doctorCommand(), a.configCommand(), a.demoCommand(), a.benchCommand(), a.rehearseCommand(),
-		a.orderCommand(), a.queueCommand(), a.skuCommand(), a.promotionsCommand(), a.drawCommand(), a.userCommand(),
+		a.orderCommand(), a.paymentsCommand(), a.queueCommand(), a.skuCommand(), a.promotionsCommand(), a.drawCommand(), a.userCommand(),
 		a.topCommand(), a.explainCommand(), a.feedCommand(),
 		a.clusterCommand(), a.walCommand(), a.keysCommand(), a.versionCommand(), a.completionCommand(), a.manCommand())
 	root.Long = rootHelp

@@ -15,7 +15,7 @@ func (a *app) skuCommand() *cobra.Command {
 	r := &remote{credentials: credentials{env: a.Env}}
 	cmd := groupCommand("sku", "Create and manage SKUs", "  holdfast sku create sneaker --stock 500 --limit-per-user 1",
 		a.createCommand(r), a.updateCommand(r), a.adjustCommand(r), a.countCommand(r), a.skuListCommand(r))
-	cmd.AddCommand(a.variantsCommand(r), a.shortfallCommand(r), a.importCommand(r), a.exportCommand(r), a.skuDeleteCommand(r))
+	cmd.AddCommand(a.variantsCommand(r), a.codesCommand(r), a.shortfallCommand(r), a.importCommand(r), a.exportCommand(r), a.skuDeleteCommand(r))
 	var reason string
 	add := func(name, short string, call func(*client.Client, context.Context, string) (client.SKU, error)) *pflag.FlagSet {
 		sub := &cobra.Command{
@@ -73,7 +73,7 @@ func (a *app) createCommand(r *remote) *cobra.Command {
 		Long: "Create a SKU. Repeating the command has no effect.",
 	}
 	f := cmd.Flags()
-	units := f.Int64("stock", 0, "number of units (required without --variant)")
+	units := f.Int64("stock", 0, "number of units (required without --variant or --codes)")
 	variantFlags := f.StringArray("variant", nil, "`NAME=STOCK[,group=GROUP]` of a size or seat, instead of --stock; repeatable")
 	flags := createFlags(f)
 	cmd.SetUsageFunc(skuUsage)
@@ -89,6 +89,7 @@ func (a *app) createCommand(r *remote) *cobra.Command {
 			return usagef("--stock cannot be combined with --variant, because the stock is the sum of the variants")
 		case variants != nil:
 			body["variants"] = variants
+		case body["codes"] == true && !f.Changed("stock"): // The codes can follow later.
 		case !f.Changed("stock"), *units < 0:
 			return usagef("--stock is missing or negative")
 		default:

@@ -41,6 +41,8 @@ row is unmatched, conflicting or invalid, a count changes nothing, unless --skip
 Exit code 1 means that rows were skipped, and the report names them. Exit code 2 means that the file
 is unusable and nothing has changed.`
 
+const encodingUsage = "encoding of FILE, such as windows-1252, shift_jis or utf-16le"
+
 // importOptions holds the flags of sku import.
 type importOptions struct {
 	parse                             skucsv.Options
@@ -69,7 +71,7 @@ func (a *app) importCommand(r *remote) *cobra.Command {
 	f.StringVar(&o.returnedSeen, "returned-seen", "", "output of 'sku export' from right after the count; later returns are added to the count")
 	f.StringArrayVar(&o.columns, "column", nil, "FIELD=HEADER reads a field, such as sku or on_hand, from that column; repeatable")
 	f.BoolVar(&o.parse.Variants, "variants", false, "make each product of Shopify or WooCommerce one SKU with variants (default: a SKU for each variant)")
-	f.StringVar(&o.parse.Encoding, "encoding", "utf-8", "encoding of FILE, such as windows-1252, shift_jis or utf-16le")
+	f.StringVar(&o.parse.Encoding, "encoding", "utf-8", encodingUsage)
 	f.StringVar(&o.parse.Decimal, "decimal", "", "decimal separator, comma or point; needed for quantities such as 1.000")
 	f.StringArrayVar(&o.parse.Locations, "location", nil, "location whose quantities are added to the stock, or all; repeatable")
 	f.StringVar(&o.parse.Duplicates, "duplicates", "", "rule for rows with the same name: sum, min or rename (default: import none of them)")
@@ -99,15 +101,10 @@ func (o *importOptions) parseFlags() (err error) {
 			return usagef("--skip must have some of %s, not %q", strings.Join(skuupload.Skippable, ", "), reason)
 		}
 	}
-	o.parse.Columns = make(map[string]string)
-	for _, column := range o.columns {
-		field, header, ok := strings.Cut(column, "=")
-		if _, repeated := o.parse.Columns[field]; repeated || !ok {
-			return usagef("--column must be FIELD=HEADER, once for each field, not %q", column)
-		}
-		o.parse.Columns[field] = header
-	}
+	o.parse.Columns, err = parsePairs("column", "field", "header", o.columns)
 	switch {
+	case err != nil:
+		return err
 	case !o.flags.Changed("untracked-stock"):
 	case o.untrackedStock < 0, o.untrackedStock > stock.MaxStock:
 		return usagef("--untracked-stock must be 0 to %d", int64(stock.MaxStock))
@@ -118,6 +115,19 @@ func (o *importOptions) parseFlags() (err error) {
 	}
 	o.parse.Settings, err = givenSettings(o.flags, o.settings)
 	return err
+}
+
+// parsePairs reads the values of a repeatable flag. left and right name the two sides of its "=".
+func parsePairs(flag, left, right string, args []string) (map[string]string, error) {
+	pairs := make(map[string]string)
+	for _, arg := range args {
+		key, value, ok := strings.Cut(arg, "=")
+		if _, repeated := pairs[key]; repeated || !ok {
+			return nil, usagef("--%s must be %s, once for each %s, not %q", flag, strings.ToUpper(left+"="+right), left, arg)
+		}
+		pairs[key] = value
+	}
+	return pairs, nil
 }
 
 // parseCount adds the time of a count and the exports around it to o.parse.

@@ -199,6 +199,10 @@ func cartOf(o sale.Order) sale.Cart {
 // isCart reports whether o represents a cart. As in sale.Cart.Order, it then has no Qty.
 func isCart(o sale.Order) bool { return o.Qty == 0 }
 
+func sameUnits(a, b client.Line) bool {
+	return a.SKU == b.SKU && a.Variant == b.Variant && a.Qty == b.Qty
+}
+
 func (c *crowd) place(ctx context.Context, o sale.Order) sale.Reply {
 	request := client.NewOrder{SKU: sku, Variant: o.Variant, User: o.User}
 	want := []client.Line{{SKU: sku, Variant: o.Variant, Qty: 1}}
@@ -208,7 +212,7 @@ func (c *crowd) place(ctx context.Context, o sale.Order) sale.Reply {
 	}
 	p, err := c.client.PlaceOrder(ctx, o.Key, request)
 	switch code := client.CodeOf(err); {
-	case err == nil && p.User == o.User && slices.Equal(p.Lines, want):
+	case err == nil && p.User == o.User && slices.EqualFunc(p.Lines, want, sameUnits):
 		return sale.Reply{Status: sale.Accepted, ID: p.ID}
 	case code == "limit_exceeded":
 		c.count(&c.counts.OverLimit)
@@ -273,7 +277,7 @@ func (c *crowd) checkOut(ctx context.Context, b buyer, o sale.Order, id string) 
 
 // pay reports a payment, as a provider's webhook would.
 func (c *crowd) pay(ctx context.Context, u sale.Update) (expired bool) {
-	p, err := c.client.ReportPayment(ctx, u.ID, u.Payment)
+	p, err := c.client.ReportPayment(ctx, u.ID, client.Charge{PaymentID: u.Payment})
 	if err != nil || (p.Result == client.Confirmed) != (p.Order.PaymentID == u.Payment) {
 		c.log.Contradict("payment %s of order %s: %+v, %v", u.Payment, u.ID, p, err)
 		return false

@@ -205,7 +205,7 @@ func (s *shop) execute(c *client.Client, u sale.Update) (order client.Order, err
 	case sale.Pay:
 		u.Payment = "pay-" + u.Order.Key
 		count = func() { crowd.countPaid(order.Variant) }
-		order, err = c.Confirm(s.running, u.ID, u.Payment)
+		order, err = c.Confirm(s.running, u.ID, client.Charge{PaymentID: u.Payment})
 	case sale.Cancel:
 		order, err = c.Cancel(s.running, u.ID, "changed my mind")
 	default:

@@ -182,7 +182,7 @@ func TestSQLiteIsCheckedWithoutChanges(t *testing.T) {
 		status   Status
 		measured string
 	}{
-		"sound":             {nil, Pass, "schema version 8"},
+		"sound":             {nil, Pass, "schema version 9"},
 		"empty":             {[]byte{}, Warn, "missing or empty"},
 		"garbage":           {[]byte(strings.Repeat("garbage ", 1000)), Fail, storage.ErrForeignFile.Error()},
 		"another cluster's": {other, Fail, "was written by cluster"},

@@ -165,7 +165,7 @@ func TestDoctorOnPostgres(t *testing.T) {
 	}
 	stop(t, launch(t, dir, "--sink", server.URL("postgres"), "--drain-timeout", "2m"))
 	_, found = runDoctor(t, "--data-dir", dir, "--sink", server.URL("postgres"))
-	expect(t, found["sink"], doctor.Pass, ", version 8", "")
+	expect(t, found["sink"], doctor.Pass, ", version 9", "")
 	_, found = runDoctor(t, "--data-dir", dir+"2", "--sink", server.URL("postgres"))
 	expect(t, found["sink"], doctor.Fail, "was written by cluster", "--adopt-sink")
 	code, found := runDoctor(t, "--data-dir", dir, "--sink", "postgres://seller:s3cret@127.0.0.1:1/shop")
@@ -250,8 +250,8 @@ func TestDoctorBesideANodeOnSQLite(t *testing.T) {
 		return err
 	})
 	_, found := runDoctor(t, "--data-dir", dir)
-	expect(t, found["sink"], doctor.Pass, "sqlite, schema version 8", "")
+	expect(t, found["sink"], doctor.Pass, "sqlite, schema version 9", "")
 	stop(t, n)
 	_, found = runDoctor(t, "--data-dir", dir)
-	expect(t, found["sink"], doctor.Pass, "sqlite, schema version 8", "")
+	expect(t, found["sink"], doctor.Pass, "sqlite, schema version 9", "")
 }

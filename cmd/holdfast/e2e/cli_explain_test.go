@@ -73,7 +73,7 @@ func (w *witness) shop(ctx context.Context, nodes []*fleettest.Node, i int) erro
 		id, err := w.order(ctx, n, fmt.Sprint(w.name, "-", visit))
 		switch {
 		case id != "" && i%5 < 2:
-			_, err = n.Retrying.ReportPayment(ctx, id, "pay-"+id)
+			_, err = n.Retrying.ReportPayment(ctx, id, client.Charge{PaymentID: "pay-" + id})
 		case id != "" && i%5 == 2:
 			_, err = n.Retrying.Cancel(ctx, id, "")
 		}

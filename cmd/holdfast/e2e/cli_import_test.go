@@ -166,7 +166,7 @@ func importDuringSale(t *testing.T, node importer, c *client.Client) {
 		t.Helper()
 		placed, err := c.PlaceOrderUntilKnown(ctx, user, client.NewOrder{SKU: "s-a", User: user, Qty: qty})
 		if err == nil && paid {
-			_, err = c.Confirm(ctx, placed.ID, user)
+			_, err = c.Confirm(ctx, placed.ID, client.Charge{PaymentID: user})
 		}
 		if err != nil {
 			t.Fatal(err)

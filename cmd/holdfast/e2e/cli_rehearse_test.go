@@ -155,7 +155,7 @@ func (s *rehearsalSite) sell() (ids []string) {
 		}
 	}
 	for _, id := range ids[:6] {
-		_, err := s.admin.Confirm(s.t.Context(), id, "payment-"+id)
+		_, err := s.admin.Confirm(s.t.Context(), id, client.Charge{PaymentID: "payment-" + id})
 		s.must(err)
 	}
 	for _, id := range ids[6:8] {
@@ -402,6 +402,10 @@ func TestRehearseMistakes(t *testing.T) {
 		s.rehearse(args).exits(2, want)
 	}
 	s.rehearse("--sku sneaker --sku cap --duration 1s").exits(1, "the real SKU cap does not exist")
+	if _, err := s.admin.CreateSKU(t.Context(), client.SKUSpec{SKU: "once", Codes: true}); err != nil {
+		t.Fatal(err)
+	}
+	s.rehearse("--sku once --duration 1s").exits(1, "single-use codes")
 	twin, err := s.admin.SKU(t.Context(), "sneaker")
 	if clones := s.clones(); err != nil || twin.Available != 10 || len(clones) > 0 {
 		t.Errorf("real SKU %+v (%v), clones %+v", twin, err, clones)

@@ -20,6 +20,8 @@ const consolePromotions = `{"promotions":[
 	{"id":"present","scope":"shop","shop":"north","type":"gift","min_amount":5000,"gift":"` + markupSKU + `"},
 	{"id":"spend","scope":"platform","type":"threshold","starts_at":"2099-01-01T12:00:00Z",
 	 "tiers":[{"min_amount":9900,"off":900},{"min_amount":19900,"off":2500}]},
+	{"id":"tea","scope":"platform","type":"buy_get","buy":2,"get":1,"tags":["tea"],"exclusive":true,"budget":"fund"},
+	{"id":"ten","scope":"platform","type":"discount","amount_off":1000,"per_unit":true,"max_units":2},
 	{"id":"welcome","scope":"platform","type":"discount","percent_off":5,"max_off":2000,"code":"HELLO","coupon":"coupon","rollout_percent":10}]}`
 
 // failReads makes the requests whose address starts with window.failing fail.
@@ -54,6 +56,7 @@ func TestConsolePromotions(t *testing.T) {
 		"over■ ended", "bundle: a, b, c and 2 more", "pausedfor 0 % of users○ not rolled out",
 		"present● activeA gift from 5,000shop north: all SKUsGift " + markupSKU + " · open",
 		"spend○ not started", "900 off from 9,900 · 2,500 off from 19,900",
+		"Buy 2, get 1 free, exclusiveplatform: all SKUs · tagged teaBudget fund", "1,000 off each unit, on up to 2 units",
 		"code HELLOfor 10 % of users● active5 % off, at most 2,000", "2 sold · 6 held · 12 available" + autoFreeze,
 	} {
 		b.Await("tbody tr", want)
@@ -73,7 +76,7 @@ func TestConsolePromotions(t *testing.T) {
 	b.Open(node.url + "#skus")
 	b.Await("tbody th", "coupon"+autoFreeze)
 	b.Press("nav a[href='#audit']")
-	b.Await(".action", "Replace promotionspromotions (6)")
+	b.Await(".action", "Replace promotionspromotions (8)")
 	b.Await(".action", `"min_orders":200`)
 	checkManyPromotions(b, node)
 

@@ -97,7 +97,7 @@ func rush(ctx context.Context, c *client.Client, start time.Time, buyers *sync.W
 			defer func() { <-paying }()
 			for i, r := range results {
 				if r.Order != nil && i%2 == 0 && ctx.Err() == nil {
-					_, _ = c.Confirm(ctx, r.Order.ID, items[i].Key)
+					_, _ = c.Confirm(ctx, r.Order.ID, client.Charge{PaymentID: items[i].Key})
 				}
 			}
 		})

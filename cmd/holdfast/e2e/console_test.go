@@ -89,7 +89,7 @@ func (b *browser) sell(c *client.Client, sku string, n int) {
 				return nil
 			}
 			if err == nil && i%4 == 0 {
-				_, err = c.Confirm(ctx, placed.ID, user)
+				_, err = c.Confirm(ctx, placed.ID, client.Charge{PaymentID: user})
 			}
 			return err
 		})

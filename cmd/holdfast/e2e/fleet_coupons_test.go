@@ -74,7 +74,7 @@ func expireCoupons(t *testing.T, f *fleettest.Fleet) {
 	for taken, ttlMS := 0, int64(1); taken < 20; {
 		cart := shoeCart("leaver")
 		cart.HoldTTLMS = ttlMS
-		q, err := f.Nodes[0].Retrying.OrderQuote(ctx, "", cart)
+		q, err := f.Nodes[0].Retrying.PlaceOrderUntilKnown(ctx, "", cart)
 		if client.CodeOf(err) == "order_expired" { // The machine is too slow for this hold time.
 			ttlMS = min(2*ttlMS, 5000)
 		} else if err != nil {
@@ -93,28 +93,24 @@ func clickTwiceAndPay(ctx context.Context, c *client.Client, user string) (clien
 	ctx, cancel := context.WithTimeout(ctx, waittest.Patience)
 	defer cancel()
 	var clicks sync.WaitGroup
-	var results [2]client.Quoted
+	var results [2]client.Placed
 	var errs [2]error
 	for i := range results {
 		clicks.Go(func() {
-			results[i], errs[i] = c.OrderQuote(ctx, user, shoeCart(user))
-			if client.IsRefused(errs[i]) { // It may be remembered from the other click.
-				results[i], errs[i] = c.AsRetry().OrderQuote(ctx, user, shoeCart(user))
-			}
+			results[i], errs[i] = c.PlaceOrderUntilKnown(ctx, user, shoeCart(user))
 		})
 	}
 	clicks.Wait()
 	for i, q := range results {
-		if errs[i] != nil || q.ID != results[0].ID || q.Total() != 1000-100*unitsOf(q.Order, "coupon") {
+		if errs[i] != nil || q.ID != results[0].ID || *q.Total != 1000-100*unitsOf(q.Order, "coupon") {
 			return client.Order{}, fmt.Errorf("%s got %+v, %v", user, results, errs)
 		}
 	}
-	return c.Confirm(ctx, results[0].ID, "pay-"+user)
+	return c.Confirm(ctx, results[0].ID, client.Charge{PaymentID: "pay-" + user, Amount: results[0].Total})
 }
 
-func shoeCart(user string) client.OrderWithQuote {
-	lines := []client.LineWithPrice{{SKU: "shoe", UnitPrice: 1000}}
-	return client.OrderWithQuote{QuoteRequest: client.QuoteRequest{User: user, Lines: lines}}
+func shoeCart(user string) client.NewOrder {
+	return client.NewOrder{User: user, Lines: []client.NewLine{{SKU: "shoe", UnitPrice: new(int64(1000))}}}
 }
 
 func unitsOf(o client.Order, sku string) int64 {

@@ -27,12 +27,12 @@ func TestLateAndDoubledPaymentsSurviveAKill(t *testing.T) {
 	c := f.Nodes[(leader.Index+1)%len(f.Nodes)].Retrying
 	results := make([]client.Payment, 2*len(orders))
 	interruptedCalls{calls: len(results), callers: 4, killAt: units}.run(ctx, t, leader, func(ctx context.Context, i int) (err error) {
-		results[i], err = c.ReportPayment(ctx, orders[i/2], fmt.Sprint("pay-", i))
+		results[i], err = c.ReportPayment(ctx, orders[i/2], client.Charge{PaymentID: fmt.Sprint("pay-", i)})
 		return err
 	})
 	var due []storage.RefundRow
 	for _, p := range results {
-		again, err := leader.Retrying.ReportPayment(ctx, p.Order.ID, p.PaymentID)
+		again, err := leader.Retrying.ReportPayment(ctx, p.Order.ID, client.Charge{PaymentID: p.PaymentID})
 		if err != nil || again.Result != p.Result || again.Reason != p.Reason || p.Late != (p.Result == client.Confirmed) {
 			t.Errorf("%+v, and then %+v, %v", p, again, err)
 		}

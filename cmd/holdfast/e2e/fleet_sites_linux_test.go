@@ -175,7 +175,7 @@ func (s *twoSites) cutLink() {
 	stop()
 	for id, o := range s.replicated {
 		if o.State == "held" { // The standby has this order, but not its payment.
-			paid, err := s.main[0].Retrying.Confirm(waittest.Context(s.t), id, "late")
+			paid, err := s.main[0].Retrying.Confirm(waittest.Context(s.t), id, client.Charge{PaymentID: "late"})
 			s.must(err)
 			s.old.add(o.Key, paid)
 			delete(s.replicated, id)

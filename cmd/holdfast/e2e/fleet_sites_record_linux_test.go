@@ -79,7 +79,7 @@ func (r *siteRecord) add(key string, o client.Order) {
 	r.orders[o.ID] = siteOrder{ID: o.ID, SKU: o.SKU, User: o.User, State: o.State, Key: key, Qty: o.Qty, ClientRef: o.ClientRef, PaymentID: o.PaymentID}
 	r.lines[o.ID] = o.Lines
 	if len(o.Lines) == 0 {
-		r.lines[o.ID] = []client.Line{{SKU: o.SKU, Qty: o.Qty}}
+		r.lines[o.ID] = []client.Line{{SKU: o.SKU, Kind: client.KindGoods, Qty: o.Qty}}
 	}
 }
 
@@ -129,17 +129,17 @@ func (r *siteRecord) buy(c *client.Client, kind int, key string) (client.Order, 
 			order.Lines = append(order.Lines, client.NewLine{SKU: sku, Qty: 1})
 		}
 	case buyQuote:
-		q, err := c.OrderQuote(ctx, key, shoeCart(key))
-		if err != nil || q.Total() != 1000-100*unitsOf(q.Order, "coupon") {
+		q, err := c.PlaceOrderUntilKnown(ctx, key, shoeCart(key))
+		if err != nil || *q.Total != 1000-100*unitsOf(q.Order, "coupon") {
 			return q.Order, fmt.Errorf("%+v, %v", q, err)
 		}
-		return c.Confirm(ctx, q.ID, "pay-"+key)
+		return c.Confirm(ctx, q.ID, client.Charge{PaymentID: "pay-" + key})
 	}
 	placed, err := c.PlaceOrder(ctx, key, order)
 	if err != nil || kind != buyCart {
 		return placed.Order, err
 	}
-	return c.Confirm(ctx, placed.ID, "pay-"+key)
+	return c.Confirm(ctx, placed.ID, client.Charge{PaymentID: "pay-" + key})
 }
 
 // awaitSales waits for three further purchases of each kind.

@@ -45,7 +45,7 @@ func TestScripts(t *testing.T) {
 	testscript.Run(t, testscript.Params{
 		Dir: "testdata/script",
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
-			"exits": exits, "makelog": makeLog, "goldenlog": goldenLog, "flip": flip, "tear": tear,
+			"exits": exits, "makelog": makeLog, "goldenlog": goldenLog, "flip": flip, "tear": tear, "eventually": eventually,
 			"skuid": skuID, "deafserver": deafServer, "shutport": shutPort, "node": runNode, "orderid": orderID, "isjson": isJSON,
 			"fakecluster": fakeCluster, "wasasked": wasAsked, "nothingin": nothingIn, "ticket": awaitTicket, "standbydir": standbyDir,
 		},
@@ -195,6 +195,15 @@ func awaitTicket(ts *testscript.TestScript, _ bool, args []string) {
 		}
 	}
 	ts.Setenv("TICKET", joined.Ticket)
+}
+
+// eventually PROGRAM ARGS... repeats a program until it succeeds, for example after a flush.
+func eventually(ts *testscript.TestScript, _ bool, args []string) {
+	for deadline := time.Now().Add(waittest.Patience); ts.Exec(args[0], args[1:]...) != nil; {
+		if time.Now().After(deadline) {
+			ts.Fatalf("%s still fails", args[0])
+		}
+	}
 }
 
 // running holds a script's node and fake cluster.

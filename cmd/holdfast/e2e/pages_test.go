@@ -42,6 +42,9 @@ var testedPages = []struct {
 	{page: "docs/tutorials/concert.md", needs: [][2]string{{"curl", "curl"}, {"jq", "jq"}}, guide: true},
 	{page: "docs/guides/variants.md", needs: [][2]string{{"curl", "curl"}, {"jq", "jq"}}, guide: true},
 	{page: "docs/guides/promotions.md", needs: [][2]string{{"curl", "curl"}, {"jq", "jq"}}, guide: true},
+	{page: "docs/tutorials/checkout.md", needs: [][2]string{{"curl", "curl"}, {"jq", "jq"}}, guide: true},
+	{page: "docs/guides/codes.md", needs: [][2]string{{"curl", "curl"}, {"jq", "jq"}}, guide: true},
+	{page: "docs/guides/reconciliation.md", needs: [][2]string{{"curl", "curl"}, {"jq", "jq"}}, guide: true},
 	{page: "docs/operating/rehearsal.md", needs: [][2]string{{"jq", "jq"}}, guide: true},
 	{page: "docs/operating/recovery.md", needs: [][2]string{{"awk", "mawk"}}, guide: true},
 	{page: "docs/guides/payments.md", needs: [][2]string{{"awk", "mawk"}}, guide: true},
@@ -97,7 +100,7 @@ func TestPages(t *testing.T) {
 // A shop must be able to sell without knowing how a cluster commits an order.
 func TestTutorialsForShopsNeedNoInternals(t *testing.T) {
 	internal := regexp.MustCompile(`(?i)coordinator|participant|shard`)
-	for _, page := range []string{"docs/tutorials/sneaker-drop.md", "docs/tutorials/concert.md"} {
+	for _, page := range []string{"docs/tutorials/sneaker-drop.md", "docs/tutorials/concert.md", "docs/tutorials/checkout.md"} {
 		if word := internal.FindString(docstest.Read(t, page)); word != "" {
 			t.Errorf("%s has the word %q", page, word)
 		}

@@ -205,7 +205,7 @@ func (r *killRun) record(o sale.Order, reply sale.Reply) {
 }
 
 func (r *killRun) pay(ctx context.Context, c *client.Client, u sale.Update) bool {
-	_, err := c.Confirm(ctx, u.ID, u.Payment)
+	_, err := c.Confirm(ctx, u.ID, client.Charge{PaymentID: u.Payment})
 	r.log.Updated(u, r.statusOf(err))
 	if client.IsUnknown(err) {
 		r.mu.Lock()

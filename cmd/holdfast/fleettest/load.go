@@ -140,7 +140,7 @@ func pick(nodes []*Node) *Node { return nodes[rand.IntN(len(nodes))] }
 func (op *Op) send(ctx context.Context, c *client.Client) {
 	switch op.Step {
 	case sale.Pay:
-		op.Result, op.Err = c.Confirm(ctx, op.ID, op.Payment)
+		op.Result, op.Err = c.Confirm(ctx, op.ID, client.Charge{PaymentID: op.Payment})
 	case sale.Cancel:
 		op.Result, op.Err = c.Cancel(ctx, op.ID, "")
 	default:

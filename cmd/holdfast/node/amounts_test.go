@@ -50,12 +50,13 @@ func TestAmountsInResponsesEventsAndSQL(t *testing.T) {
 	}})
 	s.wantAmounts(placed.Order, err, "cap=1:700 gift=1:0 pen=1:- seat=2:800")
 
-	const bought = "cap=1:700 gift=1:0 pen=1:- seat=3:1000"
+	const bought = "cap=1:700 gift=1:0 pen=1:50 seat=3:1000"
 	changed, err := s.api.UpdateOrder(ctx, placed.ID, client.OrderPatch{Lines: []client.NewLine{
-		{SKU: "cap"}, {SKU: "gift"}, {SKU: "pen"}, {SKU: "seat", Qty: 3, Amount: new(int64(1000))},
+		{SKU: "cap", Amount: new(int64(700))}, {SKU: "gift", Amount: new(int64(0))},
+		{SKU: "pen", Amount: new(int64(50))}, {SKU: "seat", Qty: 3, Amount: new(int64(1000))},
 	}})
 	s.wantAmounts(changed, err, bought)
-	s.must(s.api.Confirm(ctx, placed.ID, "pay"))
+	s.must(s.api.Confirm(ctx, placed.ID, client.Charge{PaymentID: "pay", Revision: changed.Revision, Amount: changed.Total}))
 
 	for i, step := range []struct {
 		units  client.ReturnUnits
@@ -63,7 +64,7 @@ func TestAmountsInResponsesEventsAndSQL(t *testing.T) {
 	}{
 		{client.ReturnUnits{SKU: "seat", Qty: 1}, "333"},
 		{client.ReturnUnits{SKU: "gift"}, "0"},
-		{client.ReturnUnits{SKU: "pen"}, "-"},
+		{client.ReturnUnits{SKU: "pen"}, "50"},
 		{client.ReturnUnits{}, "1367"},
 	} {
 		for _, node := range []string{"n1", "n2", "n3"} { // Two are replays, and two are forwarded.
@@ -80,7 +81,7 @@ func TestAmountsInResponsesEventsAndSQL(t *testing.T) {
 	}
 	s.wantAmounts(page.Orders[0], nil, bought)
 
-	want := map[string]int64{"cap": 700, "gift": 0, "seat": 1000}
+	want := map[string]int64{"cap": 700, "gift": 0, "pen": 50, "seat": 1000}
 	s.await("the feed and the database have the amounts", func() error {
 		paid, refunded, err1 := s.amountsInFeed()
 		rows, err2 := storage.ReadOrders(ctx, filepath.Join(f.config("n3").DataDir, "orders.db"))

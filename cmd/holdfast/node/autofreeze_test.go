@@ -1,22 +1,16 @@
 package node
 
 import (
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"testing"
 )
 
-// orderQuoted orders a pair of boots as a quote proposes, and reports whether it has a discount.
-func (o *boxOffice) orderQuoted(user string) (path string, discounted bool) {
+// orderBoots orders a pair of boots, and reports whether it has a discount.
+func (o *boxOffice) orderBoots(user string) (path string, discounted bool) {
 	o.t.Helper()
-	quote := o.want("POST /v1/quotes", bootsFor(user), http.StatusOK)
-	body, err := json.Marshal(map[string]any{"user": user, "lines": quote["order_lines"]})
-	if err != nil {
-		o.t.Fatal(err)
-	}
-	order := o.want("POST /v1/orders", string(body), http.StatusCreated)
-	return fmt.Sprint("/v1/orders/", order["id"]), quote["discount"] != 0.0
+	order := o.want("POST /v1/orders", bootsFor(user), http.StatusCreated)
+	return fmt.Sprint("/v1/orders/", order["id"]), order["total"] != 6000.0
 }
 
 func bootsFor(user string) string {
@@ -63,7 +57,7 @@ func TestAutoFreeze(t *testing.T) {
 	paid := 0
 	for abandoned := 0; abandoned < 5; {
 		user = fmt.Sprint("user-", paid+abandoned)
-		order, discounted := o.orderQuoted(user)
+		order, discounted := o.orderBoots(user)
 		if discounted {
 			o.want("POST "+order+"/cancel", `{}`, http.StatusOK)
 			abandoned++
@@ -78,7 +72,7 @@ func TestAutoFreeze(t *testing.T) {
 	o.awaitQuote(user, "skipped", "[map[promotion:trial reason:unavailable]]")
 	o.want("POST /v1/orders", `{"user":"ann","lines":[{"sku":"boots"},{"sku":"coupon"}]}`, http.StatusLocked, "code=frozen")
 
-	order, discounted := o.orderQuoted(user)
+	order, discounted := o.orderBoots(user)
 	if discounted || paid == 0 {
 		t.Fatalf("discounted after the freeze: %v; %d orders without the promotion", discounted, paid)
 	}

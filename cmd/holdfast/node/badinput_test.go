@@ -50,7 +50,7 @@ func openStore(t *testing.T) *store {
 		}
 		s.ids[key] = placed.ID
 	}
-	_, paid := s.client.Confirm(t.Context(), s.ids["paid"], "p1")
+	_, paid := s.client.Confirm(t.Context(), s.ids["paid"], client.Charge{PaymentID: "p1"})
 	_, dropped := s.client.Cancel(t.Context(), s.ids["dropped"], "")
 	_, frozen := s.client.Freeze(t.Context(), "ice")
 	_, fenced := s.client.Fence(t.Context(), "shoe", "never")

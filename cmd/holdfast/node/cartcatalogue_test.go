@@ -50,7 +50,7 @@ func TestCatalogueWithCarts(t *testing.T) {
 	h.awaitSummary(explain.Query{SKU: "venue", User: "bob"}, "insufficient_stock")
 
 	second := h.place("second", "F13", "cap", "venue")
-	h.ok(h.Confirm(t.Context(), second, "payment"))
+	h.ok(h.Confirm(t.Context(), second, client.Charge{PaymentID: "payment"}))
 	h.erase(2)
 	h.delete("F12")
 	h.delete("F13")

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"reflect"
 	"regexp"
 	"slices"
 	"strings"
@@ -92,7 +93,7 @@ func (s *cartShop) place(holdMS int64, revisions ...string) sale.Update {
 func (s *cartShop) buy(revisions ...string) (id string) {
 	u := s.place(0, revisions...)
 	u.Step, u.Payment = sale.Pay, "pay-"+u.ID
-	s.must(s.api.Confirm(s.Context(), u.ID, u.Payment))
+	s.must(s.api.Confirm(s.Context(), u.ID, client.Charge{PaymentID: u.Payment, Revision: int64(len(revisions))}))
 	s.log.Updated(u, sale.Accepted)
 	return u.ID
 }
@@ -261,9 +262,9 @@ func (s *cartShop) compare(rows []sale.Record, balances map[string]sale.Counters
 			order = rows[i]
 		}
 		for _, line := range order.AllLines() {
-			lines = append(lines, client.Line{SKU: line.SKU, Qty: line.Qty, ReturnedQty: line.Returned})
+			lines = append(lines, client.Line{SKU: line.SKU, Kind: client.KindGoods, Qty: line.Qty, ReturnedQty: line.Returned})
 		}
-		if order.State != want.State || order.Revision != want.Revision || !slices.Equal(lines, want.Lines) {
+		if order.State != want.State || order.Revision != want.Revision || !reflect.DeepEqual(lines, want.Lines) {
 			errs = append(errs, fmt.Errorf("rebuilt %+v with %v, want %+v", order, lines, want))
 		}
 	}

@@ -67,7 +67,7 @@ func (s *shop) sell(t *testing.T, sku string) {
 		state := placed.State
 		switch i % 3 {
 		case 1:
-			o, err := s.client.Confirm(context.Background(), placed.ID, "pay-"+key)
+			o, err := s.client.Confirm(context.Background(), placed.ID, client.Charge{PaymentID: "pay-" + key})
 			state = stateOf(t, o, err)
 		case 2:
 			o, err := s.client.Cancel(context.Background(), placed.ID, "")

@@ -242,7 +242,7 @@ func (o *boxOffice) carts() {
 	o.want("PATCH "+single, `{"qty":2}`, 409, "code=entries_waiting")
 	o.want("POST /v1/orders", `{"user":"ada","lines":[{"sku":"cap"},{"sku":"pair"}]}`, 409, "code=entries_waiting", "sku=pair")
 	o.want("POST /v1/orders", `{"user":"ada","lines":[{"sku":"cap"},{"sku":"pair","optional":true}]}`, 201,
-		"dropped=[map[code:entries_waiting sku:pair]]")
+		"dropped=[map[code:entries_waiting kind:goods sku:pair]]")
 }
 
 func (o *boxOffice) freeze() {

@@ -123,7 +123,7 @@ func (m *market) trade(cl *bought, i int) {
 	ctx := context.Background()
 	switch i % 8 {
 	case 1, 4:
-		o, err := m.c.Confirm(ctx, cl.id, "pay-"+cl.key)
+		o, err := m.c.Confirm(ctx, cl.id, client.Charge{PaymentID: "pay-" + cl.key})
 		m.settle(cl, o, err)
 		if err == nil && i%16 == 1 {
 			o, err = m.c.Return(ctx, "back-"+cl.key, cl.id, client.ReturnUnits{})

@@ -156,7 +156,7 @@ func (f *limitedFleet) order(priority bool) func(context.Context, string) error 
 }
 
 func (f *limitedFleet) pay(ctx context.Context, node string) error {
-	_, err := f.clients[node].ReportPayment(ctx, "hmmk7m2q111", "p")
+	_, err := f.clients[node].ReportPayment(ctx, "hmmk7m2q111", client.Charge{PaymentID: "p"})
 	return err
 }
 

@@ -24,8 +24,8 @@ func TestListsOnEveryNode(t *testing.T) {
 		k, created := c.CreateSKU(ctx, client.SKUSpec{SKU: sku, Stock: 9, LimitPerUser: 2, HoldTTLMS: 3_600_000, Hot: i%2 == 0})
 		first, placed := c.PlaceOrder(ctx, "first", client.NewOrder{SKU: sku, User: "ann"})
 		second, placedAgain := c.PlaceOrder(ctx, "second", client.NewOrder{SKU: sku, User: "ann"})
-		_, bought := c.ReportPayment(ctx, first.ID, "once")
-		_, doubled := c.ReportPayment(ctx, first.ID, "twice")
+		_, bought := c.ReportPayment(ctx, first.ID, client.Charge{PaymentID: "once"})
+		_, doubled := c.ReportPayment(ctx, first.ID, client.Charge{PaymentID: "twice"})
 		if err := errors.Join(created, placed, placedAgain, bought, doubled); err != nil {
 			t.Fatal(err)
 		}

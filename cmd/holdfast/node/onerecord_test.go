@@ -26,7 +26,7 @@ func (s *cartShop) oneOfEach(skus ...string) client.NewOrder {
 
 func (s *cartShop) wantPayment(id, payment, want string) {
 	s.Helper()
-	if p, err := s.api.ReportPayment(s.Context(), id, payment); err != nil || p.Result+p.Reason != want {
+	if p, err := s.api.ReportPayment(s.Context(), id, client.Charge{PaymentID: payment}); err != nil || p.Result+p.Reason != want {
 		s.Fatalf("payment %s: %+v, %v; want %s", payment, p, err, want)
 	}
 }
@@ -118,7 +118,7 @@ func TestExpiredCartIsPaidTwiceAtOnce(t *testing.T) {
 		var wg sync.WaitGroup
 		for i, node := range []string{"n2", "n3"} {
 			wg.Go(func() {
-				p, err := f.client(node).Retrying(client.RetryPolicy{}).ReportPayment(t.Context(), id, "at-"+node)
+				p, err := f.client(node).Retrying(client.RetryPolicy{}).ReportPayment(t.Context(), id, client.Charge{PaymentID: "at-" + node})
 				if err != nil {
 					t.Error(err)
 				}

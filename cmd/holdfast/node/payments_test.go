@@ -62,7 +62,7 @@ func (s *timedNode) place(user string, holdMS int64) string {
 // pay expects a refund for the reason, or a sale if the reason is empty.
 func (s *timedNode) pay(id, payment, reason string) client.Payment {
 	s.t.Helper()
-	p, err := s.ReportPayment(s.t.Context(), id, payment)
+	p, err := s.ReportPayment(s.t.Context(), id, client.Charge{PaymentID: payment})
 	if err != nil || p.Reason != reason || (p.Result == client.Confirmed) != (reason == "") || p.Order.ID != id {
 		s.t.Fatalf("%+v, %v; want the reason %q", p, err, reason)
 	}
@@ -119,7 +119,7 @@ func TestPaymentsAfterRetention(t *testing.T) {
 	}
 	s.ahead.Add(int64(3 * minRetention))
 	s.awaitState(sold, "order_not_found")
-	if _, err := s.ReportPayment(ctx, sold, "paid"); client.CodeOf(err) != "order_not_found" {
+	if _, err := s.ReportPayment(ctx, sold, client.Charge{PaymentID: "paid"}); client.CodeOf(err) != "order_not_found" {
 		t.Errorf("a payment for an evicted sale: %v", err)
 	}
 }
@@ -136,7 +136,7 @@ func TestMemoryPressureEvictsSoldOrders(t *testing.T) {
 			s.used.Store(950 << 20)
 			s.awaitState(old, "order_not_found")
 			s.pay(unpaid, "b", "")
-			if _, err := s.ReportPayment(t.Context(), unpaid, "c"); client.CodeOf(err) != "overloaded" {
+			if _, err := s.ReportPayment(t.Context(), unpaid, client.Charge{PaymentID: "c"}); client.CodeOf(err) != "overloaded" {
 				t.Errorf("a new refund at the memory limit: %v", err)
 			}
 		})
@@ -151,6 +151,7 @@ type fakeProvider struct {
 
 func (*fakeProvider) Verify(r *http.Request) (e client.PaymentEvent, err error) {
 	e.OrderID, e.PaymentID = r.FormValue("order"), r.FormValue("payment")
+	e.Amount = new(int64(100))
 	e.Refunded = r.Form.Has("refunded")
 	if r.Form.Has("revision2") {
 		e.Revision = 2
@@ -184,7 +185,7 @@ func TestDocumentedWebhookHandler(t *testing.T) {
 	ann := s.place("ann", 0)
 	bob := s.place("bob", 0)
 	eve := s.place("eve", 0)
-	if _, err := s.Confirm(t.Context(), eve, "session-e"); err != nil {
+	if _, err := s.Confirm(t.Context(), eve, client.Charge{PaymentID: "session-e"}); err != nil {
 		t.Fatal(err)
 	}
 	for i := range ledger.MaxOrderRefunds - 1 {

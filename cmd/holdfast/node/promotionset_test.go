@@ -86,7 +86,7 @@ func TestPromotionsChangeAtAnyNode(t *testing.T) {
 	f, list := fleetOf(t, 3, func(*Config) {}), largestPromotions(t)
 	set := storePromotions(t, f.client("n1"), nil)
 	for i, id := range []string{"n1", "n2", "n3"} {
-		list[0].PercentOff = int64(i + 1)
+		list[0].PercentOff = float64(i + 1)
 		c, old := f.client(id), set.ETag
 		set = storePromotions(t, c, list)
 		wantPromotions(t, "after the change at "+id, c, set)
@@ -101,5 +101,14 @@ func TestPromotionsChangeAtAnyNode(t *testing.T) {
 	for _, n := range f.running() {
 		waittest.Until(t, "the set arrives", func() bool { return n.members.Table().Promotions.Version == set.Version })
 		wantPromotions(t, "at "+n.cfg.NodeID, n.client(t), set)
+	}
+}
+
+func TestNodePublishesNoCodes(t *testing.T) {
+	t.Parallel()
+	s, _ := newStore(t)
+	s.must(s.api.CreateSKU(t.Context(), client.SKUSpec{SKU: "vouchers", Codes: true, Variants: variantsOf(1, "SECRET")}))
+	if codes, err := s.api.VariantAvailability(t.Context(), "vouchers"); err != nil || len(codes) > 0 {
+		t.Errorf("the availability is %v, %v", codes, err)
 	}
 }

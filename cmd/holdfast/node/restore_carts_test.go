@@ -63,8 +63,8 @@ func TestCartsAreRestored(t *testing.T) {
 	}
 	reopen(t, n)
 	lines[1].Qty = 3
-	ok(n.carts.Change(ctx, &cart.Change{Order: whole, Revision: 1, Lines: lines}))
-	do(&ledger.Pay{Order: whole, PaymentID: "pay-2"})
+	changed := ok(n.carts.Change(ctx, &cart.Change{Order: whole, Revision: 1, Lines: lines}))
+	do(&ledger.Pay{Order: whole, PaymentID: "pay-2", Revision: changed.Order.Revision()})
 	waittest.Until(t, "the line is sold", func() bool { return do(&ledger.GetSKU{SKU: "shoe"}).SKU.Sold == 3 })
 	drain(t, n)
 	checkRepairedRows(t, database, whole, partial)

@@ -186,6 +186,7 @@ func (p *parser) readSettings(e *entry) (err error) {
 		}
 	}
 	e.HasMaxQty = settings["max_qty"] != nil
+	e.Codes = settings["codes"] == true
 	text, err := json.Marshal(settings)
 	e.settings = string(text)
 	return err

@@ -107,6 +107,8 @@ type Item struct {
 	// item may then only be sent in a dry run.
 	NotExported string
 	HasMaxQty   bool
+	// Codes is set if the settings make the variants single-use codes.
+	Codes bool
 	// settings is a JSON object, which takes far less memory than a map.
 	settings string
 	// needsSoldSeen and needsReturnedSeen are set if these totals must come from the exports.

@@ -64,8 +64,53 @@ func (r *textReader) Read(p []byte) (int, error) {
 
 // openTable reads the header and the first row.
 func openTable(in io.Reader, l limits, opts Options) (*table, error) {
+	t, err := newTable(in, l, opts.Encoding)
+	if err != nil {
+		return nil, err
+	}
+	header, err := t.readHeader()
+	if err != nil {
+		return nil, err
+	}
+	if err := t.next(); err != nil {
+		return nil, err
+	}
+	t.layout, err = newLayout(header, t.cells, opts.Columns)
+	return t, err
+}
+
+// ReadRows reads a CSV file of any content, with the encodings, separators and limits of an import.
+// It passes the first row to header, and each further row, which has as many cells, to row.
+func ReadRows(in io.Reader, encoding string, header, row func(cells []string) error) error {
+	t, err := newTable(in, defaultLimits, encoding)
+	if err != nil {
+		return err
+	}
+	first, err := t.readHeader()
+	if err != nil {
+		return err
+	}
+	if err := header(first); err != nil {
+		return err
+	}
+	for {
+		if err := t.next(); err != nil || t.cells == nil {
+			return err
+		}
+		if len(t.cells) != len(first) {
+			const format = "the row has %d cells instead of %d; the file is cut off, or a cell with %q lacks its quotes"
+			return t.inRow(fmt.Errorf(format, len(t.cells), len(first), t.reader.Comma))
+		}
+		if err := row(t.cells); err != nil {
+			return t.inRow(err)
+		}
+	}
+}
+
+// newTable returns a table before its first row, and without a layout.
+func newTable(in io.Reader, l limits, encoding string) (*table, error) {
 	t := &table{limits: l, input: &io.LimitedReader{R: in, N: l.bytes + 1}}
-	text, err := t.decode(opts.Encoding)
+	text, err := t.decode(encoding)
 	if err != nil {
 		return nil, err
 	}
@@ -81,15 +126,7 @@ func openTable(in io.Reader, l limits, opts Options) (*table, error) {
 	t.reader.Comma = findSeparator(start)
 	t.reader.FieldsPerRecord = -1
 	t.reader.ReuseRecord = true
-	header, err := t.readHeader()
-	if err != nil {
-		return nil, err
-	}
-	if err := t.next(); err != nil {
-		return nil, err
-	}
-	t.layout, err = newLayout(header, t.cells, opts.Columns)
-	return t, err
+	return t, nil
 }
 
 // decode returns the file as UTF-8. A byte order mark overrides the named encoding.

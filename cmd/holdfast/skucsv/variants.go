@@ -79,6 +79,7 @@ func shareSettings(rows []entry) {
 		rows[i].invalid = cmp.Or(rows[i].invalid, err)
 		rows[i].settings = source.settings
 		rows[i].HasMaxQty = source.HasMaxQty
+		rows[i].Codes = source.Codes
 	}
 }
 

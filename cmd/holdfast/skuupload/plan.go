@@ -55,6 +55,7 @@ type Plan struct {
 
 	trial       *upload         // the dry run
 	hasVariants map[string]bool // by SKU of the catalogue
+	hasCodes    map[string]bool // a subset of hasVariants
 	suspicions  map[int]string  // by row; see suspicion
 }
 
@@ -73,6 +74,7 @@ func NewPlan(ctx context.Context, c *client.Client, file *skucsv.File, opts Opti
 
 func newPlan(ctx context.Context, try sendBatch, existing catalogue, file *skucsv.File, opts Options) (*Plan, error) {
 	p := &Plan{trial: newUpload(file, opts.Progress), hasVariants: make(map[string]bool), suspicions: make(map[int]string)}
+	p.hasCodes = make(map[string]bool)
 	plain := slices.DeleteFunc(slices.Clone(file.Items), func(item skucsv.Item) bool { return item.Variant != "" })
 	if err := p.trial.run(ctx, try, plain); err != nil {
 		return nil, err
@@ -168,7 +170,8 @@ func (p *Plan) compare(skus iter.Seq2[[]client.SKU, error]) error {
 				similar.addAbsent(s.VariantCount > 0, s.SKU)
 			}
 			switch {
-			case s.VariantCount > 0:
+			case s.VariantCount > 0, s.Codes:
+				p.hasCodes[s.SKU] = s.Codes
 				p.hasVariants[s.SKU] = true
 				p.AbsentVariants += s.VariantCount // until tryVariants finds them
 			case !inFile:
@@ -211,6 +214,9 @@ func (p *Plan) addChange(item *skucsv.Item, s *client.Variant) string {
 	})
 	after := b.NetAfter(&balance.Count{OnHand: *item.Units, SoldSeen: item.SoldSeen, ReturnedSeen: item.ReturnedSeen})
 	if after == b.Net() {
+		return client.Unchanged
+	}
+	if p.hasCodes[item.SKU] && after > b.Net() { // A count never revives a code.
 		return client.Unchanged
 	}
 	p.Changes = append(p.Changes, Change{Name: item.Name, From: b.Net(), To: after, row: item.Row})

@@ -78,7 +78,10 @@ func (p *Plan) variantRows() (rows []variantRow) {
 		unmatched := p.hasVariants[item.SKU] || p.trial.failures[item.Row].Reason == stock.SKUNotFound.String()
 		switch {
 		case item.Variant != "":
-			rows = append(rows, variantRow{&file.Items[i], item.Name})
+			if item.Codes || p.hasCodes[item.SKU] { // The dry run rejects what cannot be a code.
+				file.Items[i].Variant = cmp.Or(stock.NormalizeCode(item.Variant), item.Variant)
+			}
+			rows = append(rows, variantRow{&file.Items[i], file.Items[i].Name})
 		case file.IsCount() && unmatched:
 			rows = append(rows, variantRow{&file.Items[i], skucsv.Name{Variant: item.SKU}})
 		}

@@ -131,7 +131,7 @@ func (b *buyer) visit(open context.Context) (err error) {
 		}
 		err = b.place("orders with variants", client.NewOrder{Lines: seats})
 	case percent < 94:
-		err = b.placeQuote()
+		err = b.placePriced()
 	default:
 		err = b.queue(open)
 	}
@@ -187,6 +187,11 @@ func (b *buyer) place(feature string, o client.NewOrder) error {
 		return nil
 	}
 	cart := sale.Cart{Key: b.key, User: b.user, Lines: requestedLines(o.Lines)}
+	for _, line := range b.order.Lines {
+		if line.Kind != client.KindGoods { // The buyer has not asked for it.
+			cart.Lines = append(cart.Lines, sale.Line{SKU: line.SKU, Ref: line.Ref, Qty: line.Qty, Optional: true})
+		}
+	}
 	b.request = cart.Order()
 	b.catalogue.log.PlacedCart(cart, reply, adapter.LinesOfOrder(b.order))
 	return nil
@@ -223,6 +228,7 @@ func (b *buyer) placeCart(more ...client.NewLine) error {
 	switch {
 	case err == nil:
 		b.catalogue.log.Changed(change, sale.Accepted, adapter.LinesOfOrder(changed))
+		b.order = changed
 		b.soak.counts.add("changed carts", 1)
 	case hasExpired(err): // An earlier attempt may have come in time.
 		b.catalogue.log.Changed(change, sale.Unknown, nil)
@@ -232,14 +238,10 @@ func (b *buyer) placeCart(more ...client.NewLine) error {
 	return nil
 }
 
-// placeQuote requires that exactly the orders with a coupon get the discount.
-func (b *buyer) placeQuote() error {
-	request := client.QuoteRequest{User: b.user, Lines: []client.LineWithPrice{{SKU: b.catalogue.goods[0], UnitPrice: price}}}
-	quote, err := call(b.soak, func(ctx context.Context, via *client.Client) (client.Quote, error) { return via.Quote(ctx, request) })
-	if err != nil {
-		return fmt.Errorf("quote: %w", err)
-	}
-	err = b.place("orders from quotes", client.NewOrder{Lines: quote.OrderLines})
+// placePriced requires that exactly the orders with a coupon get the discount.
+func (b *buyer) placePriced() error {
+	lines := []client.NewLine{{SKU: b.catalogue.goods[0], Qty: 1, UnitPrice: new(int64(price))}}
+	err := b.place("priced orders", client.NewOrder{Lines: lines})
 	if err != nil || b.order.ID == "" {
 		return err
 	}
@@ -253,8 +255,8 @@ func (b *buyer) placeQuote() error {
 			b.soak.counts.add("orders with gifts", 1)
 		}
 	}
-	if b.order.Total() != want {
-		return fmt.Errorf("the order %+v costs %d, want %d", b.order, b.order.Total(), want)
+	if *b.order.Total != want {
+		return fmt.Errorf("the order %+v costs %d, want %d", b.order, *b.order.Total, want)
 	}
 	return nil
 }
@@ -324,8 +326,9 @@ func (b *buyer) cancel() error {
 func (b *buyer) pay(feature string) error {
 	u := b.update(sale.Pay)
 	u.Payment = "pay-" + b.key
+	u.Revision = b.order.Revision
 	payment, err := call(b.soak, func(ctx context.Context, via *client.Client) (client.Payment, error) {
-		return via.ReportPayment(ctx, u.ID, u.Payment)
+		return via.ReportPayment(ctx, u.ID, client.Charge{PaymentID: u.Payment, Amount: b.order.Total, Revision: u.Revision})
 	})
 	if err != nil {
 		return fmt.Errorf("pay %s: %w", u.ID, err)

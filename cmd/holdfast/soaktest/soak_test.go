@@ -150,7 +150,7 @@ func (s *soak) report() {
 // features must each succeed at least once in a run.
 var features = []string{
 	"orders", "single orders", "carts across shards", "changed carts", "orders with variants", "orders with coupons",
-	"orders with gifts", "orders from quotes", "orders from the waiting room", "raffle entries", "paid wins", "verified draws",
+	"orders with gifts", "priced orders", "orders from the waiting room", "raffle entries", "paid wins", "verified draws",
 	"payments", "cancellations", "expired rows", "returns", "refunds", "refusals", "resolved unknown outcomes",
 	"stock counts", "deleted SKUs", "orders read back", "events in feed and webhooks", "repeated webhooks",
 }

@@ -47,9 +47,8 @@ func covers(listed, dir string) bool {
 	return within(dir, listed) && !slices.ContainsFunc(separate, between)
 }
 
-// standalone packages import nothing of this module, not even a library. Shops compile the client,
-// and a price depends only on its arguments.
-var standalone = map[string]bool{"client": true, "stock/pricing": true}
+// standalone packages import nothing of this module, not even a library. Shops compile the client.
+var standalone = map[string]bool{"client": true}
 
 // inStateMachine reports whether dir is a part of the state machine of a shard. These packages
 // import only each other, because the other libraries have clocks and files (R1).
@@ -83,7 +82,7 @@ var restrictions = []restriction{
 	{"wal/fusetest", nil},
 
 	{"cluster", []string{"stock", "wal", "cluster"}},
-	{"cluster/cart", []string{"stock", "cluster/cart"}},
+	{"cluster/cart", []string{"stock", "stock/pricing", "cluster/cart"}},
 	{"cluster/meta", []string{"stock", "cluster/meta"}},
 	{"cluster/membership", []string{"stock", "cluster"}},
 	{"cluster/forward", []string{"stock", "cluster"}},
@@ -120,7 +119,7 @@ var restrictions = []restriction{
 // forTests adds to the restriction of a directory, for test files and test support.
 var forTests = map[string][]string{
 	node:              {"bench/sale", relay},
-	node + "/simtest": {"bench/sale"},
+	node + "/simtest": {"bench/sale", "stock/pricing"},
 	relay:             {"stock", "api"}, // Its webhooks must match the contract of the API.
 }
 
@@ -187,6 +186,8 @@ var contained = []containment{
 	{"golang.org/x/sync", aboveCore, nil},
 	{"golang.org/x/time", []string{"api"}, nil},
 	{"golang.org/x/text", []string{"cmd"}, nil},
+	{"golang.org/x/text/unicode/rangetable", []string{"stock"}, nil},
+	{"golang.org/x/text/unicode/norm", []string{"stock", "cmd"}, nil},
 	{"golang.org/x/term", []string{"cmd"}, nil},
 	{"github.com/standard-webhooks/standard-webhooks/libraries", []string{"client", "cmd", relay}, []string{example, "sdk"}},
 	{"github.com/chromedp", nil, []string{"internal/testkit/browsertest", "cmd"}},

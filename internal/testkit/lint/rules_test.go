@@ -86,7 +86,7 @@ func TestRestrictionsOnlyNarrowTheOrder(t *testing.T) {
 func TestPackagesStayApart(t *testing.T) {
 	for file, forbidden := range map[string][]string{
 		"stock/a_test.go":         {"client", "stock/pricing"},
-		"stock/pricing/a.go":      {"client", "stock"},
+		"stock/pricing/a.go":      {"client"},
 		"storage/a.go":            {"storage/feed", "stock/pricing"},
 		"storage/feed/a.go":       {"storage"},
 		"cluster/forward/a.go":    {"cluster/feedreader", "storage/feed"},

@@ -55,8 +55,6 @@ var cluster = []mutant{
 		"cluster/meta", "table.TicketKeys = TicketKeys{}", "table.TicketKeys.Draw = TicketKey{}", "cmd/holdfast/node", "TestBackupsHaveNoTicketKey"},
 	{"order-in-doubt-diverted", "an order that one cluster may have accepted is also sent to the overflow cluster",
 		"client", "c.overflow != nil && !k.inDoubt &&", "c.overflow != nil &&", "client", "InDoubtIsNotDiverted"},
-	{"chosen-coordinator-ignored", "one key places an order with a coupon and another without",
-		"api", "ChosenCoordinator: o.SKU,", "", "api", "ChosenCoordinator"},
 	{"resend-to-leader-unmarked", "the leader refuses an order for good while a follower still forwards it (R4)",
 		"client", "k.inDoubt = inDoubt", "k.inDoubt = false", "client", "FailedVoterCostsNoOrder"},
 	{"failed-resend-not-executed", "an order that a follower may have forwarded is reported as not executed",

@@ -41,7 +41,7 @@ type mutant struct {
 }
 
 func all() []mutant {
-	return slices.Concat(domain, actors, shedding, cluster, log, storageAndAPI, changeFeed, entryNode, counts, variants, carts, amounts, scopes, identities, restore,
+	return slices.Concat(domain, actors, shedding, cluster, log, storageAndAPI, changeFeed, entryNode, counts, variants, carts, amounts, reconciliation, scopes, identities, restore,
 		orderLines, shadowLedgers, promotionSet, placement, followers, learners, allocation, quotes, rehearsals, autoFreeze, reloads)
 }
 

@@ -12,12 +12,6 @@ import (
 	"holdfast/client"
 )
 
-// payment is the body of the three calls about a payment.
-type payment struct {
-	ID       string `json:"payment_id"`
-	Revision int64
-}
-
 // withBody passes the decoded body of a call to f.
 func withBody[Body any](k *call, f func(Body) (any, error)) (any, error) {
 	var body Body
@@ -71,10 +65,6 @@ func (k *call) runPublic(ctx context.Context, c *client.Client) (any, error) {
 		return withBody(k, func(o client.NewOrder) (any, error) { return c.Abandon(ctx, k.Key, o) })
 	case "quote":
 		return withBody(k, func(r client.QuoteRequest) (any, error) { return c.Quote(ctx, r) })
-	case "order_quote":
-		return withBody(k, func(o client.OrderWithQuote) (any, error) { return c.OrderQuote(ctx, k.Key, o) })
-	case "abandon_quote":
-		return withBody(k, func(o client.OrderWithQuote) (any, error) { return c.AbandonQuote(ctx, k.Key, o) })
 	case "place_batch":
 		return withBody(k, func(b struct{ Orders []client.BatchItem }) (any, error) { return c.PlaceBatch(ctx, b.Orders) })
 	case "get_order":
@@ -85,11 +75,11 @@ func (k *call) runPublic(ctx context.Context, c *client.Client) (any, error) {
 	case "change_order":
 		return withBody(k, func(p client.OrderPatch) (any, error) { return c.UpdateOrder(ctx, k.OrderID, p) })
 	case "confirm":
-		return withBody(k, func(p payment) (any, error) { return c.ConfirmForRevision(ctx, k.OrderID, p.ID, p.Revision) })
+		return withBody(k, func(p client.Charge) (any, error) { return c.Confirm(ctx, k.OrderID, p) })
 	case "report_payment":
-		return withBody(k, func(p payment) (any, error) { return c.ReportPaymentForRevision(ctx, k.OrderID, p.ID, p.Revision) })
+		return withBody(k, func(p client.Charge) (any, error) { return c.ReportPayment(ctx, k.OrderID, p) })
 	case "mark_refunded":
-		return withBody(k, func(p payment) (any, error) { return c.MarkRefunded(ctx, k.OrderID, p.ID) })
+		return withBody(k, func(p client.Charge) (any, error) { return c.MarkRefunded(ctx, k.OrderID, p.PaymentID) })
 	case "list_refunds":
 		page, err := c.RefundsDue(ctx, "", 0)
 		return page.Refunds, err
@@ -177,7 +167,7 @@ func (k *call) runAdmin(ctx context.Context, c *client.Client) (any, error) {
 
 func (k *call) settle(ctx context.Context, c *client.Client) (any, error) {
 	var refunds []string
-	event := client.PaymentEvent{OrderID: k.OrderID, PaymentID: k.PaymentID, Refunded: k.Refunded}
+	event := client.PaymentEvent{OrderID: k.OrderID, PaymentID: k.PaymentID, Amount: k.Amount, Revision: k.Revision, Refunded: k.Refunded}
 	result, err := c.HandlePayment(ctx, event, client.PaymentHooks{
 		Refund: func(_ context.Context, charge string) error {
 			if k.RefundFails {

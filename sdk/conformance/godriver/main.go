@@ -35,6 +35,8 @@ type call struct {
 	Key, SKU, User, Ticket, Prefix string
 	OrderID                        string `json:"order_id"`
 	PaymentID                      string `json:"payment_id"`
+	Amount                         *int64
+	Revision                       int64
 	Retry, Refunded                bool
 	RefundFails                    bool `json:"refund_fails"`
 	Cursor, Until, Secret, Payload string
@@ -91,11 +93,8 @@ func (k *call) open() (any, error) {
 // result translates what the client has returned.
 func (k *call) result(value any, err error) object {
 	r := object{"id": k.ID, "code": client.CodeOf(err), "message": fmt.Sprintf("%+v", err)}
-	if q, ok := value.(client.Quoted); ok {
-		r["total"] = q.Total()
-		r["quote"] = q.Quote
-		r["excluded"] = q.Excluded
-		value = q.Placed
+	if p, ok := errors.AsType[*client.Problem](err); ok {
+		r["quote"] = p.Quote
 	}
 	placed, isOrder := value.(client.Placed)
 	if isOrder {

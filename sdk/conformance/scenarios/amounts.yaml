@@ -13,7 +13,7 @@ steps:
     with: {order_id: $ada.order.id, body: {revision: 1, qty: 3, amount: 1000}}
     want: {value: {amount: 1000}}
   - call: report_payment
-    with: {order_id: $ada.order.id, body: {payment_id: pay-1}}
+    with: {order_id: $ada.order.id, body: {payment_id: pay-1, amount: 1000, revision: 2}}
   - call: return_order
     with: {order_id: $ada.order.id, key: return-1, body: {qty: 2}}
     faults: [drop-response]

@@ -1,4 +1,4 @@
-about: A repeated order with any_of gets the same seats, also if another quote has placed it.
+about: A repeated order with any_of gets the same seats, also if it took the last coupon.
 skus:
   coupon: {stock: 1}
   gig:
@@ -16,7 +16,7 @@ steps:
     with: {body: {orders: [{key: k1, sku: $gig, any_of: [stalls, balcony], qty: 2, amount: 100, user: bob}]}}
     faults: [drop-response]
     want: {value: [{order: {lines: [{variant: A1, amount: 50}, {variant: B1, amount: 50}]}}]}
-  - call: order_quote
+  - call: place
     with:
       key: cart-1
       body: &cart
@@ -24,13 +24,13 @@ steps:
         lines:
           - &any {sku: $gig, any_of: [balcony], ref: adult, qty: 2, unit_price: 1000}
           - &named {sku: $gig, variant: B2, ref: adult, unit_price: 1000}
-    want: {total: 2700, order: {lines: [{sku: $coupon}, {variant: B2, ref: adult}, {variant: B3}, {variant: B4}]}}
+    want: {order: {total: 2700, lines: [{sku: $coupon}, {variant: B2, ref: adult}, {variant: B3}, {variant: B4}]}}
   - {call: quote, with: {body: *cart}, repeat: true, want: {value: {total: 3000}}}
-  - {call: order_quote, with: {key: cart-1, retry: true, body: *cart}, want: {total: 2700, replayed: true, quote: null}}
-  - call: order_quote
+  - {call: place, with: {key: cart-1, retry: true, body: *cart}, want: {replayed: true, order: {total: 2700}}}
+  - call: place
     with: {key: cart-1, retry: true, body: {user: ada, lines: [*any, {<<: *named, variant: B1}]}}
     want: &reused {outcome: refused, code: idempotency_key_reused}
-  - call: order_quote
+  - call: place
     with: {key: cart-1, retry: true, body: {user: ada, lines: [*any, {<<: *named, ref: child}]}}
     want: *reused
 ledger:

@@ -22,7 +22,7 @@ steps:
     want: {outcome: refused, code: invalid_state, order: {state: cancelled}}
   - {call: availability, with: {sku: $lamp}, repeat: true, want: {value: {entries: 2}}}
   - call: settle
-    with: {order_id: $cy.value.0.order.id, payment_id: pay-1, refunded: false, refund_fails: false}
+    with: {order_id: $cy.value.0.order.id, payment_id: pay-1, amount: 100, refunded: false, refund_fails: false}
     want: {value: {result: refunded, refunds: [pay-1]}}
 
   - {call: cancel_order, with: {order_id: $ada.order.id}}

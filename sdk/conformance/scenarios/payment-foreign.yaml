@@ -7,7 +7,7 @@ steps:
     with: {body: {sku: $lamp, user: ada}}
     as: foreign
   - call: settle
-    with: &payment {order_id: $foreign.order.id, payment_id: pay-1, refunded: false, refund_fails: false}
+    with: &payment {order_id: $foreign.order.id, payment_id: pay-1, amount: 100, refunded: false, refund_fails: false}
     want: &review {value: {result: review, refunds: []}}
   - call: settle
     with: {<<: *payment, order_id: invoice/2030-17}

@@ -6,7 +6,7 @@ steps:
     with: {body: {sku: $lamp, user: ada}}
     as: ada
   - call: settle
-    with: &first {order_id: $ada.order.id, payment_id: pay-1, refunded: false, refund_fails: false}
+    with: &first {order_id: $ada.order.id, payment_id: pay-1, amount: 100, refunded: false, refund_fails: false}
     faults: [drop-response]
     want: &confirmed {value: {result: confirmed, refunds: []}}
   - call: settle

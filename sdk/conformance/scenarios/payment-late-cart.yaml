@@ -11,11 +11,11 @@ steps:
   - {call: place, with: {body: {<<: *cart, user: bob}}, want: {outcome: accepted|refused}, as: bob}
   - *released
   - call: settle
-    with: {order_id: $ada.order.id, payment_id: pay-1, refunded: false, refund_fails: false}
+    with: {order_id: $ada.order.id, payment_id: pay-1, amount: 100, refunded: false, refund_fails: false}
     faults: [drop-response]
     want: {value: {result: confirmed, refunds: []}}
   - call: settle
-    with: {order_id: $bob.order.id, payment_id: pay-2, refunded: false, refund_fails: false}
+    with: {order_id: $bob.order.id, payment_id: pay-2, amount: 100, refunded: false, refund_fails: false}
     want: {value: {result: refunded, refunds: [pay-2]}}
   - {call: list_orders, with: {sku: $shade, user: bob}, want: {value: [{id: $bob.order.id, lines: [{sku: $lamp}, {variant: red}]}]}}
   - {call: get_order, with: {order_id: $bob.order.id}, want: {value: {state: expired}}}

@@ -14,10 +14,10 @@ steps:
   - {call: get_order, with: {order_id: $ada.order.id}, repeat: true, want: {value: {state: expired}}}
   - {call: get_order, with: {order_id: $bob.order.id}, repeat: true, want: {value: {state: expired}}}
   - call: settle
-    with: {order_id: $ada.order.id, payment_id: pay-1, refunded: false, refund_fails: false}
+    with: {order_id: $ada.order.id, payment_id: pay-1, amount: 100, refunded: false, refund_fails: false}
     want: {value: {result: refunded, refunds: [pay-1]}}
   - call: settle
-    with: {order_id: $bob.order.id, payment_id: pay-2, refunded: false, refund_fails: false}
+    with: {order_id: $bob.order.id, payment_id: pay-2, amount: 100, refunded: false, refund_fails: false}
     want: {value: {result: confirmed, refunds: []}}
 ledger:
   lamp: {available: 1}

@@ -1,25 +1,23 @@
 // Turns a cart into an order. The invariant: Holdfast has no order whose key the shop has not stored.
 
 import { randomUUID } from 'node:crypto';
-import { isDeepStrictEqual } from 'node:util';
 import { NotExecutedError } from 'holdfast-sdk';
 import { holdfast } from './config.js';
-import { advance, carts, priceOf, purchases } from './store.js';
+import { advance, carts, priceOf, purchases, remember } from './store.js';
 
 /** @import { PlaceResult } from 'holdfast-sdk' */
 /** @import { Cart, Offer, Purchase } from './store.js' */
 
 /** Prices the cart, and stores the result for the Buy button. @param {Cart} cart */
 export async function makeOffer(cart) {
-  const quote = await holdfast.quotes.create({
-    user: cart.user,
-    codes: cart.code ? [cart.code] : [],
-    lines: cart.lines.map(({ sku, qty }) => ({ sku, qty, unit_price: priceOf(sku) })),
-  });
-  // The quote adds the amounts, the coupon and the gift. The cart's line adds its queue ticket.
-  const lines = quote.order_lines.map((line) => ({ ...cart.lines.find(({ sku }) => sku === line.sku), ...line }));
-  const key = cart.offer && isDeepStrictEqual(cart.offer.lines, lines) ? cart.offer.key : randomUUID();
-  cart.offer = { quote, lines, key };
+  const { user, change, offer } = cart;
+  const codes = cart.code ? [cart.code] : [];
+  const lines = cart.lines.map((line) => ({ ...line, unit_price: priceOf(line.sku) }));
+  const goods = lines.map(({ sku, qty, unit_price }) => ({ sku, qty, unit_price })); // without tickets
+  // With order_id, a coupon that this order already holds counts as available.
+  const quote = await holdfast.quotes.create({ user, codes, lines: goods, order_id: change?.order.id });
+  const same = offer?.quote.total === quote.total; // Another total needs another key.
+  cart.offer = same ? { ...offer, quote } : { quote, lines, codes, key: randomUUID() };
   return cart.offer;
 }
 
@@ -35,9 +33,10 @@ export function buy(user, offer) {
 
 /** @param {Purchase} purchase @param {{ retry: boolean }} options */
 async function place(purchase, { retry }) {
-  const { key, user, lines } = purchase;
+  const { key, user, lines, codes, quote } = purchase;
+  const order = { user, lines, codes, expected_total: quote.total, client_ref: key };
   try {
-    record(purchase, await holdfast.orders.place({ user, lines, client_ref: key }, { key, retry }));
+    record(purchase, await holdfast.orders.place(order, { key, retry }));
   } catch (error) {
     console.warn(`Purchase ${key}: ${error}`);
     // After an OutcomeUnknownError the order may exist, so the state stays "unknown".
@@ -51,9 +50,9 @@ async function place(purchase, { retry }) {
 /** @param {Purchase} purchase @param {PlaceResult} result */
 function record(purchase, result) {
   if (result.outcome === 'accepted') {
-    purchase.order = result.order;
-    advance(purchase, result.order.state);
+    remember(purchase, result.order);
   } else {
+    purchase.newQuote = result.problem.quote; // comes with price_changed
     purchase.refusals = result.problem.refused ?? [{ code: result.code }];
     advance(purchase, result.order?.state ?? 'refused'); // The key's order may have ended.
   }

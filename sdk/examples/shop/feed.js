@@ -1,8 +1,9 @@
 // Follows the change feed, which reports what no response can: that a hold has expired. Shipping
-// starts here too, because the feed repeats an event that a crash has interrupted.
+// and the refunds of returns start here too, because the feed repeats an event that a crash has
+// interrupted.
 
 import { holdfast } from './config.js';
-import { advance, COUPON_SKU, feedPosition, purchases } from './store.js';
+import { advance, feedPosition, purchases, returnsToRefund } from './store.js';
 
 /** @import { EventLine, FeedEvent } from 'holdfast-sdk' */
 /** @import { Purchase } from './store.js' */
@@ -22,7 +23,11 @@ function apply(event) {
   if (!purchase) return; // The feed has the orders of all API keys.
   switch (event.type) {
     case 'order.confirmed':
+      purchase.paymentId = event.data.payment_id;
       ship(purchase, event.data.lines);
+      break;
+    case 'order.returned':
+      if (event.data.refund_amount) returnsToRefund.set(event.id, { purchase, amount: event.data.refund_amount });
       break;
     case 'order.expired':
       advance(purchase, 'expired');
@@ -46,6 +51,6 @@ function apply(event) {
  */
 function ship(purchase, lines) {
   advance(purchase, 'shipped');
-  const parcel = lines.filter(({ sku }) => sku !== COUPON_SKU);
+  const parcel = lines.filter(({ kind }) => kind !== 'coupon');
   console.log(`Shipping purchase ${purchase.key}: ${parcel.map(({ sku, qty }) => `${qty} ${sku}`).join(', ')}`);
 }

@@ -35,9 +35,13 @@ func TestMain(m *testing.M) { sdktest.Main(m) }
 // The SKUs in promotions.yaml.
 const coupon, gift = "coupon-welcome", "stickers"
 
+// longHold outlasts the test on any machine, but not a Checkout page.
+const longHold = 20 * time.Minute
+
 // shop is a run of start.js. The shop reaches the node's public listener through a proxy.
 type shop struct {
 	url, nodeURL, keyFile string
+	dataDir, stripeURL    string
 	nodePID               int
 	admin                 *client.Client
 	// fault replaces the proxy's handling of POST /v1/orders, unless it is nil.
@@ -63,11 +67,13 @@ func startShop(t *testing.T, project *sdktest.Project) *shop {
 	proxy := httptest.NewUnstartedServer(nil)
 	t.Cleanup(proxy.Close)
 	s.launch(t, project, "PORT=0", "SHOP_NODES=http://"+proxy.Listener.Addr().String(), "SHOP_TIMEOUT_MS=120000",
-		"HOLDFAST_BODY_TIMEOUT=1m", "HOLDFAST_DISK_STALL_EXIT=2m")
+		"SHOP_STRIPE_KEY=", "HOLDFAST_BODY_TIMEOUT=1m", "HOLDFAST_DISK_STALL_EXIT=2m")
 	printed := s.awaitOutput(t, `(?s)Node: +(\S+) \(process (\d+)\).*Console: +(\S+)/ \(key in (.+?)\).*Shop: +(\S+)/\n`)
 	s.nodeURL = printed[1]
 	s.keyFile = printed[4]
 	s.url = printed[5]
+	s.dataDir = s.awaitOutput(t, `Data: +(.+)`)[1]
+	s.stripeURL = s.awaitOutput(t, `Stripe: +(\S+)/payments.csv`)[1]
 	s.nodePID, _ = strconv.Atoi(printed[2]) // The pattern matches only digits.
 
 	target, err := url.Parse(s.nodeURL)
@@ -88,8 +94,8 @@ func startShop(t *testing.T, project *sdktest.Project) *shop {
 	must(t, err)
 	t.Cleanup(admin.Close)
 	s.admin = admin.Retrying(client.RetryPolicy{})
-	for _, sku := range []string{"sneaker", "cap", "socks", coupon, gift} {
-		s.setHold(t, sku, time.Hour) // so that the machine's speed does not matter
+	for _, sku := range []string{"sneaker", "cap", "socks"} {
+		s.setHold(t, sku, longHold)
 	}
 	return s
 }
@@ -189,7 +195,7 @@ type visitor struct {
 	http *http.Client
 }
 
-// page is a response. location is the target of a redirect.
+// page is a response. location is the target of a redirect. Outside the shop, path is a whole URL.
 type page struct {
 	status               int
 	path, location, body string
@@ -220,18 +226,25 @@ func (v *visitor) read(response *http.Response, err error) page {
 	defer response.Body.Close()
 	body, err := io.ReadAll(response.Body)
 	must(v.t, err)
-	return page{response.StatusCode, response.Request.URL.Path, response.Header.Get("Location"), string(body)}
+	return page{response.StatusCode, strings.TrimPrefix(response.Request.URL.String(), v.base), response.Header.Get("Location"), string(body)}
+}
+
+func (v *visitor) resolve(path string) string {
+	if strings.HasPrefix(path, "/") {
+		return v.base + path
+	}
+	return path
 }
 
 func (v *visitor) get(path string) page {
 	v.t.Helper()
-	return v.read(v.http.Get(v.base + path))
+	return v.read(v.http.Get(v.resolve(path)))
 }
 
 // post submits a form, which is given as a query string.
 func (v *visitor) post(path, form string) page {
 	v.t.Helper()
-	return v.read(v.http.Post(v.base+path, "application/x-www-form-urlencoded", strings.NewReader(form)))
+	return v.read(v.http.Post(v.resolve(path), "application/x-www-form-urlencoded", strings.NewReader(form)))
 }
 
 // submit is post, followed by the redirect.
@@ -244,7 +257,7 @@ func (v *visitor) submit(path, form string) page {
 	return v.get(response.location)
 }
 
-var buyButton = regexp.MustCompile(`name="key" value="([^"]+)">Buy<`)
+var buyButton = regexp.MustCompile(`name="key" value="([^"]+)">(?:Buy|Save)<`)
 
 // add puts a line into the cart, and returns the form that the cart's Buy button submits.
 func (v *visitor) add(sku string, qty int) (form string) {

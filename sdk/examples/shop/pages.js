@@ -1,9 +1,9 @@
 // The shop's HTML. Every page is built with the tag html, which escapes all values.
 
-import { COUPON_SKU, GIFT_SKU, HOT_SKU, priceOf, products } from './store.js';
+import { GIFT_SKU, HOT_SKU, products } from './store.js';
 
-/** @import { Availability, Quote } from 'holdfast-sdk' */
-/** @import { Cart, Line, Offer, Purchase, State } from './store.js' */
+/** @import { Availability, Line, Problem, Quote } from 'holdfast-sdk' */
+/** @import { Cart, Offer, Purchase, State } from './store.js' */
 
 /** An error whose message is for the user. */
 export class PageError extends Error {
@@ -34,20 +34,22 @@ export function html(strings, ...values) {
 /** @param {number} cents */
 export const money = (cents) => (cents / 100).toLocaleString('en', { style: 'currency', currency: 'EUR' });
 
-/** The names of the promotions in promotions.yaml, and of their SKUs. */
+/** The names of the promotions in promotions.yaml, and of their gift. */
 const NAMES = new Map([
   ['cap-sale', '20 % off caps'],
   ['welcome', '5 % welcome discount'],
   ['spend', '€5 off from €50'],
-  [COUPON_SKU, 'Welcome coupon'],
+  ['sample', 'Free sample'],
   [GIFT_SKU, 'Stickers'],
 ]);
 
 /** @param {string} id A SKU or a promotion. */
 const nameOf = (id) => products.get(id)?.name ?? NAMES.get(id) ?? id;
 
+const NAVIGATION = html`<a href="/">Example shop</a><nav><a href="/cart">Cart</a><a href="/orders">Orders</a></nav>`;
+
 /** @param {string} title @param {Markup} content */
-export function page(title, content) {
+export function page(title, content, header = NAVIGATION) {
   return html`<!doctype html>
 <html lang="en">
 <head>
@@ -59,7 +61,7 @@ export function page(title, content) {
   <script type="module" src="/live.js"></script>
 </head>
 <body>
-  <header><a href="/">Example shop</a><nav><a href="/cart">Cart</a><a href="/orders">Orders</a></nav></header>
+  <header>${header}</header>
   <main>${content}</main>
   <footer>Holdfast keeps the stock. No money moves, and nothing is shipped.</footer>
 </body>
@@ -106,36 +108,45 @@ export function productsPage(stock) {
 /**
  * Lists the goods at their list prices, the gift, and what each promotion saves.
  *
- * @param {Quote} quote @param {{ sku: string }[]} ordered @param {(line: Line) => Markup | string} control
+ * @param {{ lines: Line[], total?: number }} priced A quote or an order.
+ * @param {(line: Line) => Markup | string} control
  */
-function receipt(quote, ordered, control = () => '') {
-  const rows = quote.lines.map(
-    (line) =>
-      html`<li><span>${line.qty} × ${nameOf(line.sku)}</span>${control(line)}<span>${money(line.qty * priceOf(line.sku))}</span></li>`,
-  );
-  if (ordered.some(({ sku }) => sku === GIFT_SKU))
-    rows.push(html`<li class="saving"><span>1 × ${nameOf(GIFT_SKU)}</span><span>Free</span></li>`);
-  const parts = quote.lines.flatMap(({ discounts }) => discounts);
-  for (const id of quote.applied) {
-    const saving = parts.filter(({ promotion }) => promotion === id).reduce((sum, { amount }) => sum + amount, 0);
-    if (saving > 0) rows.push(html`<li class="saving"><span>${nameOf(id)}</span><span>−${money(saving)}</span></li>`);
+function receipt({ lines, total = 0 }, control) {
+  const rows = [];
+  /** @type {Map<string, number>} */
+  const savings = new Map();
+  for (const line of lines.filter(({ kind }) => kind === 'goods')) {
+    const { sku, qty, unit_price = 0, discounts = [] } = line;
+    rows.push(html`<li><span>${qty} × ${nameOf(sku)}</span>${control(line)}<span>${money(qty * unit_price)}</span></li>`);
+    for (const { promotion, amount } of discounts) savings.set(promotion, (savings.get(promotion) ?? 0) + amount);
   }
-  return html`<ul class="rows">${rows}<li class="total"><span>Total</span><span>${money(quote.total)}</span></li></ul>`;
+  for (const { sku, qty } of lines.filter(isGift))
+    rows.push(html`<li class="saving"><span>${qty} × ${nameOf(sku)}</span><span>Free</span></li>`);
+  for (const [id, saving] of savings)
+    rows.push(html`<li class="saving"><span>${nameOf(id)}</span><span>−${money(saving)}</span></li>`);
+  return html`<ul class="rows">${rows}<li class="total"><span>Total</span><span>${money(total)}</span></li></ul>`;
 }
 
-/** @param {Quote} quote */
-function codeNote({ applied, skipped, unknown_codes }) {
+/** @param {Line} line */
+const isGift = ({ kind }) => kind === 'gift';
+
+/** @param {string} code @param {Quote} quote */
+function codeNote(code, { applied, unknown_codes }) {
+  if (!code) return 'Try the code HELLO, or SAMPLE with socks.';
   if (unknown_codes?.length) return 'This code does not exist.';
-  if (skipped.some(({ promotion }) => promotion === 'welcome')) return 'This code is not available right now.';
-  return applied.includes('welcome') ? 'The code works once per buyer.' : 'Try the code HELLO.';
+  const works = applied.includes('welcome') || applied.includes('sample');
+  return works ? 'The code works once per buyer.' : 'This code is not available right now.';
 }
 
 export function emptyCartPage() {
   return page('Cart', html`<div class="card"><h1>Your cart is empty</h1><a href="/">See the products</a></div>`);
 }
 
-/** @param {Cart} cart @param {Offer} offer */
-export function cartPage(cart, { quote, lines, key }) {
+/** @param {Cart} cart @param {Offer} offer @param {Problem} [problem] Why a change was refused. */
+export function cartPage(cart, { quote, key }, problem) {
+  const { change } = cart;
+  const heading = cart.lines.some(({ ticket }) => ticket) ? 'It is your turn to buy' : 'Your cart';
+  const action = change ? `/orders/${change.purchase.key}/change` : '/orders';
   /** @param {Line} line */
   const remove = ({ sku }) => html`
     <form method="post" action="/cart">
@@ -146,16 +157,17 @@ export function cartPage(cart, { quote, lines, key }) {
     'Cart',
     html`
     <div class="card">
-      <h1>${cart.lines.some(({ ticket }) => ticket) ? 'It is your turn to buy' : 'Your cart'}</h1>
-      ${receipt(quote, lines, remove)}
+      <h1>${change ? 'Change your order' : heading}</h1>
+      ${problem ? html`<p role="alert">The change was not saved. ${refusalNote(problem)}</p>` : ''}
+      ${receipt(quote, remove)}
       <form method="post" action="/cart/code">
         <label for="code">Code</label>
         <input id="code" name="code" value="${cart.code}" maxlength="32" autocomplete="off" aria-describedby="code-note">
         <button>Apply</button>
       </form>
-      <p class="note" id="code-note">${codeNote(quote)}</p>
-      <p class="note">Nothing is reserved until you click Buy. <a href="/">Continue shopping</a></p>
-      <form method="post" action="/orders"><button class="primary" name="key" value="${key}">Buy</button></form>
+      <p class="note" id="code-note">${codeNote(cart.code, quote)}</p>
+      <p class="note">${change ? 'Your order stays as it is until you click Save.' : 'Nothing is reserved until you click Buy.'} <a href="/">Continue shopping</a></p>
+      <form method="post" action="${action}"><button class="primary" name="key" value="${key}">${change ? 'Save' : 'Buy'}</button></form>
     </div>`,
   );
 }
@@ -184,6 +196,7 @@ const VIEWS = {
     text: 'Pay before the reservation ends.',
     actions: [
       ['pay', 'Go to payment'],
+      ['edit', 'Change the order'],
       ['cancel', 'Cancel the order'],
     ],
   },
@@ -213,13 +226,27 @@ const REFUSALS = {
   ticket_not_active: 'It is not your turn yet.',
   ticket_used: 'Your turn is over. You can join the queue again.',
   fenced: 'You have cancelled this order.',
+  price_changed: 'The price has changed.',
+  revision_mismatch: 'The order was changed in another tab.',
 };
 
+/** @param {{ code: string, sku?: string }} refusal */
+function refusalNote({ sku, code }) {
+  const subject = sku && code !== 'price_changed' ? `${nameOf(sku)}: ` : '';
+  return subject + (REFUSALS[code] ?? 'We cannot take this order right now.');
+}
+
 /** @type {Record<string, string>} By the reason of the refund. */
-const REFUNDS = { duplicate: 'You paid twice.', too_late: 'Your payment came too late.' };
+const REFUNDS = {
+  duplicate: 'You paid twice.',
+  too_late: 'Your payment came too late.',
+  changed: 'You changed the order after opening the payment page.',
+  underpaid: 'Your payment was below the total.',
+  return: 'Your return has arrived.',
+};
 
 /** @param {Purchase} purchase */
-export function orderPage({ key, state, quote, lines, order, refusals, refunds }) {
+export function orderPage({ key, state, quote, newQuote, order, refusals, refunds }) {
   const { heading, text, actions } = VIEWS[state];
   const notes = [text];
   if (state === 'held' && order?.expires_at) {
@@ -227,15 +254,23 @@ export function orderPage({ key, state, quote, lines, order, refusals, refunds }
       `It ends at ${new Date(order.expires_at).toLocaleTimeString('en', { timeZoneName: 'short' })}.`,
     );
   }
-  for (const { sku, code } of state === 'refused' ? refusals : []) {
-    notes.push(`${sku ? `${nameOf(sku)}: ` : ''}${REFUSALS[code] ?? 'We cannot take this order right now.'}`);
-  }
-  if (order && lines.length > order.lines.length) notes.push('The gift is no longer available.');
-  for (const { reason, paid } of refunds.values()) {
+  if (state === 'refused') notes.push(...refusals.map(refusalNote));
+  if (state === 'refused' && newQuote) notes.push(`It was ${money(quote.total)}, and is now ${money(newQuote.total)}.`);
+  if (order && quote.lines.some(isGift) && !order.lines.some(isGift)) notes.push('The gift is no longer available.');
+  for (const { reason, paid, amount } of refunds.values()) {
     notes.push(
-      `${REFUNDS[reason] ?? 'A payment bought nothing.'} We ${paid ? 'have refunded' : 'will refund'} ${money(quote.total)}.`,
+      `${REFUNDS[reason] ?? 'A payment bought nothing.'} We ${paid ? 'have refunded' : 'will refund'} ${amount ? money(amount) : 'that payment'}.`,
     );
   }
+  /** @param {Line} line */
+  const returnButton = ({ sku, qty, returned_qty: returned = 0 }) =>
+    state !== 'shipped' || returned === qty
+      ? ''
+      : html`
+    <form method="post" action="/orders/${key}/return">
+      <input type="hidden" name="unit" value="${returned + 1}">
+      <button name="sku" value="${sku}" aria-label="Return one: ${nameOf(sku)}">Return one</button>
+    </form>`;
   const buttons = actions.map(
     ([path, label], i) => html`
     <form method="post" action="/orders/${key}/${path}"><button class="${i === 0 ? 'primary' : ''}">${label}</button></form>`,
@@ -246,7 +281,7 @@ export function orderPage({ key, state, quote, lines, order, refusals, refunds }
     <div class="card" data-live aria-live="polite">
       <h1 class="${state}">${heading}</h1>
       ${notes.map((note) => html`<p>${note}</p>`)}
-      ${receipt(quote, order?.lines ?? lines)}
+      ${receipt(order ?? newQuote ?? quote, returnButton)}
       ${buttons.length > 0 ? html`<div class="actions">${buttons}</div>` : ''}
     </div>`,
   );

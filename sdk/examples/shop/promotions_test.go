@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"net/http"
 	"path"
+	"strings"
 	"testing"
 
 	"holdfast/client"
@@ -11,19 +12,12 @@ import (
 )
 
 // cartWithCode adds a pair of socks and the code, and returns the cart's page. It reloads the page,
-// because a quote omits a coupon or gift whose lookup is slow.
+// because a quote fails if the coupon's lookup is slow.
 func (v *visitor) cartWithCode() page {
 	v.t.Helper()
 	v.add("socks", 1)
-	cart := v.submit("/cart/code", "code=hello")
-	waittest.Until(v.t, "the coupon is available", func() bool {
-		if !cart.has("This code is not available right now.") {
-			return true
-		}
-		cart = v.get("/cart")
-		return false
-	})
-	return cart
+	v.post("/cart/code", "code=hello")
+	return v.await("/cart", "The code works once per buyer.")
 }
 
 // payAndAwaitParcel checks the charge and the shipped lines of an order.
@@ -31,7 +25,7 @@ func (v *visitor) payAndAwaitParcel(s *shop, order page, charge, parcel string) 
 	v.t.Helper()
 	payment := v.submit(order.path+"/pay", "")
 	v.expect(payment, "Simulated payment of "+charge)
-	v.submit(payment.path, "times=1")
+	v.submit(payment.path, "way=card")
 	s.awaitOutput(v.t, "Shipping purchase "+path.Base(order.path)+": "+parcel+"\n")
 }
 
@@ -52,7 +46,7 @@ func stackPromotions(t *testing.T, s *shop) {
 	caps := s.watch(t, "cap")
 	socks := s.watch(t, "socks")
 	v.add("cap", 3)
-	v.expect(v.submit("/cart/code", "code=WRONG"), "This code does not exist.", "€55.00")
+	v.expect(v.submit("/cart/code", "code=%00"+strings.Repeat("x", 300)), "This code does not exist.", "€55.00")
 	receipt := []string{"€75.00", "−€15.00", "−€3.45", "−€5.00", "1 × Stickers", "€60.55"}
 	v.cartWithCode()
 	cart := v.await("/cart", "1 × Stickers")
@@ -63,13 +57,10 @@ func stackPromotions(t *testing.T, s *shop) {
 	coupons(units{sold: 1})
 	gifts(units{sold: 1})
 
-	sold, err := s.admin.Orders(ctx, "cap", v.user(), "", 1)
-	if err != nil || len(sold.Orders) != 1 {
-		t.Fatalf("the user's orders: %+v, %v", sold, err)
-	}
+	sold := v.lastOrder(s, "cap")
 	var refunded int64
 	for _, part := range []client.ReturnUnits{{SKU: "cap", Qty: 1}, {}} {
-		returned, err := s.admin.Return(ctx, rand.Text(), sold.Orders[0].ID, part)
+		returned, err := s.admin.Return(ctx, rand.Text(), sold.ID, part)
 		if err != nil || returned.RefundAmount == nil {
 			t.Fatalf("return of %+v: %+v, %v", part, returned, err)
 		}
@@ -88,9 +79,10 @@ func stackPromotions(t *testing.T, s *shop) {
 func refuseUsedCoupon(t *testing.T, s *shop) {
 	v, socks := s.newVisitor(t), s.watch(t, "socks")
 	v.expect(v.submit("/orders", v.buyForm(v.cartWithCode())), "Reserved for you", "€8.55")
-	refused := v.submit("/orders", v.buyForm(v.cartWithCode()))
-	v.expect(refused, "Not ordered", "Welcome coupon: You have reached the limit per buyer.")
-	order := v.submit("/orders", v.buyForm(v.submit(refused.path+"/again", "")))
+	v.add("socks", 1)
+	cart := v.submit("/cart/code", "code=hello")
+	v.expect(cart, "This code is not available right now.")
+	order := v.submit("/orders", v.buyForm(cart))
 	v.payAndAwaitParcel(s, order, "€9.00", "1 socks")
 	socks(units{held: 1, sold: 1})
 }
@@ -108,6 +100,28 @@ func rejectChangedPrice(t *testing.T, s *shop) {
 	if response := v.post("/orders", form); response.status != http.StatusConflict {
 		t.Errorf("the old form got status %d", response.status)
 	}
+}
+
+// The coupon becomes unavailable between the quote and the order, or the change.
+func showChangedPrice(t *testing.T, s *shop) {
+	ada, bob := s.newVisitor(t), s.newVisitor(t)
+	socks := s.watch(t, "socks")
+	buy := ada.buyForm(ada.cartWithCode())
+	held := bob.buy("socks", 2)
+	bob.submit(held.path+"/edit", "")
+	save := bob.buyForm(bob.cartWithCode())
+	unfreeze := s.freeze(t, coupon)
+	defer unfreeze()
+
+	refused := ada.submit("/orders", buy)
+	ada.expect(refused, "Not ordered", "The price has changed.", "It was €8.55, and is now €9.00.")
+	cart := bob.post(held.path+"/change", save)
+	bob.expect(cart, "The change was not saved. The price has changed.")
+	socks(units{held: 2})
+
+	ada.expect(ada.submit("/orders", ada.buyForm(ada.submit(refused.path+"/again", ""))), "Reserved for you", "€9.00")
+	bob.expect(bob.submit(held.path+"/change", bob.buyForm(cart)), "1 × Socks", "€9.00")
+	socks(units{held: 2})
 }
 
 // The gift becomes unavailable between the quote and the order.

@@ -4,13 +4,14 @@ import { createHash, randomBytes } from 'node:crypto';
 import { fileURLToPath } from 'node:url';
 import express from 'express';
 import { HoldfastError } from 'holdfast-sdk';
+import { heldOrderOf, returnUnit, saveChange, startChange } from './changes.js';
 import { abandon, buy, makeOffer, resolve } from './checkout.js';
-import { holdfast, port } from './config.js';
+import { holdfast, port, site } from './config.js';
 import { followFeed } from './feed.js';
 import { cartPage, emptyCartPage, errorPage, orderPage, ordersPage, PageError, productsPage } from './pages.js';
 import { startPayment, webhook } from './payments.js';
-import { paymentPages, setWebhookUrl } from './provider.js';
 import { sendToQueue, takeTurn, waitingRoomProxy } from './queue.js';
+import { refundReturns } from './refunds.js';
 import { carts, HOT_SKU, products, purchases, purchasesOf, setCode, setLine } from './store.js';
 
 /** @import { NextFunction, Request, Response } from 'express' */
@@ -24,7 +25,7 @@ app.use((_req, res, next) => {
   res.set('Cache-Control', 'no-store');
   next();
 });
-app.use(paymentPages, webhook);
+app.use(webhook);
 app.use(identifyUser, express.urlencoded({ limit: '2kb' }));
 
 /**
@@ -58,6 +59,9 @@ app.post('/join', sendToQueue);
 app.post('/turn', takeTurn); // the node's --checkout-url
 
 app.get('/cart', async (_req, res) => {
+  const change = carts.get(res.locals.user)?.change;
+  // Another tab may have paid, cancelled or changed the order that this cart was to change.
+  if (change && (await heldOrderOf(change.purchase))?.revision !== change.order.revision) carts.delete(res.locals.user);
   const cart = carts.get(res.locals.user);
   res.send(cart ? cartPage(cart, await makeOffer(cart)) : emptyCartPage());
 });
@@ -75,17 +79,15 @@ app.post('/cart', (req, res) => {
 });
 
 app.post('/cart/code', (req, res) => {
-  const code = String(req.body?.code ?? '').trim();
-  if (!/^[a-z0-9]{0,32}$/i.test(code)) throw new PageError(400, 'A code has up to 32 letters and digits.');
-  setCode(res.locals.user, code);
+  setCode(res.locals.user, String(req.body?.code ?? '').trim()); // No code can make a quote fail.
   res.redirect(303, '/cart');
 });
 
 // The form has the key of the offer that the user saw. A double click sends the same key twice.
 app.post('/orders', (req, res) => {
   const key = String(req.body?.key);
-  const offer = carts.get(res.locals.user)?.offer;
-  if (offer?.key === key) buy(res.locals.user, offer);
+  const { offer, change } = carts.get(res.locals.user) ?? {};
+  if (offer?.key === key && !change) buy(res.locals.user, offer);
   if (!purchases.has(key))
     throw new PageError(409, 'Your cart or its price has changed, so nothing was ordered. Check the cart.');
   res.redirect(303, `/orders/${key}`);
@@ -118,17 +120,43 @@ app.post('/orders/:key/cancel', async (req, res) => {
 });
 
 app.post('/orders/:key/pay', async (req, res) => {
-  const paymentUrl = await startPayment(await findPurchase(req.params.key, res));
-  res.redirect(303, paymentUrl ?? `/orders/${req.params.key}`);
+  const order = await heldOrderOf(await findPurchase(req.params.key, res));
+  const path = `/orders/${req.params.key}`;
+  res.redirect(303, order ? await startPayment(order, path) : path);
 });
 
-// Another try is a new purchase with a new key, so it starts at the cart. The code is not copied,
-// because its coupon may have caused the refusal.
-app.post('/orders/:key/again', async (req, res) => {
-  const { user, lines } = await findPurchase(req.params.key, res);
-  for (const { sku, qty } of lines) {
-    if (products.has(sku) && sku !== HOT_SKU) setLine(user, { sku, qty });
+app.post('/orders/:key/edit', async (req, res) => {
+  await startChange(await findPurchase(req.params.key, res));
+  res.redirect(303, '/cart');
+});
+
+app.post('/orders/:key/change', async (req, res) => {
+  const purchase = await findPurchase(req.params.key, res);
+  const key = String(req.body?.key);
+  const cart = carts.get(purchase.user);
+  if (cart?.change?.purchase === purchase && cart.offer?.key === key) {
+    const problem = await saveChange(cart.change, cart.offer);
+    if (problem) return void res.status(409).send(cartPage(cart, await makeOffer(cart), problem));
   }
+  if (purchase.lastChange !== key) throw new PageError(409, 'This page was outdated. Check the cart and the order.');
+  res.redirect(303, `/orders/${purchase.key}`);
+});
+
+// In a real shop, the warehouse does this when the parcel has come back.
+app.post('/orders/:key/return', async (req, res) => {
+  await returnUnit(await findPurchase(req.params.key, res), String(req.body?.sku), Number(req.body?.unit));
+  res.redirect(303, `/orders/${req.params.key}`);
+});
+
+// Another try is a new purchase with a new key, so it starts at the cart.
+app.post('/orders/:key/again', async (req, res) => {
+  const { user, quote, codes } = await findPurchase(req.params.key, res);
+  const lines = quote.lines.filter(({ kind }) => kind === 'goods');
+  if (carts.get(user)?.change) carts.delete(user);
+  for (const { sku, qty } of lines) {
+    if (sku !== HOT_SKU) setLine(user, { sku, qty });
+  }
+  setCode(user, codes[0] ?? '');
   if (lines.some(({ sku }) => sku === HOT_SKU)) await sendToQueue(req, res);
   else res.redirect(303, '/cart');
 });
@@ -153,11 +181,10 @@ const server = app.listen(port, '127.0.0.1', (error) => {
     throw new Error(`Cannot listen on port ${port}. Choose another port with the variable PORT.`, {
       cause: error,
     });
-  const origin = `http://127.0.0.1:${/** @type {import('node:net').AddressInfo} */ (server.address()).port}`;
-  setWebhookUrl(`${origin}/webhooks/payments`);
-  console.log(`Shop:    ${origin}/`);
+  site.origin = `http://127.0.0.1:${/** @type {import('node:net').AddressInfo} */ (server.address()).port}`;
+  console.log(`Shop:    ${site.origin}/`);
 });
 
 // The feed fails only if a person must act, for example after cursor_expired. The process then
 // exits, because a shop that ships nothing should not sell.
-await followFeed();
+await Promise.all([followFeed(), refundReturns()]);

@@ -36,13 +36,22 @@ func TestShop(t *testing.T) {
 		{"refused cart", refuseCart},
 		{"stacked promotions", stackPromotions},
 		{"used coupon", refuseUsedCoupon},
-		{"changed price", rejectChangedPrice},
+		{"outdated tab", rejectChangedPrice},
+		{"changed price", showChangedPrice},
 		{"dropped gift", dropGift},
 		{"lost response", resolveLostResponse},
 		{"delayed request", abandonDelayedRequest},
 		{"not executed", reportNotExecuted},
 		{"double payment", payTwice},
-		{"expiry and late payment", payLate},
+		{"payment after the first deadline", payAfterFirstDeadline},
+		{"hold that cannot be extended", refusePaymentPage},
+		{"change in a second tab", changeInSecondTab},
+		{"bank debit", payByDebit},
+		{"free order", confirmFreeOrder},
+		{"shipping and partial returns", refundReturns},
+		{"statement", reconcileStatement}, // The next scenario leaves differences.
+		{"underpayment and other currency", payTooLittle},
+		{"forged webhooks", forgeWebhooks},
 		{"used ticket", discardUsedTicket},
 		{"bad requests", rejectBadRequests},
 		{"trailer header", surviveTrailerHeader},
@@ -60,6 +69,7 @@ func buyInChromium(t *testing.T, s *shop) {
 		b.Press(button)
 		b.AwaitPage(heading)
 	}
+	b.Allow(strings.TrimPrefix(s.stripeURL, "http://"))
 	b.Open(s.url)
 	b.CheckAccessible(axe, "products")
 	step("#socks button", "Your cart")
@@ -79,7 +89,7 @@ func buyInChromium(t *testing.T, s *shop) {
 
 	step("[action$=pay] button", "Simulated payment of €136.55")
 	b.CheckAccessible(axe, "payment")
-	step("[name=times][value='1']", "Shipped")
+	step("[name=way][value=card]", "Shipped")
 	sneakers(units{sold: 1})
 	socks(units{sold: 1})
 	s.awaitOutput(t, "Shipping purchase .*: 1 sneaker, 1 socks, 1 stickers")
@@ -88,7 +98,7 @@ func buyInChromium(t *testing.T, s *shop) {
 	step("header > a", "Products")
 	step("#cap button", "Your cart")
 	s.setHold(t, "cap", time.Second)
-	defer s.setHold(t, "cap", time.Hour)
+	defer s.setHold(t, "cap", longHold)
 	step("[name=key]", "Reservation expired")
 	if n := strings.Count(s.printed(), "1 sneaker, 1 socks, 1 stickers"); n != 1 {
 		t.Errorf("the cart was shipped %d times", n)
@@ -197,7 +207,7 @@ func abandonDelayedRequest(t *testing.T, s *shop) {
 	v := s.newVisitor(t)
 	socks := s.watch(t, "socks")
 	deliver := delayFirstAttempt(t, s)
-	order := v.submit("/orders", v.buyForm(v.cartWithCode())) // The coupon's SKU scopes the key.
+	order := v.submit("/orders", v.buyForm(v.cartWithCode())) // Only the goods scope the key.
 	v.expect(order, "may or may not exist")
 	v.expect(v.submit(order.path+"/cancel", ""), "Not ordered", "You have cancelled this order.")
 	if response := deliver(); !strings.Contains(response, `"code":"fenced"`) {
@@ -214,51 +224,6 @@ func reportNotExecuted(t *testing.T, s *shop) {
 		order = v.buy("socks", 1)
 	}
 	v.expect(order, "Not ordered", "We cannot take this order right now.")
-}
-
-func payTwice(t *testing.T, s *shop) {
-	v, socks := s.newVisitor(t), s.watch(t, "socks")
-	order := v.buy("socks", 1)
-	payment := v.submit(order.path+"/pay", "")
-	v.submit(payment.path, "times=2")
-	v.expect(v.await(order.path, "You paid twice. We have refunded €9.00."), "Shipped")
-	v.expect(v.get(payment.path), "Charged", "Refunded")
-	socks(units{sold: 1})
-	v.expect(v.submit(order.path+"/pay", ""), "Shipped")
-	v.expect(v.submit(order.path+"/cancel", ""), "Shipped")
-	s.expectNoRefundDue(t)
-}
-
-func payLate(t *testing.T, s *shop) {
-	v, caps := s.newVisitor(t), s.watch(t, "cap")
-	defer s.setHold(t, "cap", time.Hour)
-	// The payment page must open during the hold, so a slow machine needs a longer hold.
-	var order, payment page
-	for hold := 500 * time.Millisecond; !payment.has("Simulated payment"); hold *= 2 {
-		if hold > time.Minute {
-			t.Fatalf("no payment page:\n%s", payment.body)
-		}
-		s.setHold(t, "cap", hold)
-		order = v.buy("cap", 1)
-		payment = v.submit(order.path+"/pay", "")
-	}
-	v.await(order.path, "Reservation expired")
-	caps(units{})
-	v.expect(v.submit(order.path+"/pay", ""), "Reservation expired")
-
-	v.submit(payment.path, "times=1")
-	v.expect(v.await(order.path, "Your payment came too late. We have refunded €20.00."), "Reservation expired")
-	v.expect(v.get(payment.path), "Refunded")
-	caps(units{})
-	s.expectNoRefundDue(t)
-}
-
-func (s *shop) expectNoRefundDue(t *testing.T) {
-	t.Helper()
-	due, err := s.admin.RefundsDue(waittest.Context(t), "", 10)
-	if err != nil || len(due.Refunds) > 0 {
-		t.Errorf("refunds that are due: %+v, %v", due, err)
-	}
 }
 
 // Without #used=, the waiting page would return the user to the checkout with the same ticket.
@@ -296,10 +261,11 @@ func rejectBadRequests(t *testing.T, s *shop) {
 		"an outdated cart":         {eve.post("/orders", outdated), http.StatusConflict},
 		"no key":                   {ada.post("/orders", ""), http.StatusConflict},
 		"a negative quantity":      {eve.post("/cart", "sku=socks&qty=-1"), http.StatusBadRequest},
-		"a long code":              {eve.post("/cart/code", "code="+strings.Repeat("x", 33)), http.StatusBadRequest},
+		"returning unpaid goods":   {ada.post(order.path+"/return", "sku=socks&unit=1"), http.StatusConflict},
+		"changing a foreign order": {eve.post(order.path+"/edit", ""), http.StatusNotFound},
 		"bypassing the queue":      {eve.post("/cart", "sku=sneaker&qty=1"), http.StatusBadRequest},
 		"a form from another site": {stranger.post("/cart", "sku=socks&qty=1"), http.StatusForbidden},
-		"an unsigned webhook":      {stranger.post("/webhooks/payments", `{"id":"ch_1","orderId":"h1"}`), http.StatusBadRequest},
+		"an unsigned webhook":      {stranger.post("/webhooks/stripe", `{}`), http.StatusBadRequest},
 		"a large body":             {eve.post("/turn", "sku=sneaker&ticket="+strings.Repeat("x", 3000)), http.StatusRequestEntityTooLarge},
 	} {
 		if c.response.status != c.status {

@@ -1,5 +1,5 @@
-// Starts the shop and a Holdfast node, and stops both on Ctrl-C. The node's data is temporary,
-// because the shop forgets its own data too.
+// Starts the shop, a Holdfast node and a stand-in for Stripe, and stops them on Ctrl-C. The node's
+// data is temporary, because the shop forgets its own data too.
 //
 //   node start.js                      installs and builds what is needed first
 //   node start.js --holdfast PROGRAM   uses this program, and installs and builds nothing
@@ -11,10 +11,12 @@ import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { fileURLToPath } from 'node:url';
 import { parseArgs } from 'node:util';
-import { COUPON_SKU, GIFT_SKU, HOT_SKU, products } from './store.js';
+import { COUPON_SKUS, GIFT_SKU, HOT_SKU, products } from './store.js';
 
 /** Is short, so that you can watch a reservation expire. */
 const HOLD_MS = 60_000;
+/** Lets the shop extend a hold beyond the end of Stripe's page. */
+const MAX_HOLD_MS = 60 * 60_000;
 
 const shopDir = fileURLToPath(new URL('.', import.meta.url));
 const root = join(shopDir, '..', '..', '..');
@@ -37,6 +39,8 @@ try {
   await setUpSale(node.admin, keys.admin);
   console.log(`Node:    ${node.http} (process ${node.pid})`);
   console.log(`Console: ${node.admin}/ (key in ${join(dir, 'admin.key')})`);
+  console.log(`Data:    ${join(dir, 'data')}`);
+  const { startStandIn } = await import('./stand-in.js'); // Its packages exist only after the build.
   const env = {
     SHOP_NODES: node.http,
     SHOP_ADMIN_NODES: node.admin,
@@ -45,6 +49,7 @@ try {
     SHOP_READ_KEY: keys.read,
     SHOP_IDENTITY_KEY: keys.identity,
     ...process.env,
+    ...(process.env.SHOP_STRIPE_KEY ? {} : await startStandIn()),
   };
   watch(
     'The shop',
@@ -121,10 +126,10 @@ async function setUpSale(adminNodes, apiKey) {
   const admin = new Holdfast({ adminNodes, apiKey, timeoutMs: 120_000 });
   for (const [sku, { stock, maxQty }] of products) {
     const queue = sku === HOT_SKU ? { queue: true, limit_per_user: 1 } : {};
-    await admin.skus.create(sku, { stock, max_qty: maxQty, hold_ttl_ms: HOLD_MS, ...queue });
+    await admin.skus.create(sku, { stock, max_qty: maxQty, hold_ttl_ms: HOLD_MS, max_hold_ms: MAX_HOLD_MS, ...queue });
   }
-  await admin.skus.create(COUPON_SKU, { stock: 10, limit_per_user: 1, hold_ttl_ms: HOLD_MS });
-  await admin.skus.create(GIFT_SKU, { stock: 10, hold_ttl_ms: HOLD_MS });
+  for (const sku of COUPON_SKUS) await admin.skus.create(sku, { stock: 10, limit_per_user: 1 });
+  await admin.skus.create(GIFT_SKU, { stock: 10 });
   admin.close();
   const file = join(shopDir, 'promotions.yaml');
   execFileSync(program, ['promotions', 'apply', file, '--admin-addr', adminNodes, '--timeout', '2m'], {

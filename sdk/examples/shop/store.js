@@ -12,7 +12,7 @@ export const products = new Map([
 ]);
 
 /** Coupons and gifts are SKUs too, so an order holds and releases them together with the goods. */
-export const COUPON_SKU = 'coupon-welcome';
+export const COUPON_SKUS = ['coupon-welcome', 'coupon-sample'];
 export const GIFT_SKU = 'stickers';
 
 /** @typedef {{ sku: string, qty: number, ticket?: string }} Line */
@@ -23,13 +23,18 @@ export const GIFT_SKU = 'stickers';
  * @property {Line[]} lines
  * @property {string} code The promotion code that the user has entered, or "".
  * @property {Offer} [offer] What the cart's page showed last. Every change of the cart removes it.
+ * @property {Change} [change] Is set if the cart replaces the goods of a held order.
  */
+
+/** @typedef {{ purchase: Purchase, order: import('holdfast-sdk').Order }} Change */
 
 /**
  * @typedef {object} Offer
  * @property {import('holdfast-sdk').Quote} quote
- * @property {(Line & { amount?: number })[]} lines The quote's order lines, with the cart's ticket.
- * @property {string} key The idempotency key. Other lines or amounts get a new key.
+ * @property {(Line & { unit_price: number })[]} lines The goods. Holdfast adds coupons and gifts.
+ * @property {string[]} codes
+ * @property {string} key The idempotency key. Other lines, codes or totals get a new key.
+ * @property {boolean} [sent] The offer was sent as a change, so sending it again is a retry.
  */
 
 /**
@@ -38,7 +43,11 @@ export const GIFT_SKU = 'stickers';
  * @property {Promise<void>} [firstAttempt] Takes the place of a lock on the purchase's row.
  * @property {import('holdfast-sdk').Order} [order]
  * @property {{ code: string, sku?: string }[]} refusals
- * @property {Map<string, { reason: string, paid: boolean }>} refunds By payment ID, at most 16.
+ * @property {import('holdfast-sdk').Quote} [newQuote] The price after a refusal with price_changed.
+ * @property {string} [lastChange] The key of the offer that has changed the order last.
+ * @property {string} [paymentId] The payment that has bought the order.
+ * @property {Map<string, { reason: string, paid: boolean, amount?: number }>} refunds One per payment
+ *   that bought nothing, at most 16, and one per return, which has an amount.
  */
 
 /** @typedef {{ user: string } & Offer & Progress} Purchase An offer whose Buy button was clicked. */
@@ -66,10 +75,18 @@ export class Table extends Map {
 export const carts = new Table();
 /** @type {Table<Purchase>} By idempotency key. */
 export const purchases = new Table();
-/** @type {Table<import('holdfast-sdk').ReviewCase>} Payments that need a person, by payment ID. */
-export const reviews = new Table();
+/** @type {Table<{ purchase: Purchase, amount: number }>} An outbox, by the ID of the return's event. */
+export const returnsToRefund = new Table();
+/** @type {Table<string>} Money that needs a person, by the ID of the payment or refund. */
+const reviews = new Table();
 /** How far the shop has read the change feed. */
 export const feedPosition = { cursor: 'start' };
+
+/** @param {string} id @param {string} reason */
+export function review(id, reason) {
+  if (!reviews.has(id)) console.error(`${id} needs a person: ${reason}`);
+  reviews.set(id, reason);
+}
 
 /**
  * Replaces a line of the user's cart. The quantity 0 removes it.
@@ -77,16 +94,17 @@ export const feedPosition = { cursor: 'start' };
  * @param {string} user @param {Line} line
  */
 export function setLine(user, line) {
-  const lines = (carts.get(user)?.lines ?? []).filter(({ sku }) => sku !== line.sku);
+  const cart = carts.get(user);
+  const lines = (cart?.lines ?? []).filter(({ sku }) => sku !== line.sku);
   if (line.qty > 0) lines.push(line);
   if (lines.length === 0) carts.delete(user);
-  else carts.set(user, { user, lines, code: carts.get(user)?.code ?? '' });
+  else carts.set(user, { user, lines, code: cart?.code ?? '', change: cart?.change });
 }
 
 /** @param {string} user @param {string} code */
 export function setCode(user, code) {
   const cart = carts.get(user);
-  if (cart) carts.set(user, { user, lines: cart.lines, code });
+  if (cart) carts.set(user, { user, lines: cart.lines, code, change: cart.change });
 }
 
 /** Returns the user's purchases, newest first. @param {string} user */
@@ -120,4 +138,14 @@ const STATES = [
  */
 export function advance(purchase, state) {
   if (STATES.indexOf(state) > STATES.indexOf(purchase.state)) purchase.state = state;
+}
+
+/**
+ * Stores a response's order unless it is outdated, as a replay can be.
+ *
+ * @param {Purchase} purchase @param {import('holdfast-sdk').Order} order
+ */
+export function remember(purchase, order) {
+  if (!purchase.order || order.updated_at >= purchase.order.updated_at) purchase.order = order;
+  advance(purchase, order.state);
 }

@@ -93,6 +93,9 @@ func issueTickets(tx *sql.Tx, e client.Event) error {
 		return err
 	}
 	for i, line := range o.Lines {
+		if line.Kind != client.KindGoods {
+			continue // A coupon or a gift is not a seat.
+		}
 		_, err := tx.Exec(`insert into tickets values ($1, $2, $3, $4) on conflict do nothing`,
 			o.Order, i, line.Variant, o.User)
 		if err != nil {

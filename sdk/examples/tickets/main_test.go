@@ -54,8 +54,9 @@ func TestReceiverAppliesEachPageOnce(t *testing.T) {
 		{"c~1", "d", "3", "right", 200, 3},
 	} {
 		body := fmt.Sprintf(`{"type":"feed.page","data":{"cursor":%q,"next_cursor":%q,"events":[
-			{"type":"order.confirmed","data":{"order":%q,"qty":2,"lines":[{"variant":"F1"},{"variant":"F2"}]}},
-			{"type":"order.held","data":{"order":"unpaid","lines":[{"variant":"F3"}]}}]}}`, c.from, c.to, c.order)
+			{"type":"order.confirmed","data":{"order":%q,"qty":2,"lines":[
+				{"variant":"F1","kind":"goods"},{"variant":"F2","kind":"goods"},{"variant":"HELLO","kind":"coupon"}]}},
+			{"type":"order.held","data":{"order":"unpaid","lines":[{"variant":"F3","kind":"goods"}]}}]}}`, c.from, c.to, c.order)
 		signer, _ := webhooks.NewWebhookRaw([]byte(c.secret))
 		now := time.Now()
 		w := httptest.NewRecorder()

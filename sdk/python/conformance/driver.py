@@ -28,12 +28,6 @@ PLACEMENTS = {
     "resolve": lambda h, c: (unknowns[c["call"]].resolve, [], {}),
     "abandon": lambda h, c: (unknowns[c["call"]].abandon, [], {}),
     "abandon_key": lambda h, c: (h.orders.abandon, [c["body"]], {"key": c["key"]}),
-    "order_quote": lambda h, c: (
-        h.quotes.order,
-        [c["body"]],
-        {"key": c.get("key"), "retry": bool(c.get("retry"))},
-    ),
-    "abandon_quote": lambda h, c: (h.quotes.abandon, [c["body"]], {"key": c["key"]}),
 }
 REQUESTS = {
     "quote": lambda h, c: (h.quotes.create, [c["body"]], {}),
@@ -113,6 +107,8 @@ async def settle(client, call, timeout):
         client.payments.settle,
         call["order_id"],
         call["payment_id"],
+        amount=call.get("amount"),
+        revision=call.get("revision"),
         refunded=bool(call.get("refunded")),
         refund=refund,
         review=lambda case: None,
@@ -183,7 +179,8 @@ async def execute(call):
             return {"outcome": "unknown", "key": unknown.key, "message": message}
         if isinstance(error, holdfast.NotExecutedError):
             code = error.problem and error.code
-            return {"outcome": "not_executed", "code": code, "key": error.key, "message": message}
+            facts = {"code": code, "quote": getattr(error, "quote", None), "key": error.key}
+            return {"outcome": "not_executed", **facts, "message": message}
         return {"outcome": "error", "message": message}
 
 

@@ -24,11 +24,18 @@ def refund_due(reason, **order_fields):
     return ok({"result": "refund_due", "reason": reason, "order": order(**order_fields)})
 
 
+class CodesTest(unittest.TestCase):
+    def test_a_broken_code_does_not_fail_the_order(self):
+        script = Script(ok(order()))
+        script.client.orders.place({"sku": "a", "user": "b", "unit_price": 1, "codes": ["x\ud83d"]})
+        self.assertEqual(body_of(script.requests[0])["codes"], ["x\ufffd"])
+
+
 class SettleTest(unittest.TestCase):
-    def settle(self, *responses, order_id="id", **options):
+    def settle(self, *responses, order_id="id", amount=0, **options):
         self.script, self.refunds, self.cases = Script(*responses), [], []
         options = {"refund": self.refunds.append, "review": self.cases.append, **options}
-        return self.script.client.payments.settle(order_id, "session-1", **options)
+        return self.script.client.payments.settle(order_id, "session-1", amount=amount, **options)
 
     def test_a_payment_for_an_old_revision_is_refunded(self):
         settlement = self.settle(refund_due("changed"), MARKED, revision="2")
@@ -54,6 +61,13 @@ class SettleTest(unittest.TestCase):
             self.settle(problem(400, "invalid_value"), charge_of=lambda _: 5)
         self.assertEqual((self.script.requests, self.cases), ([], []))
 
+    def test_a_payment_needs_an_amount_in_minor_units(self):
+        for amount in None, 25.0, "2500", True:
+            with self.assertRaises(InvalidArgumentError):
+                self.settle(MARKED, amount=amount)
+            self.assertEqual((self.script.requests, self.cases), ([], []))
+        self.assertEqual(self.settle(MARKED, amount=None, refunded=True).result, "refunded")
+
     def test_nothing_is_refunded_without_a_decision(self):
         for response in problem(423, "frozen"), ok({"result": "postponed", "order": order()}):
             with self.assertRaises(HoldfastError):
@@ -68,7 +82,9 @@ class SettleTest(unittest.TestCase):
     def test_asyncio_awaits_the_refund_before_marking_it(self):
         async def scenario():
             network, refund = Switchboard(), mock.AsyncMock()
-            settle = network.client.payments.settle("id", "p", refund=refund, review=self.fail)
+            settle = network.client.payments.settle(
+                "id", "p", amount=5, refund=refund, review=self.fail
+            )
             task = asyncio.create_task(settle)
             (await network.next())[1].set_result(refund_due("cancelled"))
             _, marking = await network.next()

@@ -23,8 +23,6 @@ const placements = {
   resolve: (_, c, o) => unknowns.get(c.call).resolve(o),
   abandon: (_, c, o) => unknowns.get(c.call).abandon(o),
   abandon_key: (h, c, o) => h.orders.abandon(c.body, { ...o, key: c.key }),
-  order_quote: (h, c, o) => h.quotes.order(c.body, { ...o, key: c.key ?? undefined, retry: c.retry }),
-  abandon_quote: (h, c, o) => h.quotes.abandon(c.body, { ...o, key: c.key }),
 };
 
 /** These calls return a value. */
@@ -87,7 +85,7 @@ function open(_, call) {
   return print(client);
 }
 
-async function settle(client, { order_id, payment_id, refunded, refund_fails }, options) {
+async function settle(client, { order_id, payment_id, amount, revision, refunded, refund_fails }, options) {
   const refunds = [];
   const provider = {
     refund(charge) {
@@ -96,7 +94,7 @@ async function settle(client, { order_id, payment_id, refunded, refund_fails }, 
     },
     review() {},
   };
-  const { result } = await client.payments.settle({ order_id, payment_id, refunded }, provider, options);
+  const { result } = await client.payments.settle({ order_id, payment_id, amount, revision, refunded }, provider, options);
   return { result, refunds };
 }
 
@@ -129,7 +127,7 @@ async function execute(call) {
   } catch (error) {
     const message = print(error);
     if (error instanceof NotExecutedError)
-      return { outcome: 'not_executed', code: error.problem?.code, key: error.key, message };
+      return { outcome: 'not_executed', code: error.problem?.code, quote: error.quote, key: error.key, message };
     if (!(error instanceof OutcomeUnknownError)) return { outcome: 'error', message };
     unknowns.set(call.id, error);
     return { outcome: 'unknown', key: error.key, message };

@@ -84,7 +84,7 @@ export class Holdfast {
     const transport = new Transport(listeners, admin, attemptTimeoutMs, parseCa(options.ca));
     this.#retrier = new Retrier(transport, timeoutMs, attemptTimeoutMs);
     this.orders = new Orders(this.#retrier, grouping);
-    this.quotes = new Quotes(this.#retrier, this.orders);
+    this.quotes = new Quotes(this.#retrier);
     this.payments = new Payments(this.#retrier);
     this.skus = new Skus(this.#retrier);
     this.draws = new Draws(this.#retrier);

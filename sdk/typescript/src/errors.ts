@@ -1,4 +1,4 @@
-import type { CallOptions, PlaceResult, Problem, ProblemCode } from './types.js';
+import type { CallOptions, PlaceResult, Problem, ProblemCode, Quote } from './types.js';
 
 /** A problem code of the server, or one of the client's codes for a call that got no problem. */
 export type ErrorCode =
@@ -50,6 +50,17 @@ export class RefusedError extends NotExecutedError {
   override name = 'RefusedError';
   declare readonly code: ProblemCode;
   declare readonly problem: Problem;
+}
+
+/** A change would not have its `expected_total`, so the order is unchanged. */
+export class PriceChangedError extends RefusedError {
+  override name = 'PriceChangedError';
+  declare readonly code: 'price_changed';
+
+  /** The new price. If the buyer accepts it, repeat the change with its `total`. */
+  get quote(): Quote {
+    return this.problem.quote as Quote;
+  }
 }
 
 /** The two ways to learn the outcome of an order. */
@@ -114,6 +125,7 @@ for (const [name, type] of Object.entries({
   HoldfastError,
   NotExecutedError,
   RefusedError,
+  PriceChangedError,
   OutcomeUnknownError,
   WebhookVerificationError,
   DrawVerificationError,

@@ -21,10 +21,11 @@ const MAX_GROUP = 256;
 const MAX_WAIT_MS = 100;
 /** Exceeds every valid text, and keeps a full group far below the size limit of a batch. */
 const MAX_TEXT_LENGTH = 512;
-const MAX_ANY_OF = 16;
+const MAX_LIST_LENGTH = 16;
 
-const TEXT_FIELDS = ['sku', 'variant', 'ref', 'user', 'client_ref', 'ticket', 'wave'];
-const NUMBER_FIELDS = ['qty', 'amount', 'hold_ttl_ms', 'score'];
+const TEXT_FIELDS = ['sku', 'variant', 'ref', 'user', 'client_ref', 'ticket', 'wave', 'shop'];
+const NUMBER_FIELDS = ['qty', 'amount', 'unit_price', 'expected_total', 'hold_ttl_ms', 'score'];
+const LIST_FIELDS = ['any_of', 'tags', 'codes', 'exclude'];
 
 /** Reports whether an order is well-formed and not a cart, so that it cannot fail a whole batch. */
 export function fitsGroup(order: Record<string, unknown>): boolean {
@@ -38,7 +39,7 @@ export function fitsGroup(order: Record<string, unknown>): boolean {
 function fitsField(name: string, value: unknown): boolean {
   if (TEXT_FIELDS.includes(name)) return isShortText(value);
   if (NUMBER_FIELDS.includes(name)) return Number.isSafeInteger(value);
-  if (name === 'any_of') return Array.isArray(value) && value.length <= MAX_ANY_OF && value.every(isShortText);
+  if (LIST_FIELDS.includes(name)) return Array.isArray(value) && value.length <= MAX_LIST_LENGTH && value.every(isShortText);
   return name === 'waitlist' && typeof value === 'boolean';
 }
 

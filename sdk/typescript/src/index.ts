@@ -23,6 +23,7 @@ export {
   HoldfastError,
   NotExecutedError,
   OutcomeUnknownError,
+  PriceChangedError,
   RefusedError,
   WebhookVerificationError,
   type ErrorCode,
@@ -31,7 +32,7 @@ export type { Feed, FeedParams, FollowOptions } from './feed.js';
 export type { BatchOutcome, Orders, PlaceOptions } from './orders.js';
 export type { PaymentNotice, PaymentProvider, Payments, ReviewCase, Settlement } from './payments.js';
 export { signIdentityToken, type IdentityParams, type Queues } from './queues.js';
-export type { OrderWithQuote, QuotedResult, Quotes } from './quotes.js';
+export type { Quotes } from './quotes.js';
 export type { Skus } from './skus.js';
 export type * from './types.js';
 export { verifyWebhook, type WebhookHeaders, type WebhookPage } from './webhooks.js';

@@ -85,8 +85,13 @@ export function json(body: object): string {
     if ((typeof original === 'number' || original instanceof Date) && !Number.isFinite(Number(original))) {
       throw invalidArgument(`The field ${name} is ${original}. Pass a valid value, or omit the field.`);
     }
-    return value;
+    return name === 'codes' && Array.isArray(value) ? value.map(repairCode) : value;
   });
+}
+
+/** The server rejects JSON with a lone surrogate, but what a buyer types must not fail the call. */
+function repairCode(code: unknown): unknown {
+  return typeof code === 'string' ? code.split(LONE_SURROGATE).join('\ufffd') : code;
 }
 
 /** Returns a secret without the white space around it, such as the newline of a key file. */

@@ -26,6 +26,8 @@ import type {
   PlaceOrder,
   PlaceResult,
   Problem,
+  Quote,
+  Refused,
   ReturnOrder,
   UpdateOrder,
   WriteOptions,
@@ -43,12 +45,12 @@ export type BatchOutcome =
   | { outcome: 'not_executed'; key: string; error: NotExecutedError };
 
 /** The part of an order that determines the SKU which scopes its key. */
-type Scope = PlaceOrder | { sku: string } | { lines: readonly NewLine[]; coordinator?: string };
+type Scope = PlaceOrder | { sku: string } | { lines: readonly NewLine[] };
 
 /** The body of an outcome or a fence. */
 type WireOutcome = { order?: Order; current_state?: OrderState };
 
-export const PLACE_OPTIONS = [...KEY_OPTIONS, 'priority'];
+const PLACE_OPTIONS = [...KEY_OPTIONS, 'priority'];
 
 /** Places, reads and changes orders. */
 export class Orders {
@@ -65,6 +67,7 @@ export class Orders {
 
   /**
    * Places an order, or a cart if `params` has `lines`. A refusal such as `sold_out` is a result.
+   * With unit prices, the server applies the promotions, and `order.total` is what to charge.
    *
    * @throws OutcomeUnknownError if the order may exist. Call its `resolve` or `abandon`.
    * @throws NotExecutedError if this call has certainly placed no order.
@@ -97,7 +100,7 @@ export class Orders {
 
   /**
    * Gives up the order with this key, also after a restart of your process. `params` are those of
-   * `place`; only `sku`, `lines` and `coordinator` matter.
+   * `place`; only `sku` and `lines` matter.
    *
    * It fences the key, so that no delayed attempt can place the order, and cancels an unpaid order
    * that came first. The result is `refused`, or `accepted` if the order is already sold.
@@ -125,7 +128,9 @@ export class Orders {
   /**
    * Changes the lines or extends the deadline of an unpaid order. A refusal leaves it unchanged.
    * With `lines`, `variant`, `qty` or `amount`, pass the order's `revision`: the default is 1, not
-   * the current revision.
+   * the current revision. No price is inherited, so pass all prices and `codes` again.
+   *
+   * @throws PriceChangedError if the new total differs from `expected_total`.
    */
   async update(id: string, params: UpdateOrder, options: WriteOptions = {}): Promise<Order> {
     // If the order is two revisions ahead, an earlier attempt may have made the first of them.
@@ -192,7 +197,7 @@ export class Orders {
     const { reply, inDoubt } = await this.#retrier.attemptUntilKnown(call, options);
     if (inDoubt) throw this.#unknown(call.sku, key, call, describe(reply), reply.cause);
     if (reply.ok) return resultOf(inCurrentState(reply.body as Order, reply.currentState), key, reply.replayed);
-    if (isRefusal(reply.problem)) return { outcome: 'refused', code: reply.problem.code, problem: reply.problem, key };
+    if (isRefusal(reply.problem)) return refusedBy(reply.problem, key);
     throw notExecuted(reply, key);
   }
 
@@ -233,7 +238,7 @@ export class Orders {
       return resultOf(order, key, true);
     } catch (error) {
       if (error instanceof RefusedError && error.code === 'sku_not_found') {
-        return { outcome: 'refused', code: error.code, problem: error.problem, key };
+        return refusedBy(error.problem, key);
       }
       if (error instanceof RefusedError && error.code === 'invalid_state' && order) {
         // A payment, the deadline or a loss came between the fence and the cancellation.
@@ -249,12 +254,9 @@ function outcomePath(sku: string, key: string): string {
   return `${skuPath(sku)}/outcomes/${segment('key', checkKey(key))}`;
 }
 
-/**
- * Returns the SKU that scopes an order's key: by default, the first required SKU in byte order.
- */
-export function coordinatorOf(order: Scope): string {
-  const { sku, lines, coordinator } = (order ?? {}) as { sku?: string; lines?: NewLine[]; coordinator?: string };
-  if (typeof coordinator === 'string') return coordinator;
+/** Returns the SKU that scopes an order's key: the first required SKU in byte order. */
+function coordinatorOf(order: Scope): string {
+  const { sku, lines } = (order ?? {}) as { sku?: string; lines?: NewLine[] };
   if (!Array.isArray(lines)) return sku ?? '';
   const required = lines.filter((line) => typeof line?.sku === 'string' && !line.optional);
   return required.map((line) => line.sku).sort((a, b) => Buffer.compare(Buffer.from(a), Buffer.from(b)))[0] ?? '';
@@ -271,7 +273,7 @@ function toOutcome({ order, current_state }: WireOutcome): Outcome {
 }
 
 /** Only a live order counts as accepted, so a shop never charges for an order that has ended. */
-export function resultOf(order: Order, key: string, replayed: boolean): PlaceResult {
+function resultOf(order: Order, key: string, replayed: boolean): PlaceResult {
   const { state } = order;
   if (state === 'entered' || state === 'held' || state === 'open' || state === 'confirmed')
     return { outcome: 'accepted', order, key, replayed };
@@ -283,8 +285,14 @@ export function resultOf(order: Order, key: string, replayed: boolean): PlaceRes
   return { ...ended, problem: { ...ended.problem, state }, order };
 }
 
+function refusedBy(problem: Problem, key: string): PlaceResult {
+  const { code } = problem;
+  if (code === 'price_changed') return { outcome: 'refused', code, problem, key, quote: problem.quote as Quote };
+  return { outcome: 'refused', code, problem, key };
+}
+
 /** Returns a refusal that the client derives from a successful response. */
-export function refusal(key: string, code: Problem['code'], title: string, detail: string) {
+function refusal(key: string, code: Refused['code'], title: string, detail: string) {
   const type = `urn:holdfast:problem:${code}`;
   const problem: Problem = { type, title, status: 409, detail, code, retryable: false, request_id: '' };
   return { outcome: 'refused' as const, code, problem, key };

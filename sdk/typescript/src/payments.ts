@@ -14,17 +14,30 @@ import type {
   WriteOptions,
 } from './types.js';
 
-/** The content of a payment provider's webhook, after you have verified its signature. */
-export interface PaymentNotice {
+interface Notice {
   /** The order ID that you gave the provider at checkout. A payment without it is ignored. */
   order_id: string | null | undefined;
   /** The provider's ID of the payment. */
   payment_id: string;
-  /** The order's revision that you charged for. It may be a string from the provider's metadata. */
+  /**
+   * Everything that was paid for the order, in the currency's minor unit. Take it from the
+   * provider, and check its currency. The order's own total would prove nothing.
+   */
+  amount?: number | undefined;
+  /**
+   * The order's revision that you charged for. It may be a string from the provider's metadata.
+   * A payment without it for a changed order goes to review.
+   */
   revision?: number | string | null | undefined;
   /** The provider reports that the whole charge was paid back. Do not pass partial refunds. */
   refunded?: boolean | undefined;
 }
+
+/**
+ * The content of a payment provider's webhook, after you have verified its signature. Only the
+ * notice of a refund needs no `amount`.
+ */
+export type PaymentNotice = Notice & ({ amount: number } | { refunded: true });
 
 /** Money that needs a person, for example a payment for another cluster's order. */
 export interface ReviewCase {
@@ -59,6 +72,7 @@ const FINAL_CODES: readonly ErrorCode[] = [
   'too_many_refunds',
   'invalid_state',
   'invalid_value',
+  'missing_field',
   'bad_path',
   'invalid_argument',
 ];
@@ -77,6 +91,7 @@ export class Payments {
 
   /**
    * Reports a charge. It either buys the order or is due for a refund, and that decision is final.
+   * Pass `amount`, so that less than the order's `total` does not buy, and `revision`.
    */
   async report(orderId: string, params: ConfirmOrder, options: WriteOptions = {}): Promise<Payment> {
     const path = `${orderPath(orderId)}/payments`;
@@ -110,13 +125,16 @@ export class Payments {
    * again.
    */
   async settle(notice: PaymentNotice, provider: PaymentProvider, options: CallOptions = {}): Promise<Settlement> {
-    checkOptions(notice, ['order_id', 'payment_id', 'revision', 'refunded']);
+    checkOptions(notice, ['order_id', 'payment_id', 'amount', 'revision', 'refunded']);
     checkOptions(options, CALL_OPTIONS);
     if (typeof provider?.refund !== 'function' || typeof provider.review !== 'function') {
       throw invalidArgument('The provider needs the functions refund and review.');
     }
-    const { order_id } = notice;
+    const { order_id, amount } = notice;
     if (!order_id) return { result: 'ignored' };
+    if (!notice.refunded && !Number.isSafeInteger(amount)) {
+      throw invalidArgument("Pass the amount that was paid, as an integer in the currency's minor unit: 2500 for 25.00.");
+    }
     const chargeOf = async (id: string) => (provider.chargeOf ? provider.chargeOf(id) : id);
     const payment_id = await chargeOf(notice.payment_id);
     // A wrong type would send every payment to review, and the provider would not call again.
@@ -132,7 +150,7 @@ export class Payments {
 
     if (!notice.refunded) {
       const revision = (notice.revision ?? '') === '' ? undefined : Number(notice.revision);
-      const payment = await this.report(order_id, { payment_id, revision }, options).catch(keepFinal);
+      const payment = await this.report(order_id, { payment_id, amount, revision }, options).catch(keepFinal);
       if (payment instanceof NotExecutedError) return review(payment.code, payment.message);
       if (payment.result === 'confirmed') return { result: 'confirmed', payment };
       if (payment.result !== 'refund_due') {

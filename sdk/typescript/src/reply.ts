@@ -1,6 +1,6 @@
 // The result of one attempt, and what it proves about the request.
 
-import { NotExecutedError, RefusedError, type ErrorCode } from './errors.js';
+import { NotExecutedError, PriceChangedError, RefusedError, type ErrorCode } from './errors.js';
 import type { OrderState, Problem } from './types.js';
 
 export type Reply = Success | Failure;
@@ -94,6 +94,7 @@ const NEXT_STEPS: Partial<Record<ErrorCode, string>> = {
 export function notExecuted(failure: Failure, key?: string): NotExecutedError {
   const { code, problem, retryAfterMs, cause } = failure;
   const details = { problem, key, retryAfterMs, cause };
+  if (code === 'price_changed') return new PriceChangedError(code, describe(failure), details);
   if (isRefusal(problem)) return new RefusedError(code, describe(failure), details);
   const nextStep = NEXT_STEPS[code] ?? (failure.transient ? 'It is safe to call again later.' : '');
   return new NotExecutedError(code, `Not executed: ${describe(failure)} ${nextStep}`.trimEnd(), details);

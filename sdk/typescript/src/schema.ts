@@ -298,6 +298,7 @@ export interface paths {
          * Get the available stock of all variants of a SKU
          * @description For a size picker or a seat map. A node builds the response at most every 250 ms. The
          *     waiting-room listener serves it for SKUs with the setting `public`, as for getAvailability.
+         *     The list is empty for a SKU with the setting `codes`, whose variants are secret.
          */
         get: operations["getVariantAvailability"];
         put?: never;
@@ -351,8 +352,8 @@ export interface paths {
         /**
          * Apply the promotions to a cart
          * @description A quote reserves nothing and is not stored, so it is safe to repeat. Any node responds, from
-         *     its own copy of the promotions. It reads the availability of coupons and gifts, and does not
-         *     look up the SKUs of the lines.
+         *     its own copy of the promotions. It checks the stock and the user's limits for coupons and
+         *     gifts. The SKUs of the lines need not exist. placeOrder accepts the same body.
          */
         post: operations["createQuote"];
         delete?: never;
@@ -1433,7 +1434,7 @@ export interface components {
         NullableVariantName: string | null;
         /** @description Variants or groups from which the quantity is filled in turn, a group in the order of creation. The order gets one line per variant. Not with variant, in mode on_payment, or for an order that could become an entry. An order has at most one such line per SKU. */
         AnyOf: components["schemas"]["VariantName"][];
-        /** @description The shop's label of a line. sku, variant and ref together identify the line. */
+        /** @description The shop's label of a line, or the promotion of a gift or a coupon. sku, variant, kind and ref together identify the line. */
         LineRef: string;
         Name: string;
         ClientRef: string;
@@ -1466,6 +1467,23 @@ export interface components {
          */
         Amount: number;
         /**
+         * @description Promotions add the lines of the kinds gift and coupon. A budget has the kind coupon.
+         * @enum {string}
+         */
+        LineKind: "goods" | "gift" | "coupon";
+        /** @description Labels that promotions can match, such as a category. Only with unit_price. */
+        LineTags: components["schemas"]["PromotionLabel"][];
+        /** @description The codes as the buyer has typed them. No text fails the call, and only the first 20 count. Only with unit_price. */
+        Codes: string[];
+        /** @description The ids of promotions that must not apply. Only with unit_price. */
+        ExcludedPromotions: components["schemas"]["PromotionLabel"][];
+        Discount: {
+            promotion: components["schemas"]["PromotionId"];
+            amount: components["schemas"]["Amount"];
+        };
+        /** @description What each promotion took off. The line's amount is qty times unit_price, less these. */
+        Discounts: components["schemas"]["Discount"][];
+        /**
          * Format: int64
          * @description Time until this order expires, at most max_hold_ms. Not in mode on_order, and not for an order that could become an entry.
          */
@@ -1473,7 +1491,7 @@ export interface components {
         /** @description A queue ticket, valid for one SKU and user. Idempotency does not compare it. */
         Ticket: string;
         /** @enum {string} */
-        RefundReason: "sold_out" | "limit_exceeded" | "duplicate" | "returned" | "cancelled" | "too_late" | "unreported" | "changed" | "not_won";
+        RefundReason: "sold_out" | "limit_exceeded" | "duplicate" | "returned" | "cancelled" | "too_late" | "unreported" | "changed" | "not_won" | "underpaid";
         /**
          * @description When an order takes stock.
          * @enum {string}
@@ -1532,6 +1550,15 @@ export interface components {
             qty?: components["schemas"]["PositiveCount"];
             /** @description What the buyer pays for all units. */
             amount?: components["schemas"]["Amount"];
+            /** @description The price before promotions. Not with amount. */
+            unit_price?: components["schemas"]["Amount"];
+            /** @description The seller. Only with unit_price. */
+            shop?: components["schemas"]["PromotionLabel"];
+            tags?: components["schemas"]["LineTags"];
+            codes?: components["schemas"]["Codes"];
+            exclude?: components["schemas"]["ExcludedPromotions"];
+            /** @description Any other total is refused with price_changed. */
+            expected_total?: components["schemas"]["Amount"];
             client_ref?: components["schemas"]["ClientRef"];
             hold_ttl_ms?: components["schemas"]["HoldTtl"];
             ticket?: components["schemas"]["Ticket"];
@@ -1544,10 +1571,12 @@ export interface components {
         };
         /** @description An order with lines, which is held whole or not at all. score, wave and waitlist need lines of one SKU, and are as in PlaceSingleOrder. */
         PlaceCart: {
-            /** @description Lines with the same sku, variant and ref are added up, and must then have no amount. At least one line must not be optional. */
+            /** @description Lines with the same sku, variant and ref are added up, and must then have no amount. At least one line must not be optional. If one line has unit_price, all need it, and the order is priced like a quote. */
             lines: components["schemas"]["NewLine"][];
-            /** @description The SKU of the required line that scopes the idempotency key. The default is the first required SKU in byte order. */
-            coordinator?: components["schemas"]["SkuName"];
+            codes?: components["schemas"]["Codes"];
+            exclude?: components["schemas"]["ExcludedPromotions"];
+            /** @description Any other total is refused with price_changed. */
+            expected_total?: components["schemas"]["Amount"];
             /** @description The buyer. */
             user: components["schemas"]["Name"];
             client_ref?: components["schemas"]["ClientRef"];
@@ -1566,8 +1595,13 @@ export interface components {
             qty?: components["schemas"]["PositiveCount"];
             /** @description What the buyer pays for all units. */
             amount?: components["schemas"]["Amount"];
+            /** @description The price before promotions. Not with amount. */
+            unit_price?: components["schemas"]["Amount"];
+            /** @description The seller. Only with unit_price. */
+            shop?: components["schemas"]["PromotionLabel"];
+            tags?: components["schemas"]["LineTags"];
             ticket?: components["schemas"]["Ticket"];
-            /** @description If the line is refused, the order succeeds and lists it in dropped. The default is false. */
+            /** @description If the line is refused, the order succeeds and lists it in dropped. Not with unit_price. The default is false. */
             optional?: boolean;
         };
         BatchItem: {
@@ -1583,6 +1617,15 @@ export interface components {
             qty?: components["schemas"]["PositiveCount"];
             /** @description What the buyer pays for all units. */
             amount?: components["schemas"]["Amount"];
+            /** @description The price before promotions. Not with amount. */
+            unit_price?: components["schemas"]["Amount"];
+            /** @description The seller. Only with unit_price. */
+            shop?: components["schemas"]["PromotionLabel"];
+            tags?: components["schemas"]["LineTags"];
+            codes?: components["schemas"]["Codes"];
+            exclude?: components["schemas"]["ExcludedPromotions"];
+            /** @description Any other total is refused with price_changed. */
+            expected_total?: components["schemas"]["Amount"];
             client_ref?: components["schemas"]["ClientRef"];
             hold_ttl_ms?: components["schemas"]["HoldTtl"];
             ticket?: components["schemas"]["Ticket"];
@@ -1623,8 +1666,12 @@ export interface components {
              * @description The revision that the change replaces. The default is 1.
              */
             revision?: number | null;
-            /** @description The complete new lines. A line that has an amount needs a new one if its quantity changes. An optional line that cannot rise keeps its quantity and its amount. Name the variants that the order keeps, and use any_of only for new units. */
+            /** @description The complete new lines. No price is inherited: a priced order needs all its goods with unit_price, and its codes, and an order with amounts needs all amounts. An optional line that cannot rise keeps its quantity and its amount. Name the variants that the order keeps, and use any_of only for new units. */
             lines?: components["schemas"]["NewLine"][] | null;
+            codes?: components["schemas"]["Codes"];
+            exclude?: components["schemas"]["ExcludedPromotions"];
+            /** @description Any other total is refused with price_changed. */
+            expected_total?: components["schemas"]["Amount"];
             /** @description The new variant of an order with one line. */
             variant?: components["schemas"]["NullableVariantName"];
             /**
@@ -1634,14 +1681,16 @@ export interface components {
             qty?: number | null;
             /**
              * Format: int64
-             * @description The new amount of an order with one line. Required if the order has an amount and its quantity changes.
+             * @description The new amount of an order with one line. Required if the order has an amount.
              */
             amount?: number | null;
         };
         ConfirmOrder: {
             payment_id: components["schemas"]["Name"];
-            /** @description The revision that the user was charged for. The payment buys no other. */
+            /** @description The revision that the user was charged for. The payment buys no other. Required if the order was changed. */
             revision?: components["schemas"]["Revision"];
+            /** @description Everything that was paid for this order, including gift cards. Less than the order's total does not buy it. Payments never add up. */
+            amount?: components["schemas"]["Amount"];
         };
         MarkRefunded: {
             payment_id: components["schemas"]["Name"];
@@ -1649,7 +1698,7 @@ export interface components {
         CancelOrder: {
             reason?: components["schemas"]["Reason"];
         };
-        /** @description sku, variant and ref select one line; omit those that are not needed. Without all three, the whole order is returned. */
+        /** @description sku, variant and ref select one line; omit those that are not needed. Without all three, the whole order is returned. Coupons and budgets come back with the last goods. */
         ReturnOrder: {
             sku?: components["schemas"]["SkuName"];
             variant?: components["schemas"]["VariantName"];
@@ -1663,7 +1712,7 @@ export interface components {
             /** @description Put the units on sale again. The default is true. */
             restock?: boolean;
         };
-        /** @description Has either stock or variants. Orders are accepted while opens_at <= time < closes_at. */
+        /** @description Has either stock or variants; with codes, it needs neither. Orders are accepted while opens_at <= time < closes_at. */
         CreateSku: {
             /** Format: int64 */
             stock?: number;
@@ -1716,6 +1765,8 @@ export interface components {
             public_source?: components["schemas"]["PublicSource"];
             waves?: components["schemas"]["NewWaves"];
             auto_freeze?: components["schemas"]["AutoFreeze"];
+            /** @description The variants are single-use codes of a coupon. Their names are normalised, and only read and admin keys see them. The SKU cannot be ordered as goods. The default is false. */
+            codes?: boolean;
             /**
              * Format: int64
              * @description Deletes the SKU and its draw this long after closes_at, as with purge. 0 is never. The default is 0.
@@ -1733,8 +1784,11 @@ export interface components {
             variant: components["schemas"]["VariantName"];
             /** @description A name for any_of. It never changes. */
             group?: components["schemas"]["VariantName"];
-            /** Format: int64 */
-            stock: number;
+            /**
+             * Format: int64
+             * @description Required unless the SKU has the setting codes, where the default is 1.
+             */
+            stock?: number;
         };
         AddVariants: {
             variants: components["schemas"]["NewVariants"];
@@ -1860,6 +1914,8 @@ export interface components {
             public_source?: components["schemas"]["NullablePublicSource"];
             /** @description Must match an existing SKU. */
             waves?: components["schemas"]["NewWaves"];
+            /** @description Must match an existing SKU. */
+            codes?: boolean | null;
             /** Format: int64 */
             hold_ttl_ms?: number | null;
             /** Format: int64 */
@@ -1896,7 +1952,7 @@ export interface components {
             group?: components["schemas"]["VariantName"];
             /**
              * Format: int64
-             * @description Required for a new variant, and ignored for an existing variant.
+             * @description Required for a new variant, and ignored for an existing variant. If the item has the setting codes, the default is 1.
              */
             stock?: number;
             /** @description Applied to an existing variant. A new variant only stores it as its last count. */
@@ -2056,6 +2112,10 @@ export interface components {
             user: string;
             qty?: components["schemas"]["Count"];
             amount?: components["schemas"]["Amount"];
+            /** @description What the order costs. Present if all its lines have amounts. */
+            total?: components["schemas"]["LineSum"];
+            /** @description The amount that the order's payment has named. */
+            paid_amount?: components["schemas"]["Amount"];
             state: components["schemas"]["OrderState"];
             mode: components["schemas"]["Mode"];
             client_ref?: components["schemas"]["ClientRef"];
@@ -2067,7 +2127,7 @@ export interface components {
             updated_at: components["schemas"]["Time"];
             as_of_index: components["schemas"]["LogIndex"];
             revision: components["schemas"]["Revision"];
-            /** @description Sorted by sku, variant and ref. */
+            /** @description Sorted by sku, variant, kind and ref. */
             lines: components["schemas"]["Line"][];
             /** @description The optional lines that the placement or the latest change could not get. */
             dropped?: components["schemas"]["DroppedLine"][];
@@ -2087,7 +2147,12 @@ export interface components {
             sku: components["schemas"]["SkuName"];
             variant?: components["schemas"]["VariantName"];
             ref?: components["schemas"]["LineRef"];
+            kind: components["schemas"]["LineKind"];
             qty: components["schemas"]["Count"];
+            /** @description Only for the goods of a priced order. */
+            unit_price?: components["schemas"]["Amount"];
+            /** @description Present with unit_price. */
+            discounts?: components["schemas"]["Discounts"];
             /** @description For all units, even after a return. */
             amount?: components["schemas"]["Amount"];
             returned_qty?: components["schemas"]["PositiveCount"];
@@ -2096,6 +2161,7 @@ export interface components {
             sku: components["schemas"]["SkuName"];
             variant?: components["schemas"]["VariantName"];
             ref?: components["schemas"]["LineRef"];
+            kind: components["schemas"]["LineKind"];
             /** @description Why the line was refused. */
             code: components["schemas"]["ProblemCode"];
         };
@@ -2122,6 +2188,8 @@ export interface components {
              * @enum {string}
              */
             result: "refund_due";
+            /** @description The amount that the payment has named. */
+            amount?: components["schemas"]["Amount"];
             reason: components["schemas"]["RefundReason"];
             refunded_at?: components["schemas"]["Time"];
             payment_id: components["schemas"]["Name"];
@@ -2133,6 +2201,8 @@ export interface components {
         };
         Refund: {
             payment_id: components["schemas"]["Name"];
+            /** @description The amount that the payment has named. */
+            amount?: components["schemas"]["Amount"];
             reason: components["schemas"]["RefundReason"];
             refunded_at: components["schemas"]["Time"];
         };
@@ -2157,6 +2227,7 @@ export interface components {
             window_ms: components["schemas"]["Count"];
             public_source: components["schemas"]["PublicSource"];
             waves: components["schemas"]["Wave"][];
+            codes: boolean;
             delete_after_ms: components["schemas"]["Count"];
             auto_freeze: components["schemas"]["AutoFreeze"];
         };
@@ -2331,6 +2402,8 @@ export interface components {
             order_id: components["schemas"]["OrderId"];
             sku: components["schemas"]["SkuName"];
             payment_id: components["schemas"]["Name"];
+            /** @description The amount that the payment has named. */
+            amount?: components["schemas"]["Amount"];
             reason: components["schemas"]["RefundReason"];
             due_at: components["schemas"]["Time"];
         };
@@ -2405,7 +2478,7 @@ export interface components {
          * @description The cause of a problem. docs/reference/api.md has the next step for each code.
          * @enum {string}
          */
-        ProblemCode: "malformed_json" | "duplicate_field" | "unknown_field" | "missing_field" | "invalid_value" | "bad_path" | "idempotency_key_missing" | "idempotency_key_invalid" | "unauthenticated" | "forbidden" | "not_started" | "ended" | "route_not_found" | "sku_not_found" | "order_not_found" | "node_not_found" | "shard_not_found" | "change_not_found" | "outcome_not_seen" | "method_not_allowed" | "body_timeout" | "body_too_large" | "batch_too_large" | "unsupported_media_type" | "sold_out" | "sold_out_pending" | "insufficient_stock" | "limit_exceeded" | "fenced" | "order_expired" | "invalid_state" | "duplicate_payment" | "sku_exists" | "idempotency_key_reused" | "qty_above_max" | "frozen" | "internal" | "cursor_expired" | "cluster_restored" | "stale_count" | "sku_in_use" | "revision_mismatch" | "overloaded" | "no_leader" | "draining" | "deadline_exceeded" | "outcome_unknown" | "hold_above_max" | "identity_invalid" | "challenge_required" | "ticket_required" | "ticket_not_active" | "ticket_used" | "too_many_unpaid" | "rate_limited" | "payment_refused" | "payment_bought_order" | "too_many_refunds" | "diverted" | "degraded" | "entries_waiting" | "wave_sold_out" | "draw_expired" | "precondition_failed" | "sku_replaced" | "sku_id_required" | "variant_not_found";
+        ProblemCode: "malformed_json" | "duplicate_field" | "unknown_field" | "missing_field" | "invalid_value" | "bad_path" | "idempotency_key_missing" | "idempotency_key_invalid" | "unauthenticated" | "forbidden" | "not_started" | "ended" | "route_not_found" | "sku_not_found" | "order_not_found" | "node_not_found" | "shard_not_found" | "change_not_found" | "outcome_not_seen" | "method_not_allowed" | "body_timeout" | "body_too_large" | "batch_too_large" | "unsupported_media_type" | "sold_out" | "sold_out_pending" | "insufficient_stock" | "limit_exceeded" | "fenced" | "order_expired" | "invalid_state" | "duplicate_payment" | "sku_exists" | "idempotency_key_reused" | "qty_above_max" | "frozen" | "internal" | "cursor_expired" | "cluster_restored" | "stale_count" | "sku_in_use" | "revision_mismatch" | "overloaded" | "no_leader" | "draining" | "deadline_exceeded" | "outcome_unknown" | "hold_above_max" | "identity_invalid" | "challenge_required" | "ticket_required" | "ticket_not_active" | "ticket_used" | "too_many_unpaid" | "rate_limited" | "payment_refused" | "payment_bought_order" | "too_many_refunds" | "diverted" | "degraded" | "entries_waiting" | "wave_sold_out" | "draw_expired" | "precondition_failed" | "sku_replaced" | "sku_id_required" | "variant_not_found" | "price_changed" | "underpaid";
         /** @enum {integer} */
         ProblemStatus: 307 | 400 | 401 | 403 | 404 | 405 | 408 | 409 | 410 | 412 | 413 | 415 | 422 | 423 | 429 | 500 | 503 | 504;
         /**
@@ -2486,6 +2559,10 @@ export interface components {
             wait_ms?: components["schemas"]["Count"];
             /** @description The order's current revision. With revision_mismatch. */
             revision?: components["schemas"]["Revision"];
+            /** @description The current price. With price_changed. */
+            quote?: components["schemas"]["Quote"];
+            /** @description What the order costs. With underpaid. */
+            total?: components["schemas"]["LineSum"];
             /**
              * @description Only from getReady.
              * @enum {boolean}
@@ -2877,6 +2954,9 @@ export interface components {
             qty?: components["schemas"]["Count"];
             expires_at?: components["schemas"]["Time"];
             payment_id?: string;
+            total?: components["schemas"]["LineSum"];
+            /** @description The amount that the payment has named. */
+            paid_amount?: components["schemas"]["Amount"];
             /** @description The key name that a refund belongs to. */
             owner?: string;
             late?: boolean;
@@ -2923,8 +3003,10 @@ export interface components {
         Saving: number;
         PromotionId: string;
         PromotionLabel: string;
+        /** Format: int64 */
+        PromotionUnits: number;
         /**
-         * @description item is each line of skus by itself, bundle the complete sets of one unit of each of skus, shop the lines of shop, and platform all lines. Scopes apply in this order.
+         * @description item is each SKU by itself, bundle the complete sets of one unit of each of skus, shop the lines of shop, and platform all lines. Scopes apply in this order.
          * @enum {string}
          */
         PromotionScope: "item" | "bundle" | "shop" | "platform";
@@ -2932,37 +3014,56 @@ export interface components {
          * @description Within a scope, types apply in this order.
          * @enum {string}
          */
-        PromotionType: "discount" | "threshold" | "gift";
+        PromotionType: "buy_get" | "discount" | "threshold" | "gift";
         /** @description Promotions of the same scope and type exclude each other on a line. Others stack. A field that belongs to another scope or type is rejected. */
         Promotion: {
             id: components["schemas"]["PromotionId"];
             scope: components["schemas"]["PromotionScope"];
             type: components["schemas"]["PromotionType"];
-            /** @description Required for the scopes item and bundle. Narrows the lines of the others. */
+            /** @description Narrows the lines. Required for the scope bundle, and for item without tags or exclude_tags. */
             skus?: components["schemas"]["SkuName"][];
             /** @description Required for the scope shop. */
             shop?: components["schemas"]["PromotionLabel"];
-            /**
-             * Format: int64
-             * @description Required for a discount. The saving is rounded down.
-             */
+            /** @description Only lines with one of these tags count. */
+            tags?: components["schemas"]["PromotionLabel"][];
+            /** @description Lines with one of these tags do not count. */
+            exclude_tags?: components["schemas"]["PromotionLabel"][];
+            /** @description What the lines must cost after the earlier promotions. */
+            min_amount?: components["schemas"]["Amount"];
+            /** @description The units that the lines must have. */
+            min_qty?: components["schemas"]["PromotionUnits"];
+            /** @description Required for buy_get. The units of a set that are paid in full. */
+            buy?: components["schemas"]["PromotionUnits"];
+            /** @description Required for buy_get. The units of a set that have percent_off. They are the cheapest. */
+            get?: components["schemas"]["PromotionUnits"];
+            /** @description For buy_get. The reduced units come from these SKUs, which must not be in skus. */
+            get_skus?: components["schemas"]["SkuName"][];
+            /** @description At most two decimals. The saving is rounded down. A discount needs this or amount_off. For buy_get, the default is 100. */
             percent_off?: number;
-            /** @description Limits the saving of a discount. */
+            /** @description What a discount takes from its lines together. */
+            amount_off?: components["schemas"]["Saving"];
+            /** @description Takes amount_off from each unit. */
+            per_unit?: boolean;
+            /** @description Limits the saving of a discount or of buy_get. */
             max_off?: components["schemas"]["Saving"];
+            /** @description A discount or buy_get reduces only this many units, the cheapest. */
+            max_units?: components["schemas"]["PromotionUnits"];
             /** @description Required for a threshold. The highest tier that is reached applies. */
             tiers?: components["schemas"]["PromotionTier"][];
-            /** @description A gift applies from this amount. */
-            min_amount?: components["schemas"]["Amount"];
             /** @description Required for a gift. */
             gift?: components["schemas"]["SkuName"];
             /** Format: date-time */
             starts_at?: string;
             /** Format: date-time */
             ends_at?: string;
-            /** @description The promotion applies only if the request lists this code. Case is ignored. */
+            /** @description The promotion applies only if the request lists this code. Case and spaces are ignored. */
             code?: components["schemas"]["PromotionLabel"];
-            /** @description Each order with this promotion takes one unit of this SKU. */
+            /** @description Each order with this promotion takes one unit of this SKU. If the SKU has the setting codes, the request must list one of its unused codes. */
             coupon?: components["schemas"]["SkuName"];
+            /** @description Each order takes one unit of this SKU for each minor unit saved. Not for a gift. */
+            budget?: components["schemas"]["SkuName"];
+            /** @description The promotion applies alone, and only if it saves more than the others together. */
+            exclusive?: boolean;
             /**
              * Format: int64
              * @description The share of users that get the promotion. The default is 100.
@@ -2988,10 +3089,10 @@ export interface components {
             user: components["schemas"]["Name"];
             /** @description Lines with the same sku, variant, any_of and ref are added up, and need the same unit_price. All lines of a SKU need the same shop. */
             lines: components["schemas"]["QuoteRequestLine"][];
-            /** @description The codes that the buyer has entered. */
-            codes?: components["schemas"]["PromotionLabel"][];
-            /** @description The ids of promotions that must not apply. */
-            exclude?: components["schemas"]["PromotionId"][];
+            codes?: components["schemas"]["Codes"];
+            exclude?: components["schemas"]["ExcludedPromotions"];
+            /** @description The order that is to be changed. Its coupons and gifts count as available. */
+            order_id?: string;
         };
         QuoteRequestLine: {
             sku: components["schemas"]["SkuName"];
@@ -3006,6 +3107,9 @@ export interface components {
             qty?: number;
             unit_price: components["schemas"]["Amount"];
             shop?: components["schemas"]["PromotionLabel"];
+            tags?: components["schemas"]["LineTags"];
+            /** @description Ignored, so that an order can have the same lines. */
+            ticket?: components["schemas"]["Ticket"];
         };
         Quote: {
             /** @description The version of the promotions. */
@@ -3014,55 +3118,36 @@ export interface components {
             discount: components["schemas"]["Amount"];
             /** @description The sum of the lines' amounts. */
             total: components["schemas"]["Amount"];
+            /** @description The goods, and then the gifts. */
             lines: components["schemas"]["QuoteLine"][];
             applied: components["schemas"]["PromotionId"][];
             /** @description The promotions that matched a line or a code and were not applied. */
             skipped: components["schemas"]["SkippedPromotion"][];
             /** @description The codes that match no promotion. */
             unknown_codes?: string[];
-            /** @description The coupons of the applied promotions. If the order is refused because of one, quote again with its promotion in exclude. */
-            coupons?: components["schemas"]["QuoteCoupon"][];
-            /** @description The lines for placeOrder, with gifts and coupons. */
-            order_lines: components["schemas"]["QuoteOrderLine"][];
         };
         QuoteLine: {
             sku: components["schemas"]["SkuName"];
             variant?: components["schemas"]["VariantName"];
             any_of?: components["schemas"]["AnyOf"];
             ref?: components["schemas"]["LineRef"];
+            kind: components["schemas"]["LineKind"];
             qty: components["schemas"]["PositiveCount"];
+            unit_price: components["schemas"]["Amount"];
             /** @description What the buyer pays for all units. */
             amount: components["schemas"]["Amount"];
-            discounts: components["schemas"]["QuoteDiscount"][];
-        };
-        QuoteDiscount: {
-            promotion: components["schemas"]["PromotionId"];
-            amount: components["schemas"]["Amount"];
+            discounts: components["schemas"]["Discounts"];
         };
         /**
-         * @description unavailable means that the coupon or gift is unknown, not open or unreachable, or has variants.
+         * @description unavailable means that this order cannot take the coupon, the budget or the gift, or that the code is used.
          * @enum {string}
          */
         SkipReason: "outranked" | "below_minimum" | "not_started" | "ended" | "not_in_rollout" | "excluded" | "unavailable";
         SkippedPromotion: {
             promotion: components["schemas"]["PromotionId"];
             reason: components["schemas"]["SkipReason"];
-            /** @description Only for below_minimum. */
+            /** @description Only for below_minimum if the lines cost too little. */
             missing?: components["schemas"]["Amount"];
-        };
-        QuoteCoupon: {
-            promotion: components["schemas"]["PromotionId"];
-            sku: components["schemas"]["SkuName"];
-        };
-        QuoteOrderLine: {
-            sku: components["schemas"]["SkuName"];
-            variant?: components["schemas"]["VariantName"];
-            any_of?: components["schemas"]["AnyOf"];
-            ref?: components["schemas"]["LineRef"];
-            qty: components["schemas"]["PositiveCount"];
-            amount: components["schemas"]["Amount"];
-            /** @description Set for a gift. */
-            optional?: boolean;
         };
         FeedPage: {
             /** @description The requested cursor, or that of start, now or stored. */
@@ -3221,7 +3306,7 @@ export interface components {
         PaymentRecordedEvent: components["schemas"]["EventBase"] & {
             /** @constant */
             type: "payment.recorded";
-            data: components["schemas"]["PaymentData"];
+            data: components["schemas"]["RecordedPaymentData"];
         } & {
             /**
              * @description discriminator enum property added by openapi-typescript
@@ -3401,8 +3486,13 @@ export interface components {
             sku: components["schemas"]["SkuName"];
             variant?: components["schemas"]["VariantName"];
             ref?: components["schemas"]["LineRef"];
+            kind: components["schemas"]["LineKind"];
             /** @description In order.returned, the units of this return. */
             qty: components["schemas"]["Count"];
+            /** @description Only for the goods of a priced order. */
+            unit_price?: components["schemas"]["Amount"];
+            /** @description Present with unit_price. */
+            discounts?: components["schemas"]["Discounts"];
             /** @description For all units of the line. */
             amount?: components["schemas"]["Amount"];
             /** @description Only in order.returned. Present with amount. */
@@ -3424,7 +3514,7 @@ export interface components {
         EventVariants: components["schemas"]["EventVariant"][];
         /**
          * Format: int64
-         * @description The sum over the event's lines.
+         * @description A sum over lines.
          */
         LineSum: number;
         /** @description The fields of the order events, except those of entries. */
@@ -3435,6 +3525,8 @@ export interface components {
             client_ref?: components["schemas"]["ClientRef"];
             qty: components["schemas"]["LineSum"];
             amount?: components["schemas"]["LineSum"];
+            /** @description What the order costs. Present if all its lines have amounts. */
+            total?: components["schemas"]["LineSum"];
             revision: components["schemas"]["Revision"];
             lines: components["schemas"]["EventLines"];
             variants?: components["schemas"]["EventVariants"];
@@ -3456,6 +3548,8 @@ export interface components {
             client_ref?: components["schemas"]["ClientRef"];
             qty: components["schemas"]["Count"];
             amount?: components["schemas"]["Amount"];
+            /** @description What the order costs. Present if all its lines have amounts. */
+            total?: components["schemas"]["LineSum"];
             lines: components["schemas"]["EventLines"];
         };
         EnteredOrderData: components["schemas"]["EntryData"] & {
@@ -3470,6 +3564,8 @@ export interface components {
         ConfirmedOrderData: components["schemas"]["OrderData"] & {
             /** @description Absent in mode on_order. */
             payment_id?: components["schemas"]["Name"];
+            /** @description The amount that the order's payment has named. */
+            paid_amount?: components["schemas"]["Amount"];
             /** @description The payment bought an expired order. */
             late: boolean;
             wave?: components["schemas"]["WaveName"];
@@ -3483,6 +3579,8 @@ export interface components {
         ReturnedOrderData: components["schemas"]["OrderData"] & {
             /** @description Units of the event's sku that became available. */
             restocked: components["schemas"]["Count"];
+            /** @description The amount that the order's payment has named. */
+            paid_amount?: components["schemas"]["Amount"];
             /** @description What to pay back for the units of this event. Present with amount. */
             refund_amount?: components["schemas"]["LineSum"];
         };
@@ -3493,8 +3591,16 @@ export interface components {
             client_ref?: components["schemas"]["ClientRef"];
             payment_id: components["schemas"]["Name"];
         };
+        RecordedPaymentData: components["schemas"]["PaymentData"] & {
+            /** @description What the order costs. */
+            total?: components["schemas"]["LineSum"];
+            /** @description The amount that the order's payment has named. */
+            paid_amount?: components["schemas"]["Amount"];
+        };
         RefundData: components["schemas"]["PaymentData"] & {
             reason: components["schemas"]["RefundReason"];
+            /** @description The amount that the payment has named. */
+            amount?: components["schemas"]["Amount"];
             /** @description The key name that the refund belongs to. Absent without API keys. */
             owner?: string;
         };
@@ -3869,6 +3975,7 @@ export interface operations {
                      *       "lines": [
                      *         {
                      *           "sku": "sneaker",
+                     *           "kind": "goods",
                      *           "qty": 2
                      *         }
                      *       ]
@@ -3955,6 +4062,7 @@ export interface operations {
                      *             "lines": [
                      *               {
                      *                 "sku": "sneaker",
+                     *                 "kind": "goods",
                      *                 "qty": 1
                      *               }
                      *             ]
@@ -4027,6 +4135,7 @@ export interface operations {
                      *       "lines": [
                      *         {
                      *           "sku": "sneaker",
+                     *           "kind": "goods",
                      *           "qty": 2
                      *         }
                      *       ]
@@ -4097,6 +4206,7 @@ export interface operations {
                      *       "lines": [
                      *         {
                      *           "sku": "sneaker",
+                     *           "kind": "goods",
                      *           "qty": 1
                      *         }
                      *       ]
@@ -4163,6 +4273,7 @@ export interface operations {
                      *       "lines": [
                      *         {
                      *           "sku": "sneaker",
+                     *           "kind": "goods",
                      *           "qty": 2
                      *         }
                      *       ]
@@ -4233,6 +4344,7 @@ export interface operations {
                      *         "lines": [
                      *           {
                      *             "sku": "sneaker",
+                     *             "kind": "goods",
                      *             "qty": 1
                      *           }
                      *         ]
@@ -4348,6 +4460,7 @@ export interface operations {
                      *       "lines": [
                      *         {
                      *           "sku": "sneaker",
+                     *           "kind": "goods",
                      *           "qty": 1
                      *         }
                      *       ]
@@ -4421,6 +4534,7 @@ export interface operations {
                      *       "lines": [
                      *         {
                      *           "sku": "sneaker",
+                     *           "kind": "goods",
                      *           "qty": 2,
                      *           "returned_qty": 1
                      *         }
@@ -4482,6 +4596,7 @@ export interface operations {
                      *         "lines": [
                      *           {
                      *             "sku": "sneaker",
+                     *             "kind": "goods",
                      *             "qty": 2
                      *           }
                      *         ]
@@ -4702,7 +4817,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description The amounts, and the lines to order. */
+            /** @description The amounts. Send total with the order as expected_total. */
             200: {
                 headers: {
                     "X-Request-Id": components["headers"]["X-Request-Id"];
@@ -4719,7 +4834,9 @@ export interface operations {
                      *       "lines": [
                      *         {
                      *           "sku": "sneaker",
+                     *           "kind": "goods",
                      *           "qty": 2,
+                     *           "unit_price": 6000,
                      *           "amount": 10800,
                      *           "discounts": [
                      *             {
@@ -4737,13 +4854,6 @@ export interface operations {
                      *           "promotion": "spend",
                      *           "reason": "below_minimum",
                      *           "missing": 9100
-                     *         }
-                     *       ],
-                     *       "order_lines": [
-                     *         {
-                     *           "sku": "sneaker",
-                     *           "qty": 2,
-                     *           "amount": 10800
                      *         }
                      *       ]
                      *     }
@@ -4934,6 +5044,7 @@ export interface operations {
                      *           "waves": [],
                      *           "delete_after_ms": 0,
                      *           "auto_freeze": {},
+                     *           "codes": false,
                      *           "entries": 0,
                      *           "shard": 1,
                      *           "leader": "n1",
@@ -5099,6 +5210,7 @@ export interface operations {
                      *       "waves": [],
                      *       "delete_after_ms": 0,
                      *       "auto_freeze": {},
+                     *       "codes": false,
                      *       "entries": 0,
                      *       "shard": 1,
                      *       "leader": "n1",
@@ -5348,6 +5460,7 @@ export interface operations {
                      *       "waves": [],
                      *       "delete_after_ms": 0,
                      *       "auto_freeze": {},
+                     *       "codes": false,
                      *       "entries": 0,
                      *       "shard": 1,
                      *       "leader": "n1",

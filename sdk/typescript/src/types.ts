@@ -90,7 +90,7 @@ export interface Accepted {
  */
 export interface Refused {
   outcome: 'refused';
-  code: ProblemCode;
+  code: Exclude<ProblemCode, 'price_changed'>;
   /** Has the extra fields of the code, such as `next_release_at`, or `refused` for a cart. */
   problem: Problem;
   key: string;
@@ -98,8 +98,15 @@ export interface Refused {
   order?: Order;
 }
 
+/** The order would not have its `expected_total`, so it has taken nothing. */
+export interface PriceChanged extends Omit<Refused, 'code'> {
+  code: 'price_changed';
+  /** The new price. If the buyer accepts it, order again with its `total` and with a new key. */
+  quote: Quote;
+}
+
 /** A known outcome of an order. An unknown outcome is an `OutcomeUnknownError`. */
-export type PlaceResult = Accepted | Refused;
+export type PlaceResult = Accepted | Refused | PriceChanged;
 
 /** The last argument of every call. */
 export interface CallOptions {

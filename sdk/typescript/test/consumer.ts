@@ -13,8 +13,13 @@ export async function onlyCompiled(holdfast: Holdfast, signal: AbortSignal): Pro
     if (!(error instanceof OutcomeUnknownError)) throw error;
     result = await holdfast.orders.abandon({ sku: 'lamp' }, { key: error.key });
   }
+  if (result.outcome === 'refused' && result.code === 'price_changed') return result.quote.total satisfies number;
   if (result.outcome === 'refused') return result.code satisfies ProblemCode;
 
+  const cart = { user: 'ada', codes: ['hello'], lines: [{ sku: 'lamp', unit_price: 500, tags: ['light'] }] };
+  await holdfast.orders.place({ ...cart, expected_total: (await holdfast.quotes.create(cart)).total });
+  // @ts-expect-error A payment needs its amount.
+  await holdfast.payments.settle({ order_id: 'o', payment_id: 'p' }, { refund() {}, review() {} });
   // @ts-expect-error An order needs a user.
   await holdfast.orders.place({ sku: 'lamp' });
   // @ts-expect-error There is no such code.

@@ -37,9 +37,11 @@ const SETTLEMENTS = {
     result: 'review',
     effects: ['invalid_argument'],
   },
+  'no amount': { notice: { amount: undefined }, responses: [], result: 'NotExecutedError', effects: [] },
+  'an amount with decimals': { notice: { amount: 47.5 }, responses: [], result: 'NotExecutedError', effects: [] },
   'a numeric payment ID': { notice: { payment_id: 5 }, responses: [], result: 'NotExecutedError', effects: [] },
   "the provider's refund of the only payment": {
-    notice: { refunded: true },
+    notice: { refunded: true, amount: undefined },
     responses: [problem(409, 'payment_bought_order')],
     result: 'review',
     effects: ['payment_bought_order'],
@@ -72,7 +74,7 @@ for (const [name, { notice, responses, result, effects }] of Object.entries(SETT
       review: async ({ code }) => seen.push(code),
     };
     const settled = holdfast.payments.settle(
-      { order_id: 'o1', payment_id: 'session', revision: '2', ...notice },
+      { order_id: 'o1', payment_id: 'session', amount: 0, revision: '2', ...notice },
       provider,
     );
     assert.equal(
@@ -86,7 +88,7 @@ for (const [name, { notice, responses, result, effects }] of Object.entries(SETT
     for (const { line, body } of node.requests) {
       assert.deepEqual(
         body,
-        line.endsWith('/payments') ? { payment_id: 'charge', revision: 2 } : { payment_id: 'charge' },
+        line.endsWith('/payments') ? { payment_id: 'charge', amount: 0, revision: 2 } : { payment_id: 'charge' },
       );
     }
   });

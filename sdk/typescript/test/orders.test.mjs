@@ -24,6 +24,12 @@ test('an error does not keep the bytes of a malformed response', async (t) => {
   assert.deepEqual([cause.code, cause.rawPacket], ['HPE_INVALID_CONSTANT', undefined]);
 });
 
+test('a broken code does not fail the order', async (t) => {
+  const { node, holdfast } = await scripted(t, { status: 201, body: held });
+  await holdfast.orders.place({ ...ADA, unit_price: 1, codes: ['\u{1f600}\ud83d'] });
+  assert.deepEqual(node.requests[0].body.codes, ['\u{1f600}\ufffd']);
+});
+
 test('a retry repeats the order although the caller has changed its object', async (t) => {
   const { node, holdfast } = await scripted(t, 'drop', { status: 201, body: held });
   const params = { ...ADA };

@@ -134,8 +134,8 @@ func (s *scenario) carts() {
 	s.create("@seat", `"stock":20,"max_qty":5`)
 	s.place(`"user":"ada","lines":[{"sku":"@seat"},{"sku":"@hall"}]`)
 	cart := s.place(`"user":"bob","lines":[{"sku":"@seat","amount":700},{"sku":"@coupon"},{"sku":"@gift","optional":true}]`)
-	s.do(s.expand(asShop("PATCH", "orders/"+cart, `{"revision":1,"lines":[{"sku":"@seat","qty":2,"amount":1400},{"sku":"@coupon"}]}`)))
-	s.change(cart, "confirm", `{"payment_id":"@pay-3","revision":2}`)
+	s.do(s.expand(asShop("PATCH", "orders/"+cart, `{"revision":1,"lines":[{"sku":"@seat","qty":2,"amount":1400},{"sku":"@coupon","amount":0}]}`)))
+	s.change(cart, "confirm", `{"payment_id":"@pay-3","revision":2,"amount":1895}`)
 	s.keyed(asShop("POST", "orders/"+cart+"/return", `{"sku":"@seat","qty":1}`))
 }
 

@@ -19,6 +19,7 @@ import (
 	"holdfast/api"
 	"holdfast/api/apitest"
 	"holdfast/client"
+	"holdfast/cluster/meta"
 	"holdfast/internal/testkit/waittest"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
@@ -30,6 +31,7 @@ import (
 // lists it in a call of without, with the reason.
 func TestNoFormForgetsAField(t *testing.T) {
 	t.Run("request", testRequest)
+	t.Run("priced request", testPricedRequest)
 	t.Run("invalid text", testInvalidText)
 	t.Run("log", testLog)
 	t.Run("row", testRow)
@@ -46,23 +48,34 @@ func testRequest(t *testing.T) {
 	sent := filled[client.NewOrder]()
 	sent.Ticket = ""      // only a signed ticket passes; TestGroupedOrdersKeepAllFields covers it
 	sent.Priority = false // a header, which prevents grouping
-	// Only a cart has a coordinator.
-	sent.ChosenCoordinator = ""
+	// These exclude Amount. See testPricedRequest.
+	sent.UnitPrice = nil
+	sent.Shop = ""
+	sent.ExpectedTotal = nil
 	withRef := *sent
 	sent.Ref = ""
 	picked := *sent
 	picked.Variant, picked.AnyOf = "", []string{"stalls", "balcony"}
 	for _, order := range []*client.NewOrder{&withRef, &picked} { // These need a line.
 		for _, e := range placeAloneAndGrouped(t, order, filled[stock.Order]()) {
-			line := fieldsOf(&e.command.Options.Lines[0]).without("SKU", "Optional", "Had", "HadAmount")
+			line := fieldsOf(&e.command.Options.Lines[0]).without("SKU", "Optional", "Had", "HadAmount").
+				without("Kind", "Discounts") // promotions determine them
 			mustKeep(t, "the line from "+e.path, line, fieldsOf(order))
 		}
 	}
 	for _, e := range placeAloneAndGrouped(t, sent, filled[stock.Order]()) {
-		want := fieldsOf(sent).without("Ticket", "Priority", "Lines", "ChosenCoordinator", "Ref", "AnyOf")
+		want := fieldsOf(sent).without("Ticket", "Priority", "Lines", "Ref", "AnyOf").
+			without("UnitPrice", "Shop", "Tags", "Codes", "Exclude", "ExpectedTotal")
 		mustKeep(t, "ledger.Place from "+e.path, want, fieldsOf(&e.command))
-		got := fieldsOf(&e.command).without("Ticket", "Lines").without(fieldsOf(&ledger.Meta{}).names()...)
+		got := fieldsOf(&e.command).without("Ticket", "Lines", "Request").without(fieldsOf(&ledger.Meta{}).names()...)
 		mustSet(t, "a request to "+e.path, got)
+	}
+}
+
+func testPricedRequest(t *testing.T) {
+	sent := &client.NewOrder{SKU: "shoe", User: "ann", Qty: 2, UnitPrice: new(int64(7)), ExpectedTotal: new(int64(14))}
+	for _, e := range placeAloneAndGrouped(t, sent, filled[stock.Order]()) {
+		mustKeep(t, "the line from "+e.path, fields{"UnitPrice": "7", "Amount": "14"}, fieldsOf(&e.command.Options.Lines[0]))
 	}
 }
 
@@ -76,6 +89,9 @@ func testInvalidText(t *testing.T) {
 		field := reflect.ValueOf(&order).Elem().FieldByName(name)
 		if field.Kind() != reflect.String {
 			continue
+		}
+		if name == "Shop" {
+			order.UnitPrice = new(int64(1))
 		}
 		field.SetString("\xff")
 		if _, err := c.PlaceOrder(t.Context(), "key", order); !errors.Is(err, client.ErrNotUTF8) {
@@ -137,7 +153,7 @@ func testEntry(t *testing.T) {
 	enter := func(options ledger.PlaceOptions) (*shard, *ledger.Place) {
 		s := newShard(t, "shoe")
 		c := s.createRanked(options)
-		want := fieldsOf(&options).without("Waitlist", "Lines")
+		want := fieldsOf(&options).without("Waitlist", "Lines", "Request")
 		mustKeep(t, "the first reply", want, fieldsOf(s.apply(c).Order))
 		mustKeep(t, "the replayed reply", want, fieldsOf(s.apply(c).Order))
 		mustKeep(t, "the row", want, fieldsOf(&ordersOf(s.book)[0]))
@@ -206,6 +222,7 @@ func testResponse(t *testing.T) {
 			want.without("Caller", "Key") // the caller has sent them
 			want.without("Cart")          // a single order has none
 			want.without("Scored")        // decides whether the score is shown
+			want.without("Waived")        // only SQL has it
 			// Only SQL has the time of each state.
 			want.without("ConfirmedAt", "CancelledAt", "ExpiredAt", "ReturnedAt")
 			mustKeep(t, "client.Order from "+e.path, want, fieldsOf(&e.result))
@@ -222,6 +239,8 @@ func testResponse(t *testing.T) {
 func filledCart() *stock.Cart {
 	line := filled[stock.Line]()
 	line.Qty, line.Discarded = line.Discarded, line.Qty
+	line.Kind = stock.KindGoods
+	line.Discounts = stock.DiscountsOf([]stock.Discount{{Promotion: "p", Amount: 3}})
 	return &stock.Cart{Revision: 2, Contents: stock.Contents{Lines: []stock.Line{*line}}}
 }
 
@@ -242,13 +261,16 @@ func testSQL(t *testing.T) {
 	want := fieldsOf(o).renamed("User", "user_id").renamed("Key", "idempotency_key").renamed("Caller", "owner").
 		without("UpdatedAt"). // each state has its own time instead
 		without("Scored").    // decides whether the score is NULL
-		without("Cart")       // see below
+		renamed("Waived", "waived_amount").
+		without("Cart") // see below
 	mustKeep(t, "the table orders", want, selectRow(t, flush(t, o), "orders"))
 
 	o.Cart = filledCart()
 	want = fieldsOf(&o.Cart.Lines[0]).renamed("Returned", "returned_qty").
 		without("Number").   // only the tables below the view have it
 		without("Discarded") // matters only to the counters
+	want["Kind"] = "goods"
+	want["Discounts"] = `[{"promotion":"p","amount":3}]`
 	mustKeep(t, "order_lines of one line", want, selectRow(t, flush(t, o), "order_lines"))
 	o.Cart.Lines = slices.Repeat(o.Cart.Lines, 2)
 	mustKeep(t, "order_lines of two lines", want, selectRow(t, flush(t, o), "order_lines"))
@@ -289,7 +311,7 @@ type shard struct {
 
 func newShard(t *testing.T, sku string) *shard {
 	s := &shard{t: t, book: ledger.NewBook(), now: 1_800_000_000_000}
-	partitions := slices.Compact(slices.Sorted(slices.Values([]stock.Partition{stock.PartitionOf(sku), stock.PartitionOf(rankedSKU)})))
+	partitions := slices.Compact(slices.Sorted(slices.Values([]stock.Partition{stock.PartitionOf(sku), stock.PartitionOf(rankedSKU), stock.PartitionOf("invoiced")})))
 	s.apply(&ledger.Init{Partitions: partitions, Settings: stock.DefaultSettings()})
 	spec := stock.Spec{SKU: sku, Mode: stock.ModeHold, HoldTTLMS: 1000, MaxQty: 1000}
 	s.apply(&ledger.Create{Meta: ledger.Meta{Key: "create"}, Spec: spec, Variants: []stock.VariantSpec{
@@ -338,7 +360,7 @@ func endOrdersInEveryWay(t *testing.T) *ledger.Book {
 		return s.apply(c).Order.ID
 	}
 	returned := place("returned")
-	s.apply(&ledger.Confirm{Meta: meta("confirm"), Order: returned, PaymentID: "payment"})
+	s.apply(&ledger.Confirm{Meta: meta("confirm"), Order: returned, PaymentID: "payment", Amount: c.Amount})
 	s.apply(&ledger.Return{Meta: meta("return"), Order: returned})
 	s.apply(&ledger.Cancel{Meta: meta("cancel"), Order: place("cancelled")})
 	lowered := place("expired")
@@ -356,6 +378,11 @@ func endOrdersInEveryWay(t *testing.T) *ledger.Book {
 	}
 	s.now = s.now.Add(1000)
 	s.apply(&ledger.Expire{SKU: rankedSKU})
+
+	s.apply(&ledger.Create{Meta: meta("invoiced"), Spec: stock.Spec{SKU: "invoiced", Stock: 2, MaxQty: 2, HoldTTLMS: 1, Mode: stock.ModeOnOrder}})
+	invoiced := s.apply(&ledger.Place{Meta: meta("k"), SKU: "invoiced", User: "ann", Qty: 2, Amount: stock.AmountOf(10)}).Order.ID
+	s.apply(&ledger.Return{Meta: meta("return"), Order: invoiced, Qty: 1})
+	s.apply(&ledger.Confirm{Meta: meta("confirm"), Order: invoiced, PaymentID: "payment"})
 	return s.book
 }
 
@@ -402,7 +429,8 @@ func placeAloneAndGrouped(t *testing.T, sent *client.NewOrder, reply *stock.Orde
 func newAPI(t *testing.T, reply func(context.Context, ledger.Request) stock.Outcome) http.Handler {
 	core := apitest.NewCore(func() stock.Time { return 1 })
 	core.Before = reply
-	server, err := api.New(api.Config{Core: core, Ready: func() []api.Check { return nil }})
+	cluster := apitest.NewCluster(func() meta.Timestamp { return meta.Timestamp{} })
+	server, err := api.New(api.Config{Core: core, Cluster: cluster, Ready: func() []api.Check { return nil }})
 	must(t, err)
 	return server.Public()
 }

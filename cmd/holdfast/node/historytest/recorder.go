@@ -56,7 +56,7 @@ func (c *Client) PlaceOrder(ctx context.Context, key string, o client.NewOrder) 
 // Confirm records a payment.
 func (c *Client) Confirm(ctx context.Context, id, payment string) (client.Order, error) {
 	op := c.begin(Op{Kind: Confirm, OrderID: id, Payment: payment})
-	o, err := c.c.Confirm(ctx, id, payment)
+	o, err := c.c.Confirm(ctx, id, client.Charge{PaymentID: payment})
 	op.Result = ResultOf(o)
 	c.end(op, err)
 	return o, err

@@ -220,7 +220,7 @@ func (c *client) payLate(ctx context.Context, o *stock.Order, revision int64) {
 		case 2:
 			rival.do(ctx, "", &ledger.MarkRefunded{Order: o.ID, PaymentID: payment})
 		case 3:
-			rival.do(ctx, "", &ledger.Confirm{Order: o.ID, PaymentID: payment})
+			rival.do(ctx, "", &ledger.Confirm{Order: o.ID, PaymentID: payment, Revision: revision})
 		}
 	})
 	if !c.report(ctx, o.ID, payment, revision) {

@@ -41,6 +41,8 @@ type twoShards struct {
 	logs      map[uint32]*raftObserver
 	databases shardDatabases
 	trap      atomic.Pointer[trap]
+	// checkReplies replaces checkSale, which expects an order to have only the requested lines.
+	checkReplies func(*replay, []call)
 }
 
 // trap reports the shard on which a step next occurs.
@@ -146,7 +148,11 @@ func (s *twoShards) checkShards() stats {
 		replays[shard] = r
 	}
 	both.checkLines()
-	both.checkSale(nil, s.calls.all())
+	if s.checkReplies != nil {
+		s.checkReplies(&both, s.calls.all())
+	} else {
+		both.checkSale(nil, s.calls.all())
+	}
 	both.checkReturnsAndAdjustments(s.calls.all())
 	for shard, r := range replays {
 		s.checkCopies(shard, r)

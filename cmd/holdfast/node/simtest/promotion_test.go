@@ -324,7 +324,12 @@ func (d *disaster) recoverOrders() {
 		if o.Promoted != stock.StateHeld || o.Reused || !o.State.Sold() || o.PaymentID == "" {
 			continue
 		}
-		out := c.decide(o.SKU, &ledger.Pay{Order: o.ID, PaymentID: o.PaymentID})
+		kept := now.orders[o.ID]
+		pay := &ledger.Pay{Order: o.ID, PaymentID: o.PaymentID, Revision: kept.Revision()}
+		if slices.Equal(kept.Lines(), o.Lines()) { // The test repeats no lost changes.
+			pay.Amount = o.PaidAmount
+		}
+		out := c.decide(o.SKU, pay)
 		if out.Order == nil || out.Order.State != stock.StateConfirmed {
 			d.fail("the lost payment of %+v: %+v", o, out)
 		}

@@ -101,7 +101,9 @@ func (r *replay) checkLines() {
 		if units[o.State] == nil {
 			continue
 		}
-		r.checkAmounts(&o)
+		if !o.Priced() {
+			r.checkAmounts(&o)
+		}
 		for _, line := range o.Lines() {
 			units[o.State][item{line.SKU, "", line.Number}] += line.Qty - line.Returned
 			if line.Variant != "" {

@@ -27,11 +27,11 @@ from ._errors import (
     InvalidArgumentError,
     NotExecutedError,
     OutcomeUnknownError,
+    PriceChangedError,
     RefusedError,
     WebhookVerificationError,
 )
 from ._payments import ReviewCase, Settlement
-from ._quotes import LineWithPrice, OrderWithQuote, QuotedAccepted, QuotedRefused, QuotedResult
 from ._results import Accepted, BatchOutcome, NotExecuted, PlaceResult, Refused, Unknown
 from ._signatures import Webhook, sign_identity_token, verify_webhook
 
@@ -45,15 +45,11 @@ __all__ = [
     "Holdfast",
     "HoldfastError",
     "InvalidArgumentError",
-    "LineWithPrice",
     "NotExecuted",
     "NotExecutedError",
-    "OrderWithQuote",
     "OutcomeUnknownError",
     "PlaceResult",
-    "QuotedAccepted",
-    "QuotedRefused",
-    "QuotedResult",
+    "PriceChangedError",
     "Refused",
     "RefusedError",
     "ReviewCase",

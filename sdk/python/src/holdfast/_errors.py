@@ -6,7 +6,7 @@ from typing import Any, Literal, NamedTuple, TypeAlias
 
 from ._blocking import run
 from ._results import PlaceResult
-from .types import Problem, ProblemCode
+from .types import Problem, ProblemCode, Quote
 
 ErrorCode: TypeAlias = Literal[
     ProblemCode,
@@ -60,6 +60,15 @@ class RefusedError(NotExecutedError):
 
     code: ProblemCode
     problem: Problem
+
+
+class PriceChangedError(RefusedError):
+    """A change would not have its `expected_total`, so the order is unchanged."""
+
+    @property
+    def quote(self) -> Quote:
+        """The new price. If the buyer accepts it, repeat the change with its `total`."""
+        return self.problem["quote"]
 
 
 class Recovery(NamedTuple):

@@ -14,7 +14,7 @@ Invariants:
 """
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TypeAlias
 
@@ -30,7 +30,7 @@ MAX_GROUP = 256
 MAX_WAIT = 0.1
 # Exceeds every valid text, and keeps a full group far below the size limit of a batch.
 _MAX_TEXT = 512
-_MAX_ANY_OF = 16
+_MAX_LIST = 16
 
 BATCH_REQUEST = Request("POST", "/v1/orders:batch", ("results",))
 
@@ -38,17 +38,29 @@ BATCH_REQUEST = Request("POST", "/v1/orders:batch", ("results",))
 def fits_batch(order: Mapping[str, object]) -> bool:
     """Reports whether an order is well-formed and not a cart, so it cannot fail a whole batch."""
     for name, value in order.items():
-        if name in ("sku", "variant", "ref", "user", "client_ref", "ticket", "wave"):
+        if name in ("sku", "variant", "ref", "user", "client_ref", "ticket", "wave", "shop"):
             fits = _is_short_text(value)
         elif name == "any_of" and isinstance(value, (list, tuple)):
-            fits = len(value) <= _MAX_ANY_OF and all(map(_is_short_text, value))
-        elif name in ("qty", "amount", "hold_ttl_ms", "score"):
+            fits = _is_short_list(value)
+        elif name in ("tags", "codes", "exclude") and isinstance(value, (list, tuple)):
+            fits = all(isinstance(text, str) for text in value)
+        elif name in ("qty", "amount", "unit_price", "expected_total", "hold_ttl_ms", "score"):
             fits = type(value) is int and abs(value) < 2**53  # The exact type excludes bool.
         else:
             fits = name == "waitlist" and isinstance(value, bool)
         if not fits:
             return False
     return "sku" in order and "user" in order
+
+
+def fits_group(order: Mapping[str, object]) -> bool:
+    """Also keeps long lists, such as what a buyer has typed, out of the batch of other callers."""
+    lists = (value for value in order.values() if isinstance(value, (list, tuple)))
+    return fits_batch(order) and all(map(_is_short_list, lists))
+
+
+def _is_short_list(values: Sequence[object]) -> bool:
+    return len(values) <= _MAX_LIST and all(map(_is_short_text, values))
 
 
 def _is_short_text(value: object) -> bool:

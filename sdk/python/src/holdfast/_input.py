@@ -85,6 +85,8 @@ def encode(body: object) -> bytes:
     """Encodes a JSON object."""
     if not isinstance(body, Mapping):
         raise InvalidArgumentError(f"The parameters must be a dict, not {type(body).__name__}.")
+    if isinstance(body.get("codes"), (list, tuple)):
+        body = {**body, "codes": [_repair_code(code) for code in body["codes"]]}
     try:
         return _ENCODER.encode(body).encode()
     except UnicodeEncodeError:
@@ -92,6 +94,11 @@ def encode(body: object) -> bytes:
     except (TypeError, ValueError, OverflowError) as error:
         reason = str(error)
     raise InvalidArgumentError(f"Cannot send the parameters: {reason}.")
+
+
+def _repair_code(code: object) -> object:
+    """UTF-8 has no lone surrogates, but what a buyer types must not fail the call."""
+    return _SURROGATE.sub("\ufffd", code) if isinstance(code, str) else code
 
 
 def _convert(value: object) -> object:

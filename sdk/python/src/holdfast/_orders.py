@@ -7,7 +7,7 @@ from typing import Any, cast
 
 from ._blocking import Blocking, blocking, blocking_iterator
 from ._errors import HoldfastError, InvalidArgumentError, Recovery, RefusedError, attach
-from ._group import BATCH_REQUEST, Grouper, batch_item, fits_batch
+from ._group import BATCH_REQUEST, Grouper, batch_item, fits_batch, fits_group
 from ._input import check_key, check_list, encode, key_of, order_path, segment, sku_path
 from ._reply import Reply, Success
 from ._results import Accepted, BatchOutcome, NotExecuted, PlaceResult, Refused, Unknown
@@ -47,6 +47,8 @@ class AsyncOrders:
     ) -> PlaceResult:
         """Places an order, or a cart if `params` has `lines`. A refusal is a result.
 
+        With unit prices, the server applies the promotions. Charge the order's `total`.
+
         Args:
             key: The idempotency key. The default is a random UUID.
             retry: An earlier call may have sent this key, for example before a crash.
@@ -59,7 +61,7 @@ class AsyncOrders:
         """
         request = _order_request(params, key_of(key, retry), priority)
         call = self._order_call(request, retry)
-        if self._grouper and not priority and fits_batch(params):
+        if self._grouper and not priority and fits_group(params):
             call.send = self._grouper.send
         return await self._decide(call, timeout)
 
@@ -121,7 +123,10 @@ class AsyncOrders:
         """Changes the lines or extends the deadline of an unpaid order.
 
         With `lines`, `variant`, `qty` or `amount`, pass the order's `revision`. The default is 1,
-        not the current one.
+        not the current one. No price is inherited, so pass all prices and `codes` again.
+
+        Raises:
+            PriceChangedError: The new total differs from `expected_total`.
         """
         call = Call(Request("PATCH", order_path(order_id), ORDER_FIELDS, encode(params)), retry)
         revision = params.get("revision") or 1
@@ -200,12 +205,12 @@ class AsyncOrders:
         key = call.request.key or ""
         if isinstance(reply, Success):
             order = _in_current_state(reply.body, reply.current_state)
-            return result_of(order, key, reply.replayed)
+            return _result_of(order, key, reply.replayed)
         if call.in_doubt:
             return Unknown(self._retrier.unknown(call, reply.text), key)
         refusal = reply.refusal()
         if refusal:
-            return Refused(refusal["code"], refusal, key)
+            return Refused(refusal["code"], refusal, key, quote=refusal.get("quote"))
         return NotExecuted(reply.not_executed(key), key)
 
     async def _abandon(
@@ -234,7 +239,7 @@ class AsyncOrders:
             return Refused(error.code, error.problem, key)
         if outcome["outcome"] == "fenced":
             detail = "The key has placed no order, and is now fenced."
-            return Refused("fenced", derived_problem("fenced", "Key fenced", detail), key)
+            return Refused("fenced", _derived_problem("fenced", "Key fenced", detail), key)
         order = outcome["order"]
         if order["state"] in ("entered", "held", "open"):
             try:
@@ -245,7 +250,7 @@ class AsyncOrders:
                     raise
                 # A payment, the deadline or a loss came between the fence and the cancellation.
                 order["state"] = cast(OrderState, error.problem["state"])
-        return result_of(order, key, replayed=True)
+        return _result_of(order, key, replayed=True)
 
 
 class Orders(Blocking):
@@ -277,9 +282,9 @@ def _item_request(index: int, item: Mapping[str, Any]) -> Request:
         if not fits_batch(params):
             raise InvalidArgumentError(
                 "An order of a batch has key, sku and user, and optionally variant, ref, "
-                "client_ref, ticket and wave, as short strings. It may have qty, amount, "
-                "hold_ttl_ms and score as integers, any_of as a list of up to 16 short strings, "
-                "and waitlist as a bool."
+                "client_ref, ticket, wave and shop, as short strings. It may have qty, amount, "
+                "unit_price, expected_total, hold_ttl_ms and score as integers, any_of, tags, "
+                "codes and exclude as lists of strings, and waitlist as a bool."
             )
         return _order_request(params, check_key(key))
     except InvalidArgumentError as error:
@@ -289,10 +294,7 @@ def _item_request(index: int, item: Mapping[str, Any]) -> Request:
 
 
 def _coordinator_of(order: Mapping[str, Any]) -> str:
-    """Returns the SKU that scopes a key: by default, the first required SKU in byte order."""
-    chosen = order.get("coordinator")
-    if isinstance(chosen, str):
-        return chosen
+    """Returns the SKU that scopes a key: the first required SKU in byte order."""
     lines = order.get("lines")
     lines = lines if isinstance(lines, Sequence) else [order]
     skus = [ln.get("sku") for ln in lines if isinstance(ln, Mapping) and not ln.get("optional")]
@@ -317,21 +319,21 @@ def _current_outcome(outcome: Outcome) -> Outcome:
     return outcome
 
 
-def result_of(order: Order, key: str, replayed: bool) -> PlaceResult:
+def _result_of(order: Order, key: str, replayed: bool) -> PlaceResult:
     """Only a live order counts as accepted, so a shop never charges for an order that has ended."""
     state = order["state"]
     if state in ("entered", "held", "open", "confirmed"):
         return Accepted(order, key, replayed)
     detail = f"The order of this key is {state}. Use a new key for a new order."
     if state == "expired":
-        problem = derived_problem("order_expired", "Order expired", detail)
+        problem = _derived_problem("order_expired", "Order expired", detail)
     else:
-        problem = derived_problem("invalid_state", "Invalid state", detail)
+        problem = _derived_problem("invalid_state", "Invalid state", detail)
     problem["state"] = state
     return Refused(problem["code"], problem, key, order)
 
 
-def derived_problem(code: ProblemCode, title: str, detail: str) -> Problem:
+def _derived_problem(code: ProblemCode, title: str, detail: str) -> Problem:
     """Returns a refusal that the client derives from a successful response."""
     return {
         "type": f"urn:holdfast:problem:{code}",

@@ -21,6 +21,7 @@ _FINAL_CODES: tuple[ErrorCode, ...] = (
     "invalid_state",
     "invalid_value",
     "invalid_argument",
+    "missing_field",
     "bad_path",
 )
 
@@ -63,7 +64,10 @@ class AsyncPayments:
         retry: bool = False,
         timeout: float | None = None,
     ) -> Payment:
-        """Reports a charge. It buys the order or is due for a refund. That decision is final."""
+        """Reports a charge. It buys the order or is due for a refund. That decision is final.
+
+        Pass `amount`, so that less than the order's `total` does not buy, and `revision`.
+        """
         path = order_path(order_id) + "/payments"
         request = Request("POST", path, ("result", "order"), encode(params))
         return cast(Payment, await self._write(request, retry, timeout))
@@ -105,6 +109,7 @@ class AsyncPayments:
         order_id: str | None,
         payment_id: str,
         *,
+        amount: int | None,
         refund: Callable[[str], object],
         review: Callable[[ReviewCase], object],
         charge_of: Callable[[str], str | Awaitable[str]] = lambda payment_id: payment_id,
@@ -121,10 +126,13 @@ class AsyncPayments:
         Args:
             order_id: The ID that you gave the provider. A payment without it is ignored.
             payment_id: The provider's ID of the payment.
+            amount: Everything that was paid for the order, in the currency's minor unit. Take it
+                from the provider, and check its currency. It may be None only with `refunded`.
             refund: Pays a whole charge back. Use the charge as the provider's idempotency key.
             review: Stores a case durably, for a person. It can be called again for a payment.
             charge_of: Maps any ID of a payment to that of its charge, if a charge has several IDs.
             revision: The order's revision that you charged for, also as a string from metadata.
+                A payment without it for a changed order goes to review.
             refunded: The provider reports that the whole charge was paid back.
             timeout: The seconds for each request to Holdfast.
         """
@@ -140,7 +148,7 @@ class AsyncPayments:
                 "Convert a numeric ID with str()."
             )
         if not refunded:
-            params = _payment_params(charge, revision)
+            params = _payment_params(charge, amount, revision)
             try:
                 payment = await self.report(order_id, params, timeout=timeout)
             except NotExecutedError as error:
@@ -198,13 +206,17 @@ class Payments(Blocking):
     settle = blocking(AsyncPayments.settle)
 
 
-def _payment_params(charge: str, revision: int | str | None) -> ConfirmOrder:
+def _payment_params(charge: str, amount: int | None, revision: int | str | None) -> ConfirmOrder:
+    if not isinstance(amount, int) or isinstance(amount, bool):
+        raise InvalidArgumentError(
+            "Pass the amount that was paid, as an int in the currency's minor unit: 2500 for 25.00."
+        )
     if revision is None or revision == "":
-        return {"payment_id": charge}
+        return {"payment_id": charge, "amount": amount}
     if isinstance(revision, str) and revision.isdecimal():
         revision = int(revision)
     # The server rejects any other value, which sends the payment to review.
-    return {"payment_id": charge, "revision": cast(int, revision)}
+    return {"payment_id": charge, "amount": amount, "revision": cast(int, revision)}
 
 
 def _final_case(order_id: str, charge: str, error: NotExecutedError) -> ReviewCase:

@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import Any, TypeAlias, TypeGuard
 
-from ._errors import ErrorCode, NotExecutedError, RefusedError
+from ._errors import ErrorCode, NotExecutedError, PriceChangedError, RefusedError
 from .types import OrderState, Problem
 
 # Together with the statuses 409 and 422, these codes come from a leader that has looked up the key.
@@ -58,7 +58,8 @@ class Failure:
     def not_executed(self, key: str | None = None) -> NotExecutedError:
         """Returns the error of a call that certainly had no effect."""
         if self.refusal():
-            return RefusedError(
+            error_type = PriceChangedError if self.code == "price_changed" else RefusedError
+            return error_type(
                 self.text,
                 code=self.code,
                 problem=self.problem,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Literal, TypeAlias
 
-from .types import Order, Problem, ProblemCode
+from .types import Order, Problem, ProblemCode, Quote
 
 if TYPE_CHECKING:
     from ._errors import NotExecutedError, OutcomeUnknownError
@@ -45,6 +45,8 @@ class Refused(_NotAccepted):
     key: str
     order: Order | None = None
     """Set if the key had placed an order that has ended since, for example by expiring."""
+    quote: Quote | None = None
+    """The new price, after `price_changed`. To accept it, order with its `total` and a new key."""
     outcome: Literal["refused"] = "refused"
 
 

@@ -25,6 +25,15 @@ class PlaceSingleOrder(TypedDict):
     """The default is 1."""
     amount: NotRequired[int]
     """What the buyer pays for all units."""
+    unit_price: NotRequired[int]
+    """The price before promotions. Not with amount."""
+    shop: NotRequired[str]
+    """The seller. Only with unit_price."""
+    tags: NotRequired[list[str]]
+    codes: NotRequired[list[str]]
+    exclude: NotRequired[list[str]]
+    expected_total: NotRequired[int]
+    """Any other total is refused with price_changed."""
     client_ref: NotRequired[str]
     hold_ttl_ms: NotRequired[int]
     ticket: NotRequired[str]
@@ -47,9 +56,15 @@ class NewLine(TypedDict):
     """The default is 1."""
     amount: NotRequired[int]
     """What the buyer pays for all units."""
+    unit_price: NotRequired[int]
+    """The price before promotions. Not with amount."""
+    shop: NotRequired[str]
+    """The seller. Only with unit_price."""
+    tags: NotRequired[list[str]]
     ticket: NotRequired[str]
     optional: NotRequired[bool]
-    """If the line is refused, the order succeeds and lists it in dropped. The default is false."""
+    """If the line is refused, the order succeeds and lists it in dropped. Not with unit_price. The
+    default is false."""
 
 
 class PlaceCart(TypedDict):
@@ -58,10 +73,12 @@ class PlaceCart(TypedDict):
 
     lines: list[NewLine]
     """Lines with the same sku, variant and ref are added up, and must then have no amount. At least
-    one line must not be optional."""
-    coordinator: NotRequired[str]
-    """The SKU of the required line that scopes the idempotency key. The default is the first
-    required SKU in byte order."""
+    one line must not be optional. If one line has unit_price, all need it, and the order is priced
+    like a quote."""
+    codes: NotRequired[list[str]]
+    exclude: NotRequired[list[str]]
+    expected_total: NotRequired[int]
+    """Any other total is refused with price_changed."""
     user: str
     """The buyer."""
     client_ref: NotRequired[str]
@@ -83,11 +100,25 @@ Mode: TypeAlias = Literal["hold", "on_order", "on_payment"]
 """When an order takes stock."""
 
 
+LineKind: TypeAlias = Literal["goods", "gift", "coupon"]
+"""Promotions add the lines of the kinds gift and coupon. A budget has the kind coupon."""
+
+
+class Discount(TypedDict):
+    promotion: str
+    amount: int
+
+
 class Line(TypedDict):
     sku: str
     variant: NotRequired[str]
     ref: NotRequired[str]
+    kind: LineKind
     qty: int
+    unit_price: NotRequired[int]
+    """Only for the goods of a priced order."""
+    discounts: NotRequired[list[Discount]]
+    """Present with unit_price."""
     amount: NotRequired[int]
     """For all units, even after a return."""
     returned_qty: NotRequired[int]
@@ -107,7 +138,7 @@ ProblemCode: TypeAlias = (
     "challenge_required", "ticket_required", "ticket_not_active", "ticket_used", "too_many_unpaid",
     "rate_limited", "payment_refused", "payment_bought_order", "too_many_refunds", "diverted",
     "degraded", "entries_waiting", "wave_sold_out", "draw_expired", "precondition_failed",
-    "sku_replaced", "sku_id_required", "variant_not_found"]
+    "sku_replaced", "sku_id_required", "variant_not_found", "price_changed", "underpaid"]
 )
 """The cause of a problem. docs/reference/api.md has the next step for each code."""
 
@@ -116,6 +147,7 @@ class DroppedLine(TypedDict):
     sku: str
     variant: NotRequired[str]
     ref: NotRequired[str]
+    kind: LineKind
     code: ProblemCode
     """Why the line was refused."""
 
@@ -131,6 +163,10 @@ class Order(TypedDict):
     """Empty if the user was erased."""
     qty: NotRequired[int]
     amount: NotRequired[int]
+    total: NotRequired[int]
+    """What the order costs. Present if all its lines have amounts."""
+    paid_amount: NotRequired[int]
+    """The amount that the order's payment has named."""
     state: OrderState
     mode: Mode
     client_ref: NotRequired[str]
@@ -143,7 +179,7 @@ class Order(TypedDict):
     as_of_index: int
     revision: int
     lines: list[Line]
-    """Sorted by sku, variant and ref."""
+    """Sorted by sku, variant, kind and ref."""
     dropped: NotRequired[list[DroppedLine]]
     """The optional lines that the placement or the latest change could not get."""
     score: NotRequired[int]
@@ -171,6 +207,50 @@ ConflictingState: TypeAlias = (
 
 
 Degradation: TypeAlias = Literal["none", "reduced", "priority_only", "payments_only"]
+
+
+class QuoteLine(TypedDict):
+    sku: str
+    variant: NotRequired[str]
+    any_of: NotRequired[list[str]]
+    ref: NotRequired[str]
+    kind: LineKind
+    qty: int
+    unit_price: int
+    amount: int
+    """What the buyer pays for all units."""
+    discounts: list[Discount]
+
+
+SkipReason: TypeAlias = (
+    Literal["outranked", "below_minimum", "not_started", "ended", "not_in_rollout", "excluded",
+    "unavailable"]
+)
+"""unavailable means that this order cannot take the coupon, the budget or the gift, or that the
+code is used."""
+
+
+class SkippedPromotion(TypedDict):
+    promotion: str
+    reason: SkipReason
+    missing: NotRequired[int]
+    """Only for below_minimum if the lines cost too little."""
+
+
+class Quote(TypedDict):
+    version: int
+    """The version of the promotions."""
+    subtotal: int
+    discount: int
+    total: int
+    """The sum of the lines' amounts."""
+    lines: list[QuoteLine]
+    """The goods, and then the gifts."""
+    applied: list[str]
+    skipped: list[SkippedPromotion]
+    """The promotions that matched a line or a code and were not applied."""
+    unknown_codes: NotRequired[list[str]]
+    """The codes that match no promotion."""
 
 
 class Check(TypedDict):
@@ -280,6 +360,10 @@ class Problem(TypedDict):
     """With challenge_required."""
     revision: NotRequired[int]
     """The order's current revision. With revision_mismatch."""
+    quote: NotRequired[Quote]
+    """The current price. With price_changed."""
+    total: NotRequired[int]
+    """What the order costs. With underpaid."""
     ready: NotRequired[Literal[False]]
     """Only from getReady."""
     checks: NotRequired[list[Check]]
@@ -316,6 +400,15 @@ class BatchItem(TypedDict):
     """The default is 1."""
     amount: NotRequired[int]
     """What the buyer pays for all units."""
+    unit_price: NotRequired[int]
+    """The price before promotions. Not with amount."""
+    shop: NotRequired[str]
+    """The seller. Only with unit_price."""
+    tags: NotRequired[list[str]]
+    codes: NotRequired[list[str]]
+    exclude: NotRequired[list[str]]
+    expected_total: NotRequired[int]
+    """Any other total is refused with price_changed."""
     client_ref: NotRequired[str]
     hold_ttl_ms: NotRequired[int]
     ticket: NotRequired[str]
@@ -368,22 +461,30 @@ class UpdateOrder(TypedDict):
     revision: NotRequired[int | None]
     """The revision that the change replaces. The default is 1."""
     lines: NotRequired[list[NewLine] | None]
-    """The complete new lines. A line that has an amount needs a new one if its quantity changes. An
-    optional line that cannot rise keeps its quantity and its amount. Name the variants that the
-    order keeps, and use any_of only for new units."""
+    """The complete new lines. No price is inherited: a priced order needs all its goods with
+    unit_price, and its codes, and an order with amounts needs all amounts. An optional line that
+    cannot rise keeps its quantity and its amount. Name the variants that the order keeps, and use
+    any_of only for new units."""
+    codes: NotRequired[list[str]]
+    exclude: NotRequired[list[str]]
+    expected_total: NotRequired[int]
+    """Any other total is refused with price_changed."""
     variant: NotRequired[str | None]
     """The new variant of an order with one line."""
     qty: NotRequired[int | None]
     """The new quantity of an order with one line."""
     amount: NotRequired[int | None]
-    """The new amount of an order with one line. Required if the order has an amount and its
-    quantity changes."""
+    """The new amount of an order with one line. Required if the order has an amount."""
 
 
 class ConfirmOrder(TypedDict):
     payment_id: str
     revision: NotRequired[int]
-    """The revision that the user was charged for. The payment buys no other."""
+    """The revision that the user was charged for. The payment buys no other. Required if the order
+    was changed."""
+    amount: NotRequired[int]
+    """Everything that was paid for this order, including gift cards. Less than the order's total
+    does not buy it. Payments never add up."""
 
 
 class ConfirmedPayment(TypedDict):
@@ -398,7 +499,7 @@ class ConfirmedPayment(TypedDict):
 
 RefundReason: TypeAlias = (
     Literal["sold_out", "limit_exceeded", "duplicate", "returned", "cancelled", "too_late",
-    "unreported", "changed", "not_won"]
+    "unreported", "changed", "not_won", "underpaid"]
 )
 
 
@@ -412,6 +513,8 @@ class RefundDuePayment(TypedDict):
     """The payment bought nothing. Refund it, unless it has refunded_at."""
 
     result: Literal["refund_due"]
+    amount: NotRequired[int]
+    """The amount that the payment has named."""
     reason: RefundReason
     refunded_at: NotRequired[str]
     payment_id: str
@@ -427,6 +530,8 @@ class MarkRefunded(TypedDict):
 
 class Refund(TypedDict):
     payment_id: str
+    amount: NotRequired[int]
+    """The amount that the payment has named."""
     reason: RefundReason
     refunded_at: str
 
@@ -437,7 +542,7 @@ class CancelOrder(TypedDict):
 
 class ReturnOrder(TypedDict):
     """sku, variant and ref select one line; omit those that are not needed. Without all three, the
-    whole order is returned."""
+    whole order is returned. Coupons and budgets come back with the last goods."""
 
     sku: NotRequired[str]
     variant: NotRequired[str]
@@ -527,6 +632,9 @@ class QuoteRequestLine(TypedDict):
     """The default is 1."""
     unit_price: int
     shop: NotRequired[str]
+    tags: NotRequired[list[str]]
+    ticket: NotRequired[str]
+    """Ignored, so that an order can have the same lines."""
 
 
 class QuoteRequest(TypedDict):
@@ -536,82 +644,17 @@ class QuoteRequest(TypedDict):
     """Lines with the same sku, variant, any_of and ref are added up, and need the same unit_price.
     All lines of a SKU need the same shop."""
     codes: NotRequired[list[str]]
-    """The codes that the buyer has entered."""
     exclude: NotRequired[list[str]]
-    """The ids of promotions that must not apply."""
-
-
-class QuoteDiscount(TypedDict):
-    promotion: str
-    amount: int
-
-
-class QuoteLine(TypedDict):
-    sku: str
-    variant: NotRequired[str]
-    any_of: NotRequired[list[str]]
-    ref: NotRequired[str]
-    qty: int
-    amount: int
-    """What the buyer pays for all units."""
-    discounts: list[QuoteDiscount]
-
-
-SkipReason: TypeAlias = (
-    Literal["outranked", "below_minimum", "not_started", "ended", "not_in_rollout", "excluded",
-    "unavailable"]
-)
-"""unavailable means that the coupon or gift is unknown, not open or unreachable, or has
-variants."""
-
-
-class SkippedPromotion(TypedDict):
-    promotion: str
-    reason: SkipReason
-    missing: NotRequired[int]
-    """Only for below_minimum."""
-
-
-class QuoteCoupon(TypedDict):
-    promotion: str
-    sku: str
-
-
-class QuoteOrderLine(TypedDict):
-    sku: str
-    variant: NotRequired[str]
-    any_of: NotRequired[list[str]]
-    ref: NotRequired[str]
-    qty: int
-    amount: int
-    optional: NotRequired[bool]
-    """Set for a gift."""
-
-
-class Quote(TypedDict):
-    version: int
-    """The version of the promotions."""
-    subtotal: int
-    discount: int
-    total: int
-    """The sum of the lines' amounts."""
-    lines: list[QuoteLine]
-    applied: list[str]
-    skipped: list[SkippedPromotion]
-    """The promotions that matched a line or a code and were not applied."""
-    unknown_codes: NotRequired[list[str]]
-    """The codes that match no promotion."""
-    coupons: NotRequired[list[QuoteCoupon]]
-    """The coupons of the applied promotions. If the order is refused because of one, quote again
-    with its promotion in exclude."""
-    order_lines: list[QuoteOrderLine]
-    """The lines for placeOrder, with gifts and coupons."""
+    order_id: NotRequired[str]
+    """The order that is to be changed. Its coupons and gifts count as available."""
 
 
 class DueRefund(TypedDict):
     order_id: str
     sku: str
     payment_id: str
+    amount: NotRequired[int]
+    """The amount that the payment has named."""
     reason: RefundReason
     due_at: str
 
@@ -692,6 +735,7 @@ class SkuSettings(TypedDict):
     window_ms: int
     public_source: str
     waves: list[Wave]
+    codes: bool
     delete_after_ms: int
     auto_freeze: AutoFreeze
 
@@ -773,7 +817,8 @@ class UpsertVariant(TypedDict):
     group: NotRequired[str]
     """Must match an existing variant."""
     stock: NotRequired[int]
-    """Required for a new variant, and ignored for an existing variant."""
+    """Required for a new variant, and ignored for an existing variant. If the item has the setting
+    codes, the default is 1."""
     count: NotRequired[CountSku]
     """Applied to an existing variant. A new variant only stores it as its last count."""
 
@@ -813,6 +858,8 @@ class SkuItem(TypedDict):
     public_source: NotRequired[str | None]
     """Must match an existing SKU."""
     waves: NotRequired[list[NewWave]]
+    """Must match an existing SKU."""
+    codes: NotRequired[bool | None]
     """Must match an existing SKU."""
     hold_ttl_ms: NotRequired[int | None]
     max_hold_ms: NotRequired[int | None]
@@ -859,11 +906,13 @@ class NewVariant(TypedDict):
     variant: str
     group: NotRequired[str]
     """A name for any_of. It never changes."""
-    stock: int
+    stock: NotRequired[int]
+    """Required unless the SKU has the setting codes, where the default is 1."""
 
 
 class CreateSku(TypedDict):
-    """Has either stock or variants. Orders are accepted while opens_at <= time < closes_at."""
+    """Has either stock or variants; with codes, it needs neither. Orders are accepted while
+    opens_at <= time < closes_at."""
 
     stock: NotRequired[int]
     variants: NotRequired[list[NewVariant]]
@@ -906,6 +955,9 @@ class CreateSku(TypedDict):
     public_source: NotRequired[str]
     waves: NotRequired[list[NewWave]]
     auto_freeze: NotRequired[AutoFreeze]
+    codes: NotRequired[bool]
+    """The variants are single-use codes of a coupon. Their names are normalised, and only read and
+    admin keys see them. The SKU cannot be ordered as goods. The default is false."""
     delete_after_ms: NotRequired[int]
     """Deletes the SKU and its draw this long after closes_at, as with purge. 0 is never. The
     default is 0."""
@@ -1065,8 +1117,13 @@ class EventLine(TypedDict):
     sku: str
     variant: NotRequired[str]
     ref: NotRequired[str]
+    kind: LineKind
     qty: int
     """In order.returned, the units of this return."""
+    unit_price: NotRequired[int]
+    """Only for the goods of a priced order."""
+    discounts: NotRequired[list[Discount]]
+    """Present with unit_price."""
     amount: NotRequired[int]
     """For all units of the line."""
     refund_amount: NotRequired[int]
@@ -1093,6 +1150,8 @@ class OrderData(TypedDict):
     client_ref: NotRequired[str]
     qty: int
     amount: NotRequired[int]
+    total: NotRequired[int]
+    """What the order costs. Present if all its lines have amounts."""
     revision: int
     lines: list[EventLine]
     variants: NotRequired[list[EventVariant]]
@@ -1126,6 +1185,8 @@ class OrderOpenedEvent(EventBase):
 class ConfirmedOrderData(OrderData):
     payment_id: NotRequired[str]
     """Absent in mode on_order."""
+    paid_amount: NotRequired[int]
+    """The amount that the order's payment has named."""
     late: bool
     """The payment bought an expired order."""
     wave: NotRequired[str]
@@ -1169,6 +1230,8 @@ class OrderExpiredEvent(EventBase):
 class ReturnedOrderData(OrderData):
     restocked: int
     """Units of the event's sku that became available."""
+    paid_amount: NotRequired[int]
+    """The amount that the order's payment has named."""
     refund_amount: NotRequired[int]
     """What to pay back for the units of this event. Present with amount."""
 
@@ -1189,6 +1252,8 @@ class EntryData(TypedDict):
     client_ref: NotRequired[str]
     qty: int
     amount: NotRequired[int]
+    total: NotRequired[int]
+    """What the order costs. Present if all its lines have amounts."""
     lines: list[EventLine]
 
 
@@ -1224,15 +1289,24 @@ class PaymentData(TypedDict):
     payment_id: str
 
 
+class RecordedPaymentData(PaymentData):
+    total: NotRequired[int]
+    """What the order costs."""
+    paid_amount: NotRequired[int]
+    """The amount that the order's payment has named."""
+
+
 class PaymentRecordedEvent(EventBase):
     """An order that was already confirmed got its payment ID."""
 
     type: Literal["payment.recorded"]
-    data: PaymentData
+    data: RecordedPaymentData
 
 
 class RefundData(PaymentData):
     reason: RefundReason
+    amount: NotRequired[int]
+    """The amount that the payment has named."""
     owner: NotRequired[str]
     """The key name that the refund belongs to. Absent without API keys."""
 
