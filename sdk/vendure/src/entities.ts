@@ -1,8 +1,7 @@
-// The plugin's tables and custom fields. They have no foreign keys, because a hold must be released
-// even after Vendure has deleted its order.
+// The plugin's tables and custom fields.
 
-import { EntityId, LanguageCode, VendureEntity, type CustomFieldConfig, type DeepPartial, type ID } from '@vendure/core';
-import { Column, Entity, Index } from 'typeorm';
+import { EntityId, LanguageCode, Order, VendureEntity, type CustomFieldConfig, type DeepPartial, type ID } from '@vendure/core';
+import { Column, Entity, Index, ManyToOne } from 'typeorm';
 
 /**
  * What the plugin has to achieve for an order:
@@ -10,10 +9,11 @@ import { Column, Entity, Index } from 'typeorm';
  * - `unpaid`: hold no more than the cart has, and reopen the cart if the hold ends.
  * - `paid`: get Holdfast's decision on the payment, and then place or cancel the order.
  * - `sold`: return the units that an administrator cancels.
+ * - `refund_surplus`: the same, and wait until the payments no longer exceed the total.
  * - `refund_due`: cancel the order, and wait until its payments are paid back.
  * - `refunded`: nothing.
  */
-export type HoldStatus = 'unpaid' | 'paid' | 'sold' | 'refund_due' | 'refunded';
+export type HoldStatus = 'unpaid' | 'paid' | 'sold' | 'refund_surplus' | 'refund_due' | 'refunded';
 
 /** Connects a Vendure order to its order in Holdfast. Write it only under the order's lock. */
 @Entity()
@@ -25,6 +25,13 @@ export class HoldfastHold extends VendureEntity {
   @Index({ unique: true })
   @EntityId()
   orderId!: ID;
+
+  /**
+   * A charge can still arrive, and needs its order. Because of this foreign key, Vendure cancels the
+   * order where it would delete it, which is when it merges two carts.
+   */
+  @ManyToOne(() => Order)
+  order?: Order;
 
   /** The latest order in Holdfast, which may have ended. It is final once the status is `sold`. */
   @Column('varchar', { nullable: true })
@@ -60,6 +67,7 @@ export class HoldfastSale extends VendureEntity {
   @Column('varchar')
   sku!: string;
 
+  @Index()
   @Column('varchar')
   holdfastId!: string;
 

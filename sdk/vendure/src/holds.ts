@@ -1,16 +1,22 @@
 import { createHash } from 'node:crypto';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { Injectable } from '@nestjs/common';
 import { EventBus, IllegalOperationError, Order, TransactionalConnection, VendureEvent, type ID, type OrderLine, type RequestContext } from '@vendure/core';
 import { RefusedError, type NewLine, type Order as HoldfastOrder, type Problem } from 'holdfast-sdk';
 import { HoldfastHold, HoldfastSale } from './entities.js';
-import { message } from './messages.js';
+import { message, refuse } from './messages.js';
+import { amountPaid } from './money.js';
 import { Link, type Item } from './options.js';
+
+/** The time that the feed has to report an expiry. Afterwards, the order is reconciled anyway. */
+const FEED_GRACE_MS = 60_000;
+const SQLITE_POLL_MS = 10;
 
 /** Quantities by `keyOf`. All of them are positive. */
 export type Units = Map<string, number>;
 
 /** Either an order in Holdfast that has the wanted units, or the reason why there is none. */
-export type Acquired = { current: HoldfastOrder; problem?: undefined } | { problem: Problem };
+type Acquired = { current: HoldfastOrder; problem?: undefined } | { problem: Problem };
 
 type HoldChanges = Partial<Pick<HoldfastHold, 'holdfastId' | 'status' | 'refundReason' | 'dueAt'>>;
 
@@ -32,6 +38,14 @@ export class UnitsReturnedEvent extends VendureEvent {
  */
 @Injectable()
 export class Holds {
+  /** The running transitions that allocate a sale, with its lines. Each has a separate context. */
+  readonly allocating = new WeakMap<RequestContext, readonly NewLine[]>();
+  /**
+   * The webhooks that were left to their payment plugin. They must not lock an order: Stripe's repeats
+   * a refused transition on a second connection, which would wait for the first forever.
+   */
+  readonly unlimitedRequests = new WeakSet<object>();
+
   constructor(
     private readonly connection: TransactionalConnection,
     private readonly events: EventBus,
@@ -47,6 +61,13 @@ export class Holds {
     await this.connection.getRepository(ctx, Order).update({ id: orderId }, { updatedAt: unchanged });
   }
 
+  /** SQLite has one connection and no row locks, so this waits for the end of all its transactions. */
+  async awaitSqlite(): Promise<void> {
+    // Other databases return a new runner, which is idle.
+    const runner = this.connection.rawConnection.createQueryRunner();
+    while (runner.isTransactionActive) await sleep(SQLITE_POLL_MS);
+  }
+
   /** Needs no lock, but the result can be outdated without it. */
   async find(ctx: RequestContext | undefined, orderId: ID): Promise<HoldfastHold | null> {
     return this.connection.getRepository(ctx, HoldfastHold).findOneBy({ orderId });
@@ -58,6 +79,11 @@ export class Holds {
     const { affected } = await holds.update({ orderId }, changes);
     if (affected) return;
     await holds.createQueryBuilder().insert().values({ orderId, ...changes }).orIgnore().updateEntity(false).execute();
+  }
+
+  /** Has the reconciler cancel the order, and announce that its payments are owed back. */
+  async oweRefund(ctx: RequestContext, orderId: ID, refundReason: string): Promise<void> {
+    await this.save(ctx, orderId, { status: 'refund_due', refundReason, dueAt: Date.now() });
   }
 
   /** Returns whether the order has a hold. If so, it takes the lock and makes the order due. */
@@ -97,8 +123,36 @@ export class Holds {
     return holdfastId ? this.link.client.orders.get(holdfastId).catch(ignore('order_not_found')) : undefined;
   }
 
+  /** Holds the order's limited lines, or returns a message for the customer, also in an outage. */
+  async checkOut(ctx: RequestContext, order: Order, hold: HoldfastHold | null): Promise<string | void> {
+    // Anyone can register a guest's address, so an account counts only if it is verified or in use.
+    const user = order.customer?.user;
+    const hasAccount = user && (user.verified || ctx.activeUserId);
+    if (!this.link.allowGuests && !hasAccount) {
+      return this.explain(ctx, order, this.limitedLines(order).map(({ sku, variant }) => ({ sku, variant, code: 'account_required' })));
+    }
+    const acquired = await this.read(hold?.holdfastId)
+      .then((current) => this.acquire(ctx, order, current))
+      .catch(refuse(ctx, order, 'unavailable'));
+    if (typeof acquired === 'string') return acquired;
+    if (acquired.problem) return this.explain(ctx, order, acquired.problem.refused ?? [acquired.problem]);
+    await this.save(ctx, order.id, { dueAt: backstop(acquired.current) });
+  }
+
+  private explain(ctx: RequestContext, order: Order, refusals: readonly (Partial<Item> & { code: string })[]): string {
+    const explainOne = (refusal: (typeof refusals)[number]) => {
+      // The refusal of an order with one line may have no SKU.
+      const sku = refusal.sku ?? this.limitedLines(order)[0]?.sku;
+      // A refusal for a shared limit names no variant, so it gets the first of them.
+      const matches = (item: Item) => item.sku === sku && (!refusal.variant || item.variant === refusal.variant);
+      const variant = order.lines.find((line) => matches(this.link.item(line.productVariant)))?.productVariant;
+      return message(ctx, refusal.code, { ...refusal, name: variant?.name ?? sku });
+    };
+    return refusals.map(explainOne).join(' ');
+  }
+
   /** Gets all limited lines of the order or none. It keeps or changes `current` if it can. */
-  async acquire(ctx: RequestContext, order: Order, current: HoldfastOrder | undefined): Promise<Acquired> {
+  private async acquire(ctx: RequestContext, order: Order, current: HoldfastOrder | undefined): Promise<Acquired> {
     const lines = this.limitedLines(order);
     const user = order.customer ? this.link.user(order.customer) : this.link.clientRef(order.code);
     if (isLive(current) && current.user === user) {
@@ -137,7 +191,7 @@ export class Holds {
    */
   async sell(ctx: RequestContext, order: Order, holdfastId: string | null | undefined): Promise<boolean> {
     const refundDue = async (refundReason: string) => {
-      await this.save(ctx, order.id, { status: 'refund_due', refundReason, dueAt: Date.now() });
+      await this.oweRefund(ctx, order.id, refundReason);
       return false;
     };
     let current = await this.read(holdfastId);
@@ -146,11 +200,13 @@ export class Holds {
       if (acquired.problem) return refundDue(acquired.problem.code);
       current = acquired.current;
     }
-    const payment = await this.link.client.payments.report(current.id, { payment_id: order.code, revision: current.revision });
+    // An order on account is paid later, so its amount is not known yet.
+    const amount = order.payments?.length ? amountPaid(order) : undefined;
+    const payment = await this.link.client.payments.report(current.id, { payment_id: order.code, amount, revision: current.revision });
     return payment.result === 'confirmed' || refundDue(payment.reason);
   }
 
-  /** Frees all units of an order in Holdfast that no placed Vendure order has bought. */
+  /** Frees all units of an order in Holdfast whose Vendure order is not placed, or is cancelled. */
   async release(ctx: RequestContext, current: HoldfastOrder | undefined): Promise<void> {
     if (current?.state === 'held') {
       const cancelled = await this.link.client.orders.cancel(current.id).catch(ignore('invalid_state'));
@@ -158,24 +214,39 @@ export class Holds {
     }
     if (current?.state === 'confirmed' || current?.state === 'returned') {
       await this.returnExcess(current, []);
-      // Vendure never allocated these units. Without the booking, every count would subtract them.
+      // If Vendure never allocated these units, every count would subtract them without the booking.
       await this.book(ctx, current.id, current.lines);
       const variantIds = current.lines.flatMap((line) => this.link.variantId(line) ?? []);
       await this.events.publish(new UnitsReturnedEvent(ctx, variantIds));
     }
   }
 
-  /** Returns the sold units beyond `kept`. Vendure restocks them, and the next count follows. */
+  /**
+   * Returns the sold units beyond `kept`. Vendure restocks them, and the next count follows. A size
+   * that was exchanged for another of its SKU stays sold, so that it still counts towards the limit.
+   */
   async returnExcess(current: HoldfastOrder, kept: readonly OrderLine[]): Promise<void> {
-    for (const { sku, variant, qty, returned_qty = 0 } of current.lines) {
-      // Only the ID is compared, because the custom fields may have changed since the sale.
-      const lines = kept.filter((line) => String(line.productVariantId) === this.link.variantId({ sku, variant }));
-      const excess = qty - returned_qty - lines.reduce((sum, line) => sum + line.quantity, 0);
+    // Only the ID is compared, because the custom fields may have changed since the sale.
+    const unmatched = new Map(current.lines.map((line) => [this.link.variantId(line), line.qty - (line.returned_qty ?? 0)]));
+    const added = new Map<string, number>(); // by SKU
+    for (const { productVariant, quantity } of kept) {
+      const sold = unmatched.get(String(productVariant.id)) ?? 0;
+      unmatched.set(String(productVariant.id), Math.max(0, sold - quantity));
+      const { sku } = this.link.item(productVariant);
+      added.set(sku, (added.get(sku) ?? 0) + Math.max(0, quantity - sold));
+    }
+    for (const { sku, variant, returned_qty = 0 } of current.lines) {
+      const excess = unmatched.get(this.link.variantId({ sku, variant }))! - (added.get(sku) ?? 0);
+      added.set(sku, Math.max(0, -excess));
       if (excess <= 0) continue;
       // The key names the state that the return starts from, so a delayed attempt cannot add to it.
       const key = `return-${current.id}-${keyOf({ sku, variant })}-${returned_qty}`;
       await this.link.client.orders.return(current.id, { sku, variant, qty: excess, restock: false }, { key });
     }
+  }
+
+  async isBooked(ctx: RequestContext, holdfastId: string): Promise<boolean> {
+    return this.connection.getRepository(ctx, HoldfastSale).existsBy({ holdfastId });
   }
 
   /** Records that Vendure's stock takes this sale into account. A repetition changes nothing. */
@@ -188,6 +259,12 @@ export class Holds {
     const sales = this.connection.getRepository(ctx, HoldfastSale);
     await sales.createQueryBuilder().insert().values(rows).orIgnore().updateEntity(false).execute();
   }
+}
+
+/** Returns when to reconcile a live hold if no event arrives. */
+export function backstop(current: HoldfastOrder): number {
+  const deadline = current.expires_at ? Date.parse(current.expires_at) : 0;
+  return Math.max(deadline, Date.now()) + (current.state === 'held' ? FEED_GRACE_MS : 0);
 }
 
 /** A confirmed order counts, because its payment's transaction in Vendure may have rolled back. */

@@ -1,7 +1,9 @@
 // The messages with which the plugin refuses a transition. They are registered as Vendure's English
 // translations, so a shop can add other languages under the same keys.
 
-import type { RequestContext } from '@vendure/core';
+import { Logger, type Order, type RequestContext } from '@vendure/core';
+import { HoldfastError } from 'holdfast-sdk';
+import { LOG } from './options.js';
 
 /** By code. `{name}` is the variant's name. The other variables are the fields of the refusal. */
 const MESSAGES: Record<string, string> = {
@@ -25,7 +27,7 @@ const MESSAGES: Record<string, string> = {
   unavailable: 'The stock cannot be reserved at the moment. Try again.',
   order_changed: 'The order has just changed. Reload it.',
   payment_pending: 'The payment has arrived, and the order will be completed shortly.',
-  refund_due: 'The reservation ended before the payment arrived. The payment will be refunded.',
+  refund_due: 'The order cannot be completed. The payment will be refunded.',
 };
 
 export const TRANSLATIONS = { holdfast: MESSAGES };
@@ -33,4 +35,13 @@ export const TRANSLATIONS = { holdfast: MESSAGES };
 /** Ends with the code in parentheses, because a transition's error has no other field for it. */
 export function message(ctx: RequestContext, code: string, variables: object = {}): string {
   return `${ctx.translate(`holdfast.${code in MESSAGES ? code : 'refused'}`, variables)} (${code})`;
+}
+
+/** Returns a handler that logs a failed call to Holdfast, because the customer must not see it. */
+export function refuse(ctx: RequestContext, order: Order, code: string): (error: unknown) => string {
+  return (error) => {
+    if (!(error instanceof HoldfastError)) throw error;
+    Logger.error(`Order ${order.code} got no decision from Holdfast, and the plugin repairs what the call leaves behind. The client's error: ${error.message}`, LOG);
+    return message(ctx, code);
+  };
 }

@@ -1,18 +1,15 @@
 import type { OnApplicationBootstrap, OnModuleDestroy } from '@nestjs/common';
+import { APP_INTERCEPTOR } from '@nestjs/core';
 import { Args, Query, Resolver } from '@nestjs/graphql';
 import {
   Allow,
   Ctx,
   CustomerService,
-  DefaultOrderPlacedStrategy,
-  DefaultStockAllocationStrategy,
   EventBus,
   ForbiddenError,
   GlobalSettingsService,
   I18nService,
   InternalServerError,
-  Logger,
-  OrderEvent,
   OrderLineEvent,
   PaymentStateTransitionEvent,
   Permission,
@@ -32,13 +29,16 @@ import {
 } from '@vendure/core';
 import { parse } from 'graphql';
 import { signIdentityToken } from 'holdfast-sdk';
+import { HoldfastStockLocationStrategy } from './allocation.js';
+import { HoldfastCharges } from './charges.js';
 import { HoldfastFeed, HoldfastHold, HoldfastSale, LINE_FIELDS, VARIANT_FIELDS } from './entities.js';
 import { Holds, UnitsReturnedEvent } from './holds.js';
 import { TRANSLATIONS } from './messages.js';
-import { Link, LOG, type HoldfastPluginOptions } from './options.js';
+import { Link, type HoldfastPluginOptions } from './options.js';
 import { HoldfastOrderProcess } from './process.js';
+import { ProviderInterceptor } from './providers.js';
 import { Reconciler } from './reconciler.js';
-import { HoldfastStockDisplayStrategy, LockingStockLocationStrategy, Stock, tracksInventory } from './stock.js';
+import { HoldfastStockDisplayStrategy, Stock, tracksInventory } from './stock.js';
 import { Tasks } from './tasks.js';
 
 const SHOP_SCHEMA = parse(`
@@ -92,17 +92,12 @@ class HoldfastOrderInterceptor implements OrderInterceptor {
 
 function configure(config: RuntimeVendureConfig): RuntimeVendureConfig {
   const { customFields, orderOptions, catalogOptions } = config;
-  const placesAtPayment = orderOptions.orderPlacedStrategy instanceof DefaultOrderPlacedStrategy;
-  const allocatesAtPayment = orderOptions.stockAllocationStrategy instanceof DefaultStockAllocationStrategy;
-  if (!placesAtPayment || !allocatesAtPayment) {
-    Logger.warn('Limited sales are exact only if orderPlacedStrategy and stockAllocationStrategy act at the payment, as the defaults do.', LOG);
-  }
   customFields.ProductVariant = [...(customFields.ProductVariant ?? []), ...VARIANT_FIELDS];
   customFields.OrderLine = [...(customFields.OrderLine ?? []), ...LINE_FIELDS];
   orderOptions.process = [...orderOptions.process, new HoldfastOrderProcess()];
   orderOptions.orderInterceptors = [...orderOptions.orderInterceptors, new HoldfastOrderInterceptor()];
   catalogOptions.stockDisplayStrategy = new HoldfastStockDisplayStrategy(catalogOptions.stockDisplayStrategy);
-  catalogOptions.stockLocationStrategy = new LockingStockLocationStrategy(catalogOptions.stockLocationStrategy);
+  catalogOptions.stockLocationStrategy = new HoldfastStockLocationStrategy(catalogOptions.stockLocationStrategy);
   return config;
 }
 
@@ -117,7 +112,16 @@ function createLink(): Link {
 @VendurePlugin({
   imports: [PluginCommonModule],
   entities: [HoldfastHold, HoldfastSale, HoldfastFeed],
-  providers: [{ provide: Link, useFactory: createLink }, Holds, Reconciler, Stock, Tasks],
+  providers: [
+    { provide: Link, useFactory: createLink },
+    { provide: APP_INTERCEPTOR, useClass: ProviderInterceptor },
+    HoldfastCharges,
+    Holds,
+    Reconciler,
+    Stock,
+    Tasks,
+  ],
+  exports: [HoldfastCharges],
   shopApiExtensions: { schema: SHOP_SCHEMA, resolvers: [WaitingRoomResolver] },
   configuration: configure,
   compatibility: '^3.7.3',
@@ -134,6 +138,7 @@ export class HoldfastPlugin implements OnApplicationBootstrap, OnModuleDestroy {
     private readonly i18n: I18nService,
     private readonly holds: Holds,
     private readonly link: Link,
+    private readonly reconciler: Reconciler,
     private readonly tasks: Tasks,
   ) {}
 
@@ -148,11 +153,6 @@ export class HoldfastPlugin implements OnApplicationBootstrap, OnModuleDestroy {
     events.registerBlockingEventHandler({ id, event: RefundStateTransitionEvent, handler: ({ ctx, order }) => touch(ctx, order) });
     events.registerBlockingEventHandler({ id, event: PaymentStateTransitionEvent, handler: (event) => this.onPayment(event) });
     events.registerBlockingEventHandler({ id, event: ProductVariantEvent, handler: (event) => this.checkVariants(event) });
-    events.registerBlockingEventHandler({
-      id,
-      event: OrderEvent,
-      handler: ({ ctx, entity, type }) => (type === 'deleted' ? touch(ctx, entity) : undefined),
-    });
 
     events.ofType(ProductVariantEvent).subscribe(({ entity }) => tasks.recount(entity.map((variant) => variant.id)));
     events.ofType(StockMovementEvent).subscribe(({ stockMovements }) => {
@@ -168,11 +168,10 @@ export class HoldfastPlugin implements OnApplicationBootstrap, OnModuleDestroy {
   }
 
   /** Sees every payment, even if the cart has been reopened and the order process does not run. */
-  private async onPayment({ ctx, order, toState }: PaymentStateTransitionEvent): Promise<void> {
-    await this.holds.touch(ctx, order.id);
-    if (toState !== 'Authorized' && toState !== 'Settled') return;
-    const hold = await this.holds.find(ctx, order.id);
-    if (hold?.status === 'unpaid') await this.holds.save(ctx, order.id, { status: 'paid' });
+  private async onPayment({ ctx, order, fromState, toState }: PaymentStateTransitionEvent): Promise<void> {
+    const hasHold = await this.holds.touch(ctx, order.id);
+    const isNewMoney = fromState !== 'Authorized' && ['Authorized', 'Settled'].includes(toState);
+    if (hasHold && isNewMoney) await this.reconciler.noticePayment(ctx, order.id);
   }
 
   private async checkVariants({ ctx, entity, type }: ProductVariantEvent): Promise<void> {

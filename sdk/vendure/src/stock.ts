@@ -10,14 +10,12 @@ import {
   type GlobalSettings,
   type ID,
   type Injector,
-  type LocationWithQuantity,
   type StockDisplayStrategy,
-  type StockLocationStrategy,
 } from '@vendure/core';
 import type { SkuItem } from 'holdfast-sdk';
 import { In, IsNull } from 'typeorm';
 import { HoldfastSale } from './entities.js';
-import { Holds } from './holds.js';
+import { Holds, ignore } from './holds.js';
 import { Link, LOG, type Item } from './options.js';
 
 /** Is below the batch limit of Holdfast, and below the parameter limit of SQLite. */
@@ -25,7 +23,7 @@ const VARIANTS_PER_BATCH = 500;
 /** How long a product page may show an availability, and how long it waits for a new value. */
 const DISPLAY_MS = 1000;
 
-const LIMITED = { deletedAt: IsNull(), customFields: { limitedSale: true } };
+export const LIMITED = { deletedAt: IsNull(), customFields: { limitedSale: true } };
 
 /** `seen` is the part of Holdfast's sales that `unallocated` no longer includes. */
 type Count = { unallocated: number; seen: number };
@@ -80,10 +78,36 @@ export class Stock {
     };
   }
 
+  /**
+   * Removes available units for an allocation that has no sale, or throws. The caller has locked the
+   * variant's stock, and its transaction has `freed` units that may still roll back.
+   *
+   * No count can put the removed units on sale again while the transaction runs: an earlier count is
+   * stale after the adjustment, and a later one waits for the lock. After a rollback, it restores them.
+   */
+  async withdraw(ctx: RequestContext, variant: ProductVariant, qty: number, freed: number): Promise<void> {
+    const { sku, variant: name } = this.link.item(variant);
+    const { unallocated, seen } = (await this.count([variant], ctx)).get(String(variant.id))!;
+    const stock = onHand(variant, await this.globalSettings.getSettings(ctx), unallocated - freed);
+    // The dashboard's preview has just withdrawn the same units and rolled back, so count first.
+    const count = { variant: name, on_hand: stock, sold_seen: seen, counted_at: new Date().toISOString() };
+    await this.link.client.skus.count(sku, count).catch(ignore('stale_count'));
+    await this.link.client.skus.adjust(sku, { variant: name, delta: -qty, reason: 'allocated in Vendure without a checkout' });
+  }
+
+  /** Locks the variant's stock until the transaction ends. Without one, it only waits for the lock. */
+  async lock(ctx: RequestContext | undefined, productVariantId: ID): Promise<void> {
+    const unchanged = () => this.connection.rawConnection.driver.escape('updatedAt');
+    await this.connection.getRepository(ctx, StockLevel).update({ productVariantId }, { updatedAt: unchanged });
+  }
+
   private async sendBatch(ids: ID[]): Promise<ID[]> {
     const countedAt = new Date().toISOString();
     const variants = await this.connection.rawConnection.getRepository(ProductVariant).findBy({ ...LIMITED, id: In(ids) });
     if (variants.length === 0) return [];
+    // `withdraw` relies on this wait. One statement for all variants could deadlock with a payment.
+    for (const { id } of variants) await this.lock(undefined, id);
+    await this.holds.awaitSqlite();
     const items = await this.items(variants, countedAt);
     const results = await this.link.client.skus.upsert(items);
 
@@ -134,9 +158,9 @@ export class Stock {
   }
 
   /** Reads both numbers in one statement, so that no payment can commit between them. */
-  private async count(variants: ProductVariant[]): Promise<Map<string, Count>> {
-    const rows = await this.connection.rawConnection
-      .getRepository(ProductVariant)
+  private async count(variants: ProductVariant[], ctx?: RequestContext): Promise<Map<string, Count>> {
+    const rows = await this.connection
+      .getRepository(ctx, ProductVariant)
       .createQueryBuilder('v')
       .leftJoin(HoldfastSale, 's', 's.variantId = v.id')
       .select('v.id', 'id')
@@ -167,76 +191,6 @@ function onHand(variant: ProductVariant, global: GlobalSettings, unallocated: nu
   }
   const threshold = variant.useGlobalOutOfStockThreshold ? global.outOfStockThreshold : variant.outOfStockThreshold;
   return Math.max(0, unallocated - threshold);
-}
-
-type Movement = Parameters<StockLocationStrategy['forAllocation']>;
-
-/**
- * Locks the stock of an order's limited variants before the shop's strategy moves any of it. Vendure
- * 3.7.3 reads and rewrites `stockAllocated` without a lock. Concurrent payments would lose
- * allocations, and the next count would put those units on sale again.
- */
-export class LockingStockLocationStrategy implements StockLocationStrategy {
-  private connection!: TransactionalConnection;
-
-  constructor(private readonly inner: StockLocationStrategy) {}
-
-  async init(injector: Injector): Promise<void> {
-    this.connection = injector.get(TransactionalConnection);
-    await this.inner.init?.(injector);
-  }
-
-  async destroy(): Promise<void> {
-    await this.inner.destroy?.();
-  }
-
-  getAvailableStock(...args: Parameters<StockLocationStrategy['getAvailableStock']>) {
-    return this.inner.getAvailableStock(...args);
-  }
-
-  /**
-   * Allocates exactly the sold units of a limited variant, because the counts rely on that. Vendure's
-   * default allocates too few during a shortfall, and too many if a line needs several locations.
-   */
-  async forAllocation(...movement: Movement): Promise<LocationWithQuantity[]> {
-    const [ctx, locations, { productVariantId }, sold] = movement;
-    const limited = await this.lock(movement);
-    const proposed = await this.inner.forAllocation(...movement);
-    if (!limited.includes(String(productVariantId))) return proposed;
-
-    let missing = sold;
-    const allocations = proposed.map(({ location, quantity }) => {
-      const taken = Math.min(quantity, missing);
-      missing -= taken;
-      return { location, quantity: taken };
-    });
-    if (missing > 0) {
-      // Vendure ignores an allocation at a location that has no stock level for the variant.
-      const levels = await this.connection.getRepository(ctx, StockLevel).findBy({ productVariantId });
-      const location = locations.find(({ id }) => levels.some((level) => level.stockLocationId === id));
-      if (allocations[0]) allocations[0].quantity += missing;
-      else if (location) allocations.push({ location, quantity: missing });
-    }
-    return allocations.filter(({ quantity }) => quantity > 0);
-  }
-
-  forRelease = (...movement: Movement) => this.lock(movement).then(() => this.inner.forRelease(...movement));
-  forSale = (...movement: Movement) => this.lock(movement).then(() => this.inner.forSale(...movement));
-  forCancellation = (...movement: Movement) => this.lock(movement).then(() => this.inner.forCancellation(...movement));
-
-  /** Locks all lines at once and by ID, so that two carts cannot deadlock. Returns their variants. */
-  private async lock([ctx, , line]: Movement): Promise<string[]> {
-    const variants = await this.connection.getRepository(ctx, ProductVariant).find({
-      select: { id: true },
-      where: { ...LIMITED, lines: { order: { lines: { id: line.id } } } },
-      order: { id: 'ASC' },
-      loadEagerRelations: false,
-    });
-    for (const { id } of variants) {
-      await this.connection.getRepository(ctx, StockLevel).increment({ productVariantId: id }, 'stockAllocated', 0);
-    }
-    return variants.map(({ id }) => String(id));
-  }
 }
 
 /** Passes Holdfast's availability to the shop's strategy, because Vendure's stock includes holds. */

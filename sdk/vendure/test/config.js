@@ -1,6 +1,6 @@
 // The configuration of the shop under test. Run as a program, this file starts a Vendure worker.
 
-const { bootstrapWorker, DefaultLogger, LanguageCode, LogLevel, mergeConfig, PaymentMethodHandler } = require('@vendure/core');
+const { bootstrapWorker, defaultConfig, DefaultLogger, LanguageCode, LogLevel, mergeConfig, PaymentMethodHandler } = require('@vendure/core');
 const { testConfig } = require('@vendure/testing');
 
 const { env } = process;
@@ -19,6 +19,20 @@ const card = new PaymentMethodHandler({
   settlePayment: () => ({ success: true }),
   createRefund: () => ({ state: 'Settled' }),
 });
+
+/** Adds a way around the payment: `InReview` places an order, and `OnAccount` also allocates it. */
+function customOrderOptions() {
+  const { process, orderPlacedStrategy, stockAllocationStrategy } = defaultConfig.orderOptions;
+  const states = ['InReview', 'OnAccount'];
+  const transitions = { AddingItems: { to: states }, InReview: { to: ['OnAccount'] }, OnAccount: { to: ['Cancelled'] } };
+  const usuallyPlaces = orderPlacedStrategy.shouldSetAsPlaced.bind(orderPlacedStrategy);
+  const usuallyAllocates = stockAllocationStrategy.shouldAllocateStock.bind(stockAllocationStrategy);
+  return {
+    process: [...process, { transitions }],
+    orderPlacedStrategy: { shouldSetAsPlaced: (ctx, from, to) => states.includes(to) || usuallyPlaces(ctx, from, to) },
+    stockAllocationStrategy: { shouldAllocateStock: (ctx, from, to) => to === 'OnAccount' || usuallyAllocates(ctx, from, to) },
+  };
+}
 
 function plugin(nodes) {
   return require('holdfast-vendure-plugin').HoldfastPlugin.init({
@@ -39,6 +53,7 @@ function shopConfig(nodes) {
     apiOptions: { hostname: '127.0.0.1', port: 0 },
     logger: new DefaultLogger({ level: LogLevel.Warn, timestamp: false }),
     catalogOptions: { stockDisplayStrategy: { getStockLevel: (_ctx, _variant, saleable) => String(saleable) } },
+    orderOptions: customOrderOptions(),
     paymentOptions: { paymentMethodHandlers: [card] },
     plugins: env.TEST_WITHOUT_PLUGIN ? [] : [plugin(nodes)],
   });

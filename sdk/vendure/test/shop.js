@@ -108,9 +108,10 @@ class Shop {
   network = new Network();
   #names = 0;
 
-  async start() {
+  async start(plugins = []) {
     await this.network.start(env.TEST_NODES.split(','));
-    this.app = await bootstrap(shopConfig(this.network.urls));
+    const config = shopConfig(this.network.urls);
+    this.app = await bootstrap({ ...config, plugins: [...plugins, ...config.plugins] });
     await this.app.get(Populator).populateInitialData(INITIAL_DATA);
     const server = this.app.getHttpServer();
     server.keepAliveTimeout = 0; // A stalled machine would otherwise close connections that are being reused.

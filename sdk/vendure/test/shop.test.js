@@ -8,6 +8,7 @@ const { after, afterEach, before, describe, it } = require('node:test');
 const { EventBus, Order, OrderStateTransitionEvent, TransactionalConnection } = require('@vendure/core');
 const { provider } = require('./config.js');
 const { command } = require('./faults.js');
+const { PLUGINS } = require('./providers.js');
 const { eventually, holdfast, Shop } = require('./shop.js');
 
 const { env } = process;
@@ -77,7 +78,7 @@ async function payDuring(buyer, state, during) {
 }
 
 describe('Vendure', () => {
-  before(() => shop.start());
+  before(() => shop.start(PLUGINS));
   after(() => shop.stop());
 
   it(`sells ${env.TEST_WITHOUT_PLUGIN ? 60 : 5} of 5 units to 60 concurrent buyers`, async () => {
@@ -104,17 +105,21 @@ describe('Vendure', () => {
     const handler = ({ order }) => assert.ok(!rollBack.delete(order.code), 'injected rollback');
     events.registerBlockingEventHandler({ id: 'rollback', event: OrderStateTransitionEvent, handler });
     const { HoldfastRefundDueEvent } = require('holdfast-vendure-plugin');
-    events.ofType(HoldfastRefundDueEvent).subscribe(({ order, reason }) => refundEvents.push({ code: order.code, reason }));
+    events.ofType(HoldfastRefundDueEvent).subscribe(({ order, reason, amount }) => refundEvents.push({ code: order.code, reason, amount }));
   });
   afterEach(() => network.heal());
 
   async function isCancelledForRefund(buyer, reason, inHoldfast = [reason]) {
     await shop.reaches(buyer, 'Cancelled');
-    await eventually(() => assert.deepEqual(refundEvents.filter(({ code }) => code === buyer.code), [{ code: buyer.code, reason }]));
+    await eventually(() => assert.deepEqual(refundEvents.filter(({ code }) => code === buyer.code).map((event) => event.reason), [reason]));
     const { history } = await shop.order(buyer, 'history { items { data } }');
-    assert.equal(history.items.filter(({ data }) => data.note?.includes(reason)).length, 1);
+    assert.equal(history.items.filter(({ data }) => data.note?.includes(`(${reason})`)).length, 1);
     assert.deepEqual(await refundsDue(buyer), inHoldfast);
   }
+
+  const shared = { shop, POSTGRESQL, holdOf, holdfastId, isCancelledForRefund, mutate, refundEvents, rollBack, service, stockIs, withoutTasks };
+  describe('charges', () => require('./charges.js')(shared));
+  describe('allocations', () => require('./allocations.js')(shared));
 
   it('reopens an abandoned checkout, whose units return, and lets it start again', async () => {
     const lamp = await shop.variant('Lamp', 1, { settings: { hold_ttl_ms: 500 } });
