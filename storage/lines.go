@@ -9,7 +9,6 @@ package storage
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"strings"
 
@@ -75,8 +74,7 @@ func discountsJSON(l *stock.Line) string {
 	case l.Discounts == "":
 		return "[]"
 	}
-	list, _ := json.Marshal(l.Discounts.List()) // Texts and numbers cannot fail.
-	return string(list)
+	return string(l.Discounts.AppendJSON(make([]byte, 0, 128)))
 }
 
 // lineRow returns the values of an order's line i. It overwrites r, like orderRow.

@@ -255,7 +255,7 @@ func (c *postgresConn) upsert(ctx context.Context, t *table, n int, rowAt func(i
 	if _, err := c.native.CopyFrom(ctx, staging, t.names(), pgx.CopyFromSlice(n, rowAt)); err != nil {
 		return fmt.Errorf("copy: %w", err)
 	}
-	return c.exec(ctx, t.upsertSQL(fmt.Sprintf("select distinct on (%s) %s from %s order by %s, version desc",
+	return c.exec(ctx, t.upsertSQL(t.columnList(), fmt.Sprintf("select distinct on (%s) %s from %s order by %s, version desc",
 		key, t.columnList(), staging.Sanitize(), key)))
 }
 

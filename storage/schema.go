@@ -203,6 +203,8 @@ func (t *table) key() string {
 	return t.columns[0].name
 }
 
+func (t *table) keyColumns() int { return strings.Count(t.key(), ",") + 1 }
+
 func (t *table) createSQL(integerType, textType string) string {
 	types := strings.NewReplacer("integer", integerType, "text", textType)
 	var columns []string
@@ -231,16 +233,16 @@ func (col *column) updated(incoming, kept string) string {
 }
 
 // upsertSQL returns the statement that writes the rows of source over lower versions only (R26).
-func (t *table) upsertSQL(source string) string {
+// The source has the listed columns, and all others count as NULL.
+func (t *table) upsertSQL(columns, source string) string {
 	var updates []string
 	// SQLite would delete and insert the row if the statement assigned a column of its key.
-	keyColumns := strings.Count(t.key(), ",") + 1
-	for _, c := range t.columns[keyColumns:] {
+	for _, c := range t.columns[t.keyColumns():] {
 		updates = append(updates, c.name+" = "+c.updated("excluded."+c.name, "kept."+c.name))
 	}
 	const format = "insert into {schema}.%s as kept (%s) %s on conflict (%s) do update set %s " +
 		"where excluded.version > kept.version"
-	return fmt.Sprintf(format, t.name, t.columnList(), source, t.key(), strings.Join(updates, ", "))
+	return fmt.Sprintf(format, t.name, columns, source, t.key(), strings.Join(updates, ", "))
 }
 
 // version orders changes across restores. Rows and cursors carry one. In epoch 0 it equals the log

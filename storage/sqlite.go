@@ -164,8 +164,8 @@ func (c *sqliteConn) createTables(ctx context.Context) error {
 	if schema, err := c.schemaVersion(ctx); err != nil || schema != 0 {
 		return err
 	}
-	script := []string{createOrdersSQL()}
-	for _, t := range []*table{lineTable, skuTable, variantTable, refundTable, cursorTable, seedTable} {
+	script := []string{createUncheckedSQL(orderTable), createUncheckedSQL(lineTable) + ", without rowid"}
+	for _, t := range []*table{skuTable, variantTable, refundTable, cursorTable, seedTable} {
 		script = append(script, t.createSQL("integer", "text")+" strict, without rowid")
 	}
 	// If the view named the schema main, the file could not be attached under another name.
@@ -174,16 +174,20 @@ func (c *sqliteConn) createTables(ctx context.Context) error {
 		strings.Join(script, "; "), applicationID, currentSchema))
 }
 
-// createOrdersSQL returns the definition of the table orders, which is tuned for inserts (ADR 90).
-// It has a rowid, so new rows of any SKU are appended, and only the small entries of the index on
-// id go to many places. No constraint aborts a statement, because SQLite would then copy every page
-// that the statement changes to a journal. Instead, bindRow rejects a missing value.
-func createOrdersSQL() string {
-	columns := []string{"id text not null on conflict fail primary key"}
-	for _, c := range orderTable.columns[1:] {
-		columns = append(columns, c.name+" "+strings.TrimSuffix(c.kind, notNull))
+// createUncheckedSQL returns a definition that is tuned for inserts (ADR 90). With a rowid, new
+// rows of any SKU are appended, and only the small entries of the key's index go to many places. No
+// constraint aborts a statement, because SQLite would then copy every page that the statement
+// changes to a journal. Instead, bindRow rejects a missing value.
+func createUncheckedSQL(t *table) string {
+	var columns []string
+	for i, c := range t.columns {
+		kind := strings.TrimSuffix(c.kind, notNull)
+		if i < t.keyColumns() {
+			kind += " not null on conflict fail"
+		}
+		columns = append(columns, c.name+" "+kind)
 	}
-	return "create table {schema}.orders (" + strings.Join(columns, ", ") + ") strict"
+	return fmt.Sprintf("create table {schema}.%s (%s, primary key (%s)) strict", t.name, strings.Join(columns, ", "), t.key())
 }
 
 func (c *sqliteConn) transaction(ctx context.Context, do func() error) error {

@@ -374,6 +374,43 @@ func TestUpsertKeepsTheBytesOfAnyText(t *testing.T) {
 	}
 }
 
+// A column that the statement has dropped is written as NULL, and comes back with its next value.
+func TestUpsertListsOnlyTheNeededColumns(t *testing.T) {
+	t.Parallel()
+	s, _ := session(t, config(dbPath(t), newModel(1, 1)))
+	conn := s.(*sqlSession).file
+	version := uint64(0)
+	write := func(counter uint64, ref string) *upsertStatement {
+		version++
+		r := orderRow(nil, 0, &stock.Order{ID: stock.OrderID{Counter: counter}, ClientRef: ref, Version: version})
+		if err := conn.upsert(t.Context(), orderTable, 1, func(int) ([]any, error) { return r, nil }); err != nil {
+			t.Fatal(err)
+		}
+		var got string
+		err := conn.queryRow(t.Context(), "select coalesce(client_ref, '') from orders where id = $1", r[0]).Scan(&got)
+		if err != nil || got != ref {
+			t.Fatalf("%q is stored as %q: %v", ref, got, err)
+		}
+		return conn.upserts[shape{orderTable, 1}]
+	}
+	plain := write(1, "").listed
+	stmt := write(2, "ref")
+	for range 2 {
+		stmt.runs = reviewRuns
+		write(1, "")
+	}
+	if stmt.listed != plain {
+		t.Errorf("columns %b, want %b", stmt.listed, plain)
+	}
+	write(2, "")
+	write(2, "ref")
+	for _, table := range serverTables {
+		if len(table.columns) > 64 {
+			t.Errorf("%s has more columns than a columnSet", table.name)
+		}
+	}
+}
+
 func TestUpsertRejectsAMissingValue(t *testing.T) {
 	t.Parallel()
 	s, _ := session(t, config(dbPath(t), newModel(1, 1)))

@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/bits"
 	"reflect"
 	"strings"
 	"unsafe"
@@ -19,6 +20,13 @@ import (
 // groupRows is the number of rows in a multi-row statement. They share the cost of starting the
 // statement and of opening the table.
 const groupRows = 32
+
+// reviewRuns is the number of runs after which a statement drops the columns that were NULL in all
+// of them. Preparing a statement costs as much as a few dozen runs.
+const reviewRuns = 1024
+
+// columnSet has a bit for each column of a table, so a table has at most 64.
+type columnSet uint64
 
 // shape identifies an upsert statement. rows is groupRows or 1.
 type shape struct {
@@ -58,23 +66,32 @@ func (c *sqliteConn) upsert(ctx context.Context, t *table, n int, rowAt func(int
 
 // upsertStatement is a prepared statement. It must be closed before its connection, and must not be
 // used concurrently with it. Each uintptr is an address outside the Go heap.
+//
+// SQLite copies each value of a statement twice, even a NULL, and most columns of most orders are
+// NULL. So the statement lists only the columns that recent rows have needed.
 type upsertStatement struct {
-	table      *table
+	shape
+	conn       *sqliteConn
 	tls        *libc.TLS
-	db, handle uintptr
-	parameters []parameter // row by row
+	db, handle uintptr     // handle is 0 before the first row
+	parameters []parameter // row by row, for all columns
+	// listed has the columns of handle, and needed those with a value in the last runs.
+	required, listed, needed columnSet
+	runs                     int
 }
 
 // parameter is a value that is bound to a statement. SQLite keeps it from one run to the next, and
 // consecutive orders usually differ only in id, user and key. So few values need to be bound again.
 type parameter struct {
 	value any
+	// number is the position in the statement, if that lists the column.
+	number int32
 	// text is a buffer of the given size. If value is a string, SQLite reads it from there.
 	text uintptr
 	size int
 }
 
-// statement returns the connection's statement of a shape, and prepares it on first use.
+// statement returns the connection's statement of a shape, and creates it on first use.
 func (c *sqliteConn) statement(s shape) (*upsertStatement, error) {
 	if stmt := c.upserts[s]; stmt != nil {
 		return stmt, nil
@@ -83,13 +100,11 @@ func (c *sqliteConn) statement(s shape) (*upsertStatement, error) {
 	if err != nil {
 		return nil, err
 	}
-	columns := len(s.table.columns)
-	tuple := "(?" + strings.Repeat(", ?", columns-1) + ")"
-	query := c.qualify(s.table.upsertSQL("values " + tuple + strings.Repeat(", "+tuple, s.rows-1)))
-	stmt := &upsertStatement{table: s.table, tls: libc.NewTLS(), db: db, parameters: make([]parameter, s.rows*columns)}
-	if err := stmt.prepare(query); err != nil {
-		stmt.close()
-		return nil, err
+	stmt := &upsertStatement{shape: s, conn: c, tls: libc.NewTLS(), db: db, parameters: make([]parameter, s.rows*len(s.table.columns))}
+	for k, col := range s.table.columns {
+		if col.required() {
+			stmt.required |= 1 << k
+		}
 	}
 	c.upserts[s] = stmt
 	return stmt, nil
@@ -109,6 +124,39 @@ func (c *sqliteConn) handle() (db uintptr, err error) {
 	return db, err
 }
 
+// list prepares the statement for other columns, and binds the current values again.
+func (s *upsertStatement) list(columns columnSet) error {
+	var names []string
+	for k, col := range s.table.columns {
+		if columns&(1<<k) != 0 {
+			names = append(names, col.name)
+		}
+	}
+	sqlite3.Xsqlite3_finalize(s.tls, s.handle)
+	s.handle = 0
+	s.listed = 0
+	tuple := "(?" + strings.Repeat(", ?", len(names)-1) + ")"
+	query := s.table.upsertSQL(strings.Join(names, ", "), "values "+tuple+strings.Repeat(", "+tuple, s.rows-1))
+	if err := s.prepare(s.conn.qualify(query)); err != nil {
+		return err
+	}
+	number := int32(0)
+	for i := range s.parameters {
+		p := &s.parameters[i]
+		if columns&(1<<(i%len(s.table.columns))) == 0 {
+			p.value = nil
+			continue
+		}
+		number++
+		p.number = number
+		if err := s.bind(p, p.value); err != nil {
+			return err
+		}
+	}
+	s.listed = columns
+	return nil
+}
+
 func (s *upsertStatement) prepare(query string) error {
 	source, err := libc.CString(query)
 	if err != nil {
@@ -125,21 +173,36 @@ func (s *upsertStatement) prepare(query string) error {
 
 // bindRow sets the values of the statement's row i.
 func (s *upsertStatement) bindRow(i int, r row) error {
-	first := i * len(s.table.columns)
+	var present columnSet
 	for k, value := range r {
-		// The table orders leaves this check to its writer; see createOrdersSQL.
-		if value == nil && s.table.columns[k].required() {
-			return fmt.Errorf("%s of row %q is null", s.table.columns[k].name, r.key())
+		if value != nil {
+			present |= 1 << k
 		}
-		if s.parameters[first+k].holds(value) {
+	}
+	// Some tables leave this check to their writer; see createUncheckedSQL.
+	if missing := s.required &^ present; missing != 0 {
+		return fmt.Errorf("%s of row %q is null", s.table.columns[missing.first()].name, r.key())
+	}
+	s.needed |= present
+	if present&^s.listed != 0 {
+		if err := s.list(s.listed | present); err != nil {
+			return err
+		}
+	}
+	parameters := s.parameters[i*len(s.table.columns):]
+	for left := s.listed; left != 0; left &= left - 1 {
+		k := left.first()
+		if parameters[k].holds(r[k]) {
 			continue
 		}
-		if err := s.bind(first+k, value); err != nil {
+		if err := s.bind(&parameters[k], r[k]); err != nil {
 			return err
 		}
 	}
 	return nil
 }
+
+func (c columnSet) first() int { return bits.TrailingZeros64(uint64(c)) }
 
 // holds is p.value == value, without the runtime's slower comparison of interfaces.
 func (p *parameter) holds(value any) bool {
@@ -154,15 +217,13 @@ func (p *parameter) holds(value any) bool {
 	return value == nil && p.value == nil
 }
 
-func (s *upsertStatement) bind(i int, value any) error {
-	p := &s.parameters[i]
-	number := int32(i + 1)
+func (s *upsertStatement) bind(p *parameter, value any) error {
 	p.value = value
 	switch v := value.(type) {
 	case nil:
-		return s.errorOf(sqlite3.Xsqlite3_bind_null(s.tls, s.handle, number))
+		return s.errorOf(sqlite3.Xsqlite3_bind_null(s.tls, s.handle, p.number))
 	case int64:
-		return s.errorOf(sqlite3.Xsqlite3_bind_int64(s.tls, s.handle, number, v))
+		return s.errorOf(sqlite3.Xsqlite3_bind_int64(s.tls, s.handle, p.number, v))
 	case string:
 		// An empty string needs a buffer too, because SQLite binds NULL for the address 0.
 		if len(v) >= p.size {
@@ -174,7 +235,7 @@ func (s *upsertStatement) bind(i int, value any) error {
 			panic("storage: out of memory")
 		}
 		copy(libc.GoBytes(p.text, len(v)), v)
-		return s.errorOf(sqlite3.Xsqlite3_bind_text(s.tls, s.handle, number, p.text, int32(len(v)), sqlite3.SQLITE_STATIC))
+		return s.errorOf(sqlite3.Xsqlite3_bind_text(s.tls, s.handle, p.number, p.text, int32(len(v)), sqlite3.SQLITE_STATIC))
 	}
 	panic(fmt.Sprintf("storage: a row has a value of type %T", value))
 }
@@ -183,7 +244,17 @@ func (s *upsertStatement) bind(i int, value any) error {
 func (s *upsertStatement) run() error {
 	err := s.errorOf(sqlite3.Xsqlite3_step(s.tls, s.handle))
 	sqlite3.Xsqlite3_reset(s.tls, s.handle) // only repeats the result of the step
-	return err
+	s.runs++
+	if err != nil || s.runs < reviewRuns {
+		return err
+	}
+	needed := s.needed
+	s.needed = 0
+	s.runs = 0
+	if needed == s.listed {
+		return nil
+	}
+	return s.list(needed)
 }
 
 // errorOf returns the error for the result code of the last call, or nil.
