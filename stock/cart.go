@@ -53,8 +53,10 @@ type Line struct {
 
 // Compare sorts lines by their identity.
 func (l *Line) Compare(o *Line) int {
-	return cmp.Or(strings.Compare(l.SKU, o.SKU), strings.Compare(l.Variant, o.Variant),
-		cmp.Compare(l.Kind, o.Kind), strings.Compare(l.Ref, o.Ref))
+	if order := strings.Compare(l.SKU, o.SKU); order != 0 {
+		return order
+	}
+	return cmp.Or(strings.Compare(l.Variant, o.Variant), cmp.Compare(l.Kind, o.Kind), strings.Compare(l.Ref, o.Ref))
 }
 
 // Wanted is a line as the buyer requests it. SKU, Variant, Kind and Ref identify it.
@@ -150,6 +152,7 @@ func (c *Contents) SumOf(a Address) Line {
 
 // Addresses returns each ledger that has a line, sorted by name.
 func (c *Contents) Addresses() (all []Address) {
+	all = slices.Grow(all, len(c.Lines))
 	for i := range c.Lines {
 		if c.startsSKU(i) {
 			all = append(all, c.Lines[i].Address)

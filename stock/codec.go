@@ -144,9 +144,15 @@ func (c *Codec) PeekTag() uint64 {
 }
 
 // Slice codes the length of a list and returns the list, whose elements the caller codes next. A
-// decoder allocates the list; an empty list stays nil.
+// decoder allocates the list, unless it gets an empty one with enough capacity. An empty list stays
+// nil.
 func Slice[T any](c *Codec, list *[]T, limit int) []T {
-	if n := c.Len(len(*list), limit); c.decoding && n > 0 {
+	switch n := c.Len(len(*list), limit); {
+	case !c.decoding || n == 0:
+	case len(*list) == 0 && n <= cap(*list):
+		*list = (*list)[:n]
+		clear(*list)
+	default:
 		*list = make([]T, n)
 	}
 	return *list

@@ -6,6 +6,7 @@ package stock
 import (
 	"fmt"
 	"slices"
+	"strconv"
 )
 
 // LineKind separates what the buyer has ordered from the derived lines, which promotions add. A
@@ -81,6 +82,26 @@ func (d Discounts) List() (list []Discount) {
 		c.discount(&list[i])
 	}
 	return list
+}
+
+// AppendJSON appends the list as a JSON array. The ID of a promotion needs no escapes.
+func (d Discounts) AppendJSON(b []byte) []byte {
+	if d == "" {
+		return append(b, "[]"...)
+	}
+	b = append(b, '[')
+	c := Codec{decoding: true, in: string(d)}
+	for i := range c.Len(0, MaxDiscounts) {
+		var one Discount
+		c.discount(&one)
+		if i > 0 {
+			b = append(b, ',')
+		}
+		b = append(append(b, `{"promotion":"`...), one.Promotion...)
+		b = strconv.AppendInt(append(b, `","amount":`...), one.Amount, 10)
+		b = append(b, '}')
+	}
+	return append(b, ']')
 }
 
 // sum returns false unless d is a result of DiscountsOf within the limits.

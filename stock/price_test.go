@@ -1,6 +1,7 @@
 package stock
 
 import (
+	"encoding/json"
 	"maps"
 	"math"
 	"math/rand/v2"
@@ -79,5 +80,15 @@ func TestKindOfAnEventLineTravelsBetweenNodes(t *testing.T) {
 	c.Reflected(&got)
 	if c.End() != nil || got != want {
 		t.Errorf("%+v, %v", got, c.End())
+	}
+}
+
+func TestDiscountsAsJSON(t *testing.T) {
+	list := []Discount{{"summer-10", 250}, {"v1.b_c", MaxAmount}}
+	for n := range len(list) + 1 {
+		want, _ := json.Marshal(list[:n])
+		if got := DiscountsOf(list[:n]).AppendJSON(nil); !slices.Equal(got, want) {
+			t.Errorf("got %s, want %s", got, want)
+		}
 	}
 }

@@ -94,10 +94,12 @@ func (p *WantedPart) OnlyGifts() bool {
 }
 
 // Named returns the lines as an order would have them if the SKU picked nothing.
-func (p *WantedPart) Named() []Line {
-	lines := make([]Line, len(p.Lines))
-	for i, w := range p.Lines {
-		lines[i] = w.At(p.Address)
+func (p *WantedPart) Named() []Line { return p.AppendNamed(make([]Line, 0, len(p.Lines))) }
+
+// AppendNamed appends the result of Named.
+func (p *WantedPart) AppendNamed(lines []Line) []Line {
+	for i := range p.Lines {
+		lines = append(lines, p.Lines[i].At(p.Address))
 	}
 	return lines
 }
@@ -134,16 +136,20 @@ func (c *Codec) WantedParts(parts *[]WantedPart) {
 }
 
 func (p *WantedPart) valid() bool {
-	lines := p.Named()
-	for i, w := range p.Lines {
-		switch {
-		case w.Optional, w.Qty < 1, w.Qty > MaxStock:
+	for i := range p.Lines {
+		w := &p.Lines[i]
+		if w.Optional || w.Qty < 1 || w.Qty > MaxStock {
 			return false
-		case i > 0 && (len(w.AnyOf) > 0 || lines[i-1].Compare(&lines[i]) >= 0):
+		}
+		if i == 0 {
+			continue
+		}
+		previous := p.Lines[i-1].At(p.Address)
+		if w.Picks() || previous.Compare(new(w.At(p.Address))) >= 0 {
 			return false
 		}
 	}
-	return len(lines) > 0
+	return len(p.Lines) > 0
 }
 
 // Transaction is an open transaction, as its entry node needs it for steps 3 and 4.

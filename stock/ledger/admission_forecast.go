@@ -13,7 +13,11 @@ import (
 // and otherwise its refusal. It follows decideOrder, which parks an order instead of Busy. A vote
 // never waits, so the log decides it instead.
 func (a *Admission) forecast(l *Ledger, clock stock.Time, d *demand) stock.Outcome {
-	return d.fit(func(d *demand) stock.Outcome { return a.forecastLines(l, clock, d) })
+	out := d.fit(func(d *demand) stock.Outcome { return a.forecastLines(l, clock, d) })
+	if out.Code != 0 {
+		return out
+	}
+	return a.forecastLines(l, clock, d)
 }
 
 // forecastPaced is forecast with a queue's pause after a refusal. The pauses start only afterwards,
@@ -24,7 +28,7 @@ func (a *Admission) forecastPaced(l *Ledger, clock stock.Time, d *demand, user s
 		code    stock.Code
 	}
 	var refusals []refusal
-	result := d.fit(func(d *demand) stock.Outcome {
+	check := func(d *demand) stock.Outcome {
 		paced := l.spec.Queue && l.checkSale(d, clock).Code == 0
 		if paced && a.leadQueue(l, clock).retriesTooSoon(user, d, clock) {
 			return refuse(stock.RateLimited)
@@ -34,7 +38,11 @@ func (a *Admission) forecastPaced(l *Ledger, clock stock.Time, d *demand, user s
 			refusals = append(refusals, refusal{d.variant, out.Code})
 		}
 		return out
-	})
+	}
+	result := d.fit(check)
+	if result.Code == 0 {
+		result = check(d)
+	}
 	for _, r := range refusals {
 		a.queue.noteRefusal(user, r.variant, r.code, clock)
 	}

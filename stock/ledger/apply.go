@@ -27,7 +27,7 @@ func (l *Ledger) Apply(at stock.Position, c Command) stock.Outcome {
 	return out
 }
 
-// ApplyNoReply is like Apply, but saves building the outcome of a new order, as on a follower.
+// ApplyNoReply is like Apply, but saves building the outcome, as on a follower.
 func (l *Ledger) ApplyNoReply(at stock.Position, c Command) {
 	l.journal.noReply = true
 	l.Apply(at, c)
@@ -46,6 +46,8 @@ func (l *Ledger) applyOnce(c Command) stock.Outcome {
 		return refuse(stock.SKUReplaced)
 	case TraitsOf(c).duplicates == rememberOutcome:
 		return l.withSKU(c, l.rememberingOutcome(rule))
+	case len(l.outcomes.list) == 0 && c.Head() != nil && !c.Head().Retry:
+		// There is nothing to repeat or to remember, which saves looking up the order.
 	case l.remembersRefusal(c):
 		return l.rememberingRefusal(rule)
 	}

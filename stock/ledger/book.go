@@ -187,7 +187,7 @@ func (b *Book) NotFound(r Request) stock.Outcome {
 // caller passes broadcast commands to detached ledgers; see Book.Reach.
 func (b *Book) Apply(at stock.Position, c Command) stock.Outcome { return b.apply(at, c, false) }
 
-// ApplyNoReply is like Apply, but omits Outcome.Order for a new order.
+// ApplyNoReply is like Apply, but may omit the Order, Transaction, Vote and Decision.
 func (b *Book) ApplyNoReply(at stock.Position, c Command) stock.Outcome { return b.apply(at, c, true) }
 
 func (b *Book) apply(at stock.Position, c Command, noReply bool) stock.Outcome {

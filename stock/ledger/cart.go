@@ -110,7 +110,8 @@ func (k *cart) others(coordinator stock.Address) []stock.Address {
 	return without(k.Addresses(), coordinator)
 }
 
-func addressesOf(parts []stock.WantedPart) (all []stock.Address) {
+func addressesOf(parts []stock.WantedPart) []stock.Address {
+	all := make([]stock.Address, 0, len(parts))
 	for _, p := range parts {
 		all = append(all, p.Address)
 	}
@@ -149,25 +150,46 @@ func (r *row) participant() bool { return len(r.cart) > 0 && r.cart[0] == msgpco
 // coordinator reports whether the row is an order with a cart.
 func (r *row) coordinator() bool { return len(r.cart) > 0 && !r.participant() }
 
-// loadCart decodes the cart of a row that has one.
+// loadCart decodes the cart of a row that has one. Ledger.readCart is cheaper.
 func (r *row) loadCart() *cart {
 	k := new(cart)
+	r.decodeCart(k)
+	return k
+}
+
+func (r *row) decodeCart(k *cart) {
 	c := stock.NewDecoder(r.cart)
 	codeCart(c, k)
 	if err := c.End(); err != nil {
 		panic("stock: a stored cart is unreadable: " + err.Error())
 	}
-	return k
 }
 
-// revision decodes only the start of an order's cart.
-func (r *row) revision() (revision int64) {
+// revisionAndSeq returns these two fields of a row's cart. They follow the flags, and msgpack
+// encodes a small number as itself, so that rarely needs decoding.
+func (r *row) revisionAndSeq() (revision int64, seq uint64) {
+	if max(r.cart[2], r.cart[3]) <= msgpcode.PosFixedNumHigh {
+		return int64(r.cart[2]), uint64(r.cart[3])
+	}
+	k := r.loadCart()
+	return k.Revision, k.seq
+}
+
+func (r *row) revision() int64 {
 	if len(r.cart) == 0 {
 		return 1
 	}
-	const from, longest = 2, 9
-	stock.NewDecoder(r.cart[from:min(from+longest, len(r.cart))]).Int(&revision)
+	revision, _ := r.revisionAndSeq()
 	return revision
+}
+
+// hasHadDecision reports whether an order has had a decision or a transaction since its Place.
+func (r *row) hasHadDecision() bool {
+	if len(r.cart) == 0 {
+		return false
+	}
+	_, seq := r.revisionAndSeq()
+	return seq > 0
 }
 
 // cartOf returns the cart of a row. For an unchanged single order, it returns an equivalent cart.
@@ -180,11 +202,7 @@ func (l *Ledger) cartOf(r *row) *cart {
 
 // setCart puts a cart into a row. Call it between edit and save.
 func (l *Ledger) setCart(counter uint64, r *row, k *cart) {
-	at := len(l.buf)
-	c := stock.NewEncoder(l.buf)
-	codeCart(c, k)
-	l.buf = c.Bytes()
-	r.cart = slices.Clip(l.buf[at:])
+	l.buf, r.cart = appendCopy(l.buf, l.journal.lastCart.keep(k))
 	l.indexCart(counter, k)
 }
 

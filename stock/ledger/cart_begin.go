@@ -119,6 +119,7 @@ func (p *Plan) newTransaction(l *Ledger, d *demand, before *stock.Contents) (*tr
 	}
 	t := &transaction{holdTTLMS: p.HoldTTLMS, maxHoldMS: p.MaxHoldMS}
 	t.Dropped = p.Dropped
+	t.voters = make([]stock.WantedPart, 0, len(p.Parts))
 	for _, part := range p.Parts {
 		switch {
 		case part.Address == l.address():
@@ -164,6 +165,9 @@ func (a *Admission) keyInFlight(f *Flight, m *Meta) bool {
 
 // joinTransaction returns the outcome of a Begin whose transaction is open.
 func (l *Ledger) joinTransaction(counter uint64, r *row, k *cart) stock.Outcome {
+	if l.journal.noReply {
+		return stock.Outcome{Code: stock.OK}
+	}
 	return stock.Outcome{Code: stock.OK, Transaction: &stock.Transaction{
 		Order: l.idOf(counter, r), Seq: k.seq, Until: k.until, Owner: l.callers[r.caller],
 		User: string(l.users.name(r.user, new(nameBuffer))), Late: r.state == stock.StateExpired, Voters: k.open.voters,
@@ -375,7 +379,7 @@ func (c *BeginChange) answer(l *Ledger, r *row, k *cart) stock.Outcome {
 	case r.state == 0:
 		return refuse(stock.OrderNotFound)
 	case change == k.change:
-		return stock.Outcome{Code: stock.OK, Order: l.view(c.Order.Counter, r)}
+		return l.reply(c.Order.Counter, r)
 	case !r.pending() || l.users.hasName(r.user, nil):
 		return refuseWith(stock.InvalidState, stock.Detail{State: r.state})
 	case c.Revision != k.Revision:

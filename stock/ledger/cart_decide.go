@@ -75,9 +75,13 @@ func (c *Decide) fields(codec *stock.Codec) {
 
 func (c *Decide) apply(l *Ledger) stock.Outcome {
 	counter := c.Order.Counter
-	r, k := l.cartInProgress(c.Order)
+	r, ok := l.orderInProgress(c.Order)
+	if !ok {
+		return refuse(stock.Outdated)
+	}
+	k := r.loadCart()
 	switch {
-	case k == nil || k.open == nil || k.seq != c.Seq:
+	case k.open == nil || k.seq != c.Seq:
 		return refuse(stock.Outdated)
 	case l.broken:
 		return refuse(stock.Frozen)
@@ -103,13 +107,17 @@ func (t *transaction) withVotes(votes []stock.Vote) (next stock.Contents, ok boo
 	if len(votes) != len(t.voters) {
 		return next, false
 	}
-	next = stock.Contents{Lines: slices.Clone(t.Lines), Dropped: t.Dropped}
+	next = stock.Contents{Lines: make([]stock.Line, 0, len(t.Lines)+len(t.voters)), Dropped: t.Dropped}
+	next.Lines = append(next.Lines, t.Lines...)
 	for i, voter := range t.voters {
-		requested := stock.Contents{Lines: voter.Named()}
+		requested := int64(0)
+		for k := range voter.Lines {
+			requested += voter.Lines[k].Qty
+		}
 		switch {
 		case !voter.Picks():
-			next.Lines = append(next.Lines, requested.Lines...)
-		case votes[i].SumOf(voter.Address).Qty == requested.SumOf(voter.Address).Qty:
+			next.Lines = voter.AppendNamed(next.Lines)
+		case votes[i].SumOf(voter.Address).Qty == requested:
 			next.Lines = append(next.Lines, votes[i].LinesOf(voter.Address)...)
 		default:
 			return next, false
@@ -119,16 +127,13 @@ func (t *transaction) withVotes(votes []stock.Vote) (next stock.Contents, ok boo
 	return next, len(next.Lines) <= stock.MaxLines
 }
 
-// cartInProgress returns an order with an open transaction or an unacknowledged decision, or nil.
-func (l *Ledger) cartInProgress(id stock.OrderID) (row, *cart) {
+// orderInProgress finds an order with an open transaction or an unacknowledged decision.
+func (l *Ledger) orderInProgress(id stock.OrderID) (r row, ok bool) {
 	if !l.issues(id) || !l.inProgress[id.Counter] {
-		return row{}, nil
+		return r, false
 	}
-	r := l.find(id.Counter)
-	if r.issuer != id.Issuer {
-		return row{}, nil
-	}
-	return r, r.loadCart()
+	r = l.find(id.Counter)
+	return r, r.issuer == id.Issuer
 }
 
 // revisionsPerEpoch separates the revisions of a restored order from those of its lost changes,
@@ -153,7 +158,9 @@ func (l *Ledger) commit(counter uint64, r *row, k *cart, next stock.Contents, vo
 	l.releasePrepared(&prepared)
 	r.amount = own.Amount
 	l.keepTerms(k, &next, votes)
-	k.formerParts = without(union(k.formerParts, k.others(l.address())), next.Addresses()...)
+	if !placing {
+		k.formerParts = without(union(k.formerParts, k.others(l.address())), next.Addresses()...)
+	}
 	k.Contents = next
 	k.change = t.change
 	k.open = nil
@@ -169,7 +176,7 @@ func (l *Ledger) commit(counter uint64, r *row, k *cart, next stock.Contents, vo
 	} else {
 		l.recordOrder(stock.EventChanged, counter, r)
 	}
-	return stock.Outcome{Code: stock.OK, Order: l.view(counter, r)}
+	return l.reply(counter, r)
 }
 
 // keepTerms stores the settings that the order needs of its SKUs after it is settled. A participant
@@ -182,7 +189,7 @@ func (l *Ledger) keepTerms(k *cart, next *stock.Contents, votes []stock.Vote) {
 	}
 	before := k.Addresses()
 	voters := addressesOf(k.open.voters)
-	var windows []int64
+	windows := make([]int64, 0, len(next.Lines))
 	for _, a := range next.Addresses() {
 		switch voter := slices.Index(voters, a); {
 		case a == l.address():
@@ -263,8 +270,9 @@ func (l *Ledger) editOrder(counter uint64, r *row) {
 	if !r.coordinator() {
 		return
 	}
-	k := r.loadCart()
+	k := new(*l.readCart(r)) // Only closeTransaction changes a list.
 	if k.open != nil {
+		k = r.loadCart()
 		l.closeTransaction(counter, r, k)
 	}
 	l.addDecision(counter, r, k)
@@ -326,12 +334,21 @@ func NewDone(d *stock.Decision) *Done {
 // Decision returns what must be delivered for an order, or nil. It is nil while a transaction is
 // open too, because the end of that transaction is the next decision.
 func (l *Ledger) Decision(id stock.OrderID) *stock.Decision {
-	r, k := l.cartInProgress(id)
-	if k == nil || k.open != nil {
+	if l.records.byOrder[id] != nil { // An open transaction has a record, which saves decoding it.
+		return nil
+	}
+	r, ok := l.orderInProgress(id)
+	if !ok {
+		return nil
+	}
+	k := l.readCart(&r)
+	if k.open != nil {
 		return nil
 	}
 	d := &stock.Decision{Status: k.status(id, &r), Owner: l.callers[r.caller], Since: k.unresolvedSince, Forget: k.evicted}
-	for _, a := range append(k.others(l.address()), k.formerParts...) {
+	to := append(k.others(l.address()), k.formerParts...)
+	d.To = slices.Grow(d.To, len(to))
+	for _, a := range to {
 		d.To = append(d.To, k.PartOf(a))
 	}
 	return d
@@ -378,9 +395,13 @@ func (c *Done) fields(codec *stock.Codec) {
 // apply works on a broken SKU too, because it builds on no counter (R8).
 func (c *Done) apply(l *Ledger) stock.Outcome {
 	counter := c.Order.Counter
-	r, k := l.cartInProgress(c.Order)
+	r, ok := l.orderInProgress(c.Order)
+	if !ok {
+		return stock.Outcome{Code: stock.OK}
+	}
+	k := new(*l.readCart(&r)) // endDelivery changes no element of a list.
 	switch {
-	case k == nil || k.open != nil || k.seq != c.Seq:
+	case k.open != nil || k.seq != c.Seq:
 		return stock.Outcome{Code: stock.OK}
 	case c.late(l.now):
 		return refuse(stock.DeadlineExceeded)
@@ -404,6 +425,10 @@ func (l *Ledger) endDelivery(counter uint64, r *row, k *cart) {
 }
 
 func (c *Done) preview(l *Ledger) (stock.Outcome, bool) {
-	_, k := l.cartInProgress(c.Order)
-	return stock.Outcome{Code: stock.OK}, k == nil || k.seq > c.Seq
+	r, ok := l.orderInProgress(c.Order)
+	if !ok {
+		return stock.Outcome{Code: stock.OK}, true
+	}
+	_, seq := r.revisionAndSeq()
+	return stock.Outcome{Code: stock.OK}, seq > c.Seq
 }

@@ -41,7 +41,7 @@ func (l *Ledger) queueCart(counter uint64, r *row) {
 	case r.participant():
 		q.reservations.Push(deadline.Item{Counter: counter})
 	case r.hasFlag(flagClosing):
-		q.closing.Push(deadline.Item{At: r.loadCart().closesAt, Counter: counter})
+		q.closing.Push(deadline.Item{At: l.readCart(r).closesAt, Counter: counter})
 	case r.sold():
 		q.sold.Push(changed)
 	default:

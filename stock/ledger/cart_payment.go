@@ -69,8 +69,8 @@ func (l *Ledger) payLate(c *Pay, p *payment) stock.Outcome {
 		return l.refundLate(p, refundFor(vote.Code))
 	case vote.Code != 0:
 		return vote
-	case r.mismatch(c.charge()) != 0:
-		return l.refundLate(p, r.mismatch(c.charge()))
+	case l.mismatch(r, c.charge()) != 0:
+		return l.refundLate(p, l.mismatch(r, c.charge()))
 	case r.needsRevision(c.charge()):
 		return missingRevision()
 	}
@@ -249,5 +249,5 @@ func (l *Ledger) commitPayment(counter uint64, r *row, k *cart, votes []stock.Vo
 	l.addDecision(counter, r, k)
 	l.save(counter, r)
 	l.recordOrder(stock.EventConfirmed, counter, r)
-	return stock.Outcome{Code: stock.OK, Order: l.view(counter, r)}
+	return l.reply(counter, r)
 }

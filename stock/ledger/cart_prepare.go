@@ -99,6 +99,9 @@ func (a *Ask) leavesChoice() bool {
 
 // yes returns a vote for the commit, with the pick of a record.
 func (l *Ledger) yes(pick string) stock.Outcome {
+	if l.journal.noReply {
+		return stock.Outcome{Code: stock.OK}
+	}
 	vote := &stock.Vote{ClosesAt: l.spec.ClosesAt, LatePaymentMS: l.spec.LatePaymentMS}
 	if pick != "" {
 		_ = stock.Decode((*stock.Codec).Contents, []byte(pick), &vote.Contents) // see recordProblem

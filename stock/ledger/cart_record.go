@@ -58,7 +58,12 @@ type records struct {
 	// newBy counts the New records per user.
 	newBy map[uint32]int32
 	hash  uint64
+	// grown is set once the maps have had more than fewRecords.
+	grown bool
 }
+
+// fewRecords fit into the smallest map. A ledger keeps such maps for its next cart.
+const fewRecords = 8
 
 func (l *Ledger) addRecord(r record) {
 	t := &l.records
@@ -67,6 +72,7 @@ func (l *Ledger) addRecord(r record) {
 		t.newBy = make(map[uint32]int32)
 	}
 	t.byOrder[r.Order] = &r
+	t.grown = t.grown || len(t.byOrder) > fewRecords
 	t.hash += r.hash()
 	l.uses[r.Caller].records++
 	if r.Voted {
@@ -89,8 +95,10 @@ func (l *Ledger) takeRecord(order stock.OrderID) record {
 	t.hash -= r.hash()
 	l.uses[r.Caller].records--
 	if r.Voted {
-		i := slices.Index(t.voted, r)
-		t.voted = slices.Delete(t.voted, i, i+1)
+		// Old votes end first, so moving the older ones is cheaper than slices.Delete.
+		copy(t.voted[1:], t.voted[:slices.Index(t.voted, r)])
+		t.voted[0] = nil
+		t.voted = t.voted[1:]
 	}
 	if r.New {
 		t.newBy[r.User]--
@@ -98,7 +106,7 @@ func (l *Ledger) takeRecord(order stock.OrderID) record {
 	if t.newBy[r.User] == 0 {
 		delete(t.newBy, r.User)
 	}
-	if len(t.byOrder) == 0 {
+	if len(t.byOrder) == 0 && t.grown {
 		*t = records{} // A map never shrinks.
 	}
 	return *r
@@ -181,14 +189,20 @@ func (l *Ledger) portionsIn(s *standing) portions {
 func (l *Ledger) goodsIn(s *standing) int64 {
 	goods := s.rowUnits()
 	if goods > 0 && len(s.row.cart) > 0 {
-		k := s.row.loadCart()
+		k := l.readCart(&s.row)
 		goods = k.GoodsOf(l.address()) - k.derived
 	}
 	return max(goods, s.record.Goods)
 }
 
-// plus returns new memory, because a snapshot may share that of a record.
+// plus changes neither list, because a snapshot may share that of a record. It may return one.
 func plus(a, b portions) (sum portions) {
+	if len(a) == 0 {
+		return b
+	}
+	if len(b) == 0 {
+		return a
+	}
 	sum = append(sum, a...)
 	for _, p := range b {
 		sum.add(p.Variant, p.Units)
@@ -209,7 +223,8 @@ func (s *standing) seq() uint64 {
 	if !s.row.participant() {
 		return s.record.Seq
 	}
-	return max(s.record.Seq, s.row.loadCart().seq)
+	_, resolved := s.row.revisionAndSeq()
+	return max(s.record.Seq, resolved)
 }
 
 // demandOf returns what an order lacks. An order with units keeps its user, even an erased one.

@@ -36,10 +36,10 @@ func (c *Resolve) fields(codec *stock.Codec) {
 }
 
 func (c *Resolve) apply(l *Ledger) stock.Outcome {
-	if out, ignored := c.preview(l); ignored {
+	s := l.standingOf(c.Order)
+	if out, ignored := c.ignored(l, &s); ignored {
 		return out
 	}
-	s := l.standingOf(c.Order)
 	switch {
 	case !c.ended() && !l.hasPart(&s, &c.Part): // A Resolve never takes units (R33).
 		return refuse(stock.OrderNotFound)
@@ -55,12 +55,16 @@ func (c *Resolve) apply(l *Ledger) stock.Outcome {
 	return stock.Outcome{Code: stock.OK}
 }
 
-// preview answers a Resolve that is not newer than what the participant has applied (R33).
 func (c *Resolve) preview(l *Ledger) (stock.Outcome, bool) {
+	s := l.standingOf(c.Order)
+	return c.ignored(l, &s)
+}
+
+// ignored answers a Resolve that is not newer than what the participant has applied (R33).
+func (c *Resolve) ignored(l *Ledger, s *standing) (stock.Outcome, bool) {
 	if c.Part.Address != l.address() || l.issues(c.Order) || c.Order.Shadow() != l.Shadow() {
 		return refuse(stock.OrderNotFound), true
 	}
-	s := l.standingOf(c.Order)
 	return stock.Outcome{Code: stock.OK}, c.Seq <= s.seq()
 }
 
@@ -104,7 +108,8 @@ func (c *Resolve) follow(l *Ledger, s standing) (moved bool) {
 	}
 	r := &s.row
 	before := *r
-	k := r.loadCart()
+	k := new(*l.readCart(r))
+	k.Lines = append([]stock.Line(nil), k.Lines...) // A reservation has no other list.
 	l.edit(s.counter, r)
 	if takesOver {
 		c.followLines(l, r, k, &prepared)

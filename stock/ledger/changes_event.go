@@ -294,7 +294,7 @@ func (l *Ledger) appendLines(b []byte, r *row, returned []stock.Line) []byte {
 	if len(r.cart) == 0 {
 		lines = []stock.Line{l.onlyLine(r)} // stays on the stack
 	} else {
-		lines = r.loadCart().Lines
+		lines = l.readCart(r).Lines
 	}
 	contents := stock.Contents{Lines: lines}
 	b = appendNumber(appendNumber(appendNumber(b, r.revision()), contents.Total()), r.paid)

@@ -30,6 +30,8 @@ type Journal struct {
 	evicted uint64
 	// noReply is set during ApplyNoReply.
 	noReply bool
+	// lastCart is here because the ledgers of one actor share their journal.
+	lastCart cartCache
 	// In a detached ledger's journal: the log index and the parent's resets at the fork.
 	forkIndex  uint64
 	forkResets int

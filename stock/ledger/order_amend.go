@@ -40,13 +40,13 @@ func (c *Amend) apply(l *Ledger) stock.Outcome {
 		l.expireOrder(c.Order.Counter)
 		return refuseWith(stock.InvalidState, stock.Detail{State: stock.StateExpired})
 	case c.ExpiresAt <= r.expires:
-		return stock.Outcome{Code: stock.OK, Order: l.view(c.Order.Counter, &r)}
+		return l.reply(c.Order.Counter, &r)
 	}
 	if latest := l.latestDeadline(&r, l.cartOf(&r)); c.ExpiresAt > latest {
 		return holdEndsBy(&r, latest)
 	}
 	l.extend(c.Order.Counter, &r, c.ExpiresAt)
-	return stock.Outcome{Code: stock.OK, Order: l.view(c.Order.Counter, &r)}
+	return l.reply(c.Order.Counter, &r)
 }
 
 func (l *Ledger) extend(counter uint64, r *row, until stock.Time) {

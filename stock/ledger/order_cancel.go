@@ -27,7 +27,7 @@ func (c *Cancel) apply(l *Ledger) stock.Outcome {
 	case r.state == 0:
 		return refuse(stock.OrderNotFound)
 	case r.state == stock.StateCancelled:
-		return stock.Outcome{Code: stock.OK, Order: l.view(c.Order.Counter, &r)}
+		return l.reply(c.Order.Counter, &r)
 	case !r.state.Unpaid():
 		return refuseWith(stock.InvalidState, stock.Detail{State: r.state})
 	case l.broken:
@@ -39,7 +39,7 @@ func (c *Cancel) apply(l *Ledger) stock.Outcome {
 		return refuseWith(stock.InvalidState, stock.Detail{State: stock.StateExpired})
 	}
 	l.cancelOrder(c.Order.Counter, &r, l.now)
-	return stock.Outcome{Code: stock.OK, Order: l.view(c.Order.Counter, &r)}
+	return l.reply(c.Order.Counter, &r)
 }
 
 func (l *Ledger) cancelOrder(counter uint64, r *row, at stock.Time) {

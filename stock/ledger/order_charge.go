@@ -15,11 +15,11 @@ func (c *Pay) charge() charge { return charge{c.Revision, c.Amount} }
 func (c *Confirm) charge() charge { return charge{c.Revision, c.Amount} }
 
 // mismatch returns why a payment can never buy the order, or 0.
-func (r *row) mismatch(c charge) stock.RefundReason {
+func (l *Ledger) mismatch(r *row, c charge) stock.RefundReason {
 	switch {
 	case r.changedFrom(c.revision):
 		return stock.RefundChanged
-	case c.amount.Present() && c.amount.Value() < r.amountDue():
+	case c.amount.Present() && c.amount.Value() < l.amountDue(r):
 		return stock.RefundUnderpaid
 	}
 	return 0
@@ -33,11 +33,11 @@ func (r *row) needsRevision(c charge) bool { return c.revision == 0 && r.revisio
 
 // amountDue is the least that a payment must state: the amounts that the lines have, without the
 // returned units. That is also the most that later returns can refund.
-func (r *row) amountDue() int64 {
+func (l *Ledger) amountDue(r *row) int64 {
 	if len(r.cart) == 0 {
 		return r.amount.Value() - r.returnedValue()
 	}
-	lines := r.loadCart().Lines
+	lines := l.readCart(r).Lines
 	var sum int64
 	for i := range lines {
 		sum += lines[i].Amount.Value()
@@ -56,8 +56,8 @@ func (r *row) revisionMismatch() stock.Outcome {
 	return refuseWith(stock.RevisionMismatch, stock.Detail{Revision: r.revision()})
 }
 
-func (r *row) underpaid() stock.Outcome {
-	return refuseWith(stock.Underpaid, stock.Detail{Total: r.amountDue()})
+func (l *Ledger) underpaid(r *row) stock.Outcome {
+	return refuseWith(stock.Underpaid, stock.Detail{Total: l.amountDue(r)})
 }
 
 // missingRevision decides nothing, so the shop can report the payment again with its revision.

@@ -46,7 +46,7 @@ func (c *Confirm) apply(l *Ledger) stock.Outcome {
 		l.expireOrder(c.Order.Counter)
 		*r = l.find(c.Order.Counter)
 	}
-	switch mismatch := r.mismatch(c.charge()); {
+	switch mismatch := l.mismatch(r, c.charge()); {
 	case r.state == stock.StateEntered:
 		return l.refuseConfirm(&p, stock.RefundNotWon, refuseWith(stock.InvalidState, stock.Detail{State: r.state}))
 	case r.state == stock.StateExpired:
@@ -54,7 +54,7 @@ func (c *Confirm) apply(l *Ledger) stock.Outcome {
 	case mismatch == stock.RefundChanged:
 		return l.refuseConfirm(&p, mismatch, r.revisionMismatch())
 	case mismatch == stock.RefundUnderpaid:
-		return l.refuseConfirm(&p, mismatch, r.underpaid())
+		return l.refuseConfirm(&p, mismatch, l.underpaid(r))
 	case r.state == stock.StateOpen && l.frozen:
 		return l.refuseFrozen()
 	case r.state == stock.StateOpen && l.checkOpen(r).Code != 0: // the order stays open (R7)
@@ -100,7 +100,7 @@ func (c *Confirm) claim(l *Ledger, _ stock.Time) claim {
 		need.units = p.row.qty
 		refused = l.checkOpen(&p.row).Code != 0
 	}
-	if refused || p.row.mismatch(c.charge()) != 0 {
+	if refused || l.mismatch(&p.row, c.charge()) != 0 {
 		need.refunds = l.refundsWith(&p)
 	}
 	return need
@@ -112,7 +112,11 @@ func (l *Ledger) sell(p *payment) stock.Outcome {
 	counter := p.order.Counter
 	r := &p.row
 	l.countSettled(r, stock.StateConfirmed)
-	l.editOrder(counter, r)
+	if r.hasHadDecision() {
+		l.editOrder(counter, r)
+	} else { // No other SKU has the order, and no transaction follows a sale, so its cart can stay.
+		l.edit(counter, r)
+	}
 	event := stock.EventPaymentRecorded
 	if r.sold() {
 		r.waived = r.returnedValue()
@@ -128,7 +132,7 @@ func (l *Ledger) sell(p *payment) stock.Outcome {
 	r.paid = p.amount
 	l.save(counter, r)
 	l.recordOrder(event, counter, r)
-	return stock.Outcome{Code: stock.OK, Order: l.view(counter, r)}
+	return l.reply(counter, r)
 }
 
 // finalConfirm returns the outcome of a confirm that changes nothing. An order sold in ModeOnOrder
@@ -152,7 +156,7 @@ func (l *Ledger) finalConfirm(p *payment, revision int64) (stock.Outcome, bool) 
 	case p.recorded() && r.changedFrom(revision):
 		return r.revisionMismatch(), true
 	case p.recorded() && l.refunds.At(p.records[0]).reason == stock.RefundUnderpaid:
-		return r.underpaid(), true
+		return l.underpaid(r), true
 	case p.recorded():
 		return refuse(stock.PaymentRefused), true
 	}

@@ -164,7 +164,13 @@ func refuseFull() stock.Outcome {
 
 // checkDemand runs all checks of a demand whose user has been looked up, and drops the optional
 // lines that they refuse. If it returns zero, d.takes and contentsOf have the result.
-func (l *Ledger) checkDemand(d *demand) stock.Outcome { return d.fit(l.checkLines) }
+func (l *Ledger) checkDemand(d *demand) stock.Outcome {
+	out := d.fit(l.checkLines)
+	if out.Code != 0 {
+		return out
+	}
+	return l.checkLines(d)
+}
 
 func (l *Ledger) checkLines(d *demand) stock.Outcome {
 	if l.needsNothing(d) {

@@ -159,7 +159,7 @@ func (l *Ledger) stillDue(e deadline.Item) bool {
 	case b.state().Pending() && !b.amended():
 		return true
 	}
-	r := l.find(e.Counter)
+	r := l.rows.numbers(e.Counter - 1)
 	if r.pending() && r.expires == e.At {
 		return true
 	}

@@ -117,15 +117,13 @@ func optionalInTurn(lines []Line) []int {
 	return append(named, picking...)
 }
 
-// fit drops the optional lines that the check refuses, and returns its result for the others.
+// fit drops the optional lines that the check refuses, and returns zero if the others remain to be
+// checked. The caller does that directly, so that the demand stays on its stack.
 func (d *demand) fit(check func(*demand) stock.Outcome) (out stock.Outcome) {
 	if d.hasOptional() {
 		*d, out = dropOptional(*d, check)
 	}
-	if out.Code != 0 {
-		return out
-	}
-	return check(d)
+	return out
 }
 
 // source is a variant or a group in any_of. The other field is 0.

@@ -132,6 +132,13 @@ func isSimple(lines []Line) bool {
 	return len(lines) == 1 && lines[0].Ref == "" && !lines[0].Optional && !isPriced(&lines[0])
 }
 
+// isNamed reports whether the request is checked like a plain order, whatever its price.
+func isNamed(lines []Line) bool {
+	line := &lines[0]
+	plain := line.Ref == "" && !line.Optional && !line.Picks() && line.Kind == stock.KindGoods
+	return len(lines) == 1 && plain && line.Amount.Value() <= stock.MaxAmount
+}
+
 func isPriced(line *Line) bool { return line.UnitPrice.Present() || line.Kind != stock.KindGoods }
 
 // keyedLine is what an idempotency key covers of a line, besides its SKU.
@@ -239,7 +246,12 @@ func (r *row) keyed(first *stock.Order) keyedOrder {
 }
 
 // linesDigest returns the result of DigestLines for the request.
-func (k keyedOrder) linesDigest(sku string) uint64 { return cmp.Or(k.digest, k.only.digest(0, sku)) }
+func (k keyedOrder) linesDigest(sku string) uint64 {
+	if k.digest != 0 {
+		return k.digest
+	}
+	return k.only.digest(0, sku)
+}
 
 // differs lists the fields in which c differs from the first request with its key.
 func (c *Place) differs(first keyedOrder) []string {

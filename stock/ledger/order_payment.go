@@ -76,7 +76,7 @@ func (c *Pay) apply(l *Ledger) stock.Outcome {
 	}
 	reason, busy := l.refundReason(&p.row)
 	if reason == 0 {
-		reason = p.row.mismatch(c.charge())
+		reason = l.mismatch(&p.row, c.charge())
 	}
 	switch {
 	case reason == 0 && p.row.needsRevision(c.charge()):
@@ -115,7 +115,7 @@ func (c *Pay) claim(l *Ledger, clock stock.Time) claim {
 	switch {
 	case p.recorded():
 		return need
-	case r.mismatch(c.charge()) != 0:
+	case l.mismatch(r, c.charge()) != 0:
 	case r.state == stock.StateHeld, r.state == stock.StateConfirmed && len(r.paymentID) == 0:
 		return need
 	case r.paysInTransaction(): // Any vote may make the refund due.

@@ -113,6 +113,12 @@ func (c *Place) demand(d *demand) {
 	if c.Options == nil || len(c.Options.Lines) == 0 {
 		return
 	}
+	if lines := c.Options.Lines; isNamed(lines) {
+		d.name = lines[0].Variant
+		d.qty = lines[0].Qty
+		d.units = max(0, d.qty)
+		return
+	}
 	d.want(c.Options.Lines)
 	d.optional = d.hasOptional()
 	if d.optional {
@@ -120,14 +126,10 @@ func (c *Place) demand(d *demand) {
 	}
 }
 
-// addOptional adds the optional lines that fit to the demand of a Place. It works on a copy, so
-// that the demands of all other orders stay on the stack.
+// addOptional adds the optional lines that fit to the demand of a Place.
 func (l *Ledger) addOptional(d *demand) stock.Outcome {
-	all := *d
-	all.want(d.options.Lines)
-	out := l.checkDemand(&all)
-	*d = all
-	return out
+	d.want(d.options.Lines)
+	return l.checkDemand(d)
 }
 
 // repeatRefusal returns the remembered refusal of an earlier copy of a placement, or nil (R4).
@@ -184,9 +186,8 @@ func (l *Ledger) accept(c *Place, d *demand) stock.Outcome {
 	if r.pending() {
 		r.expires = l.now.Add(cmp.Or(c.HoldTTLMS, l.spec.HoldTTLMS))
 	}
-	var k *stock.Cart
-	if len(d.lines) > 0 {
-		k = l.storeLines(c, d, &r)
+	if len(c.Options.orZero().Lines) > 0 {
+		l.storeLines(c, d, &r)
 	}
 	l.moveRow(&r, stageFree, stageOf(r.state))
 	l.queue.countOrder(r.qty)
@@ -208,15 +209,15 @@ func (l *Ledger) accept(c *Place, d *demand) stock.Outcome {
 	o.User = c.User
 	o.Key = c.Key
 	o.ClientRef = c.ClientRef
-	if k != nil {
-		l.showCart(o, k)
+	if len(r.cart) > 0 {
+		l.showCart(o, l.viewCart(&r))
 	}
 	return stock.Outcome{Code: stock.OK, Order: o}
 }
 
-// storeLines puts the lines of a Place into its new row. It returns nil if they need no cart, so an
+// storeLines puts the lines of a Place into its new row. It adds a cart only if necessary, so an
 // order that picks one variant costs about as much as an order that names it.
-func (l *Ledger) storeLines(c *Place, d *demand, r *row) *stock.Cart {
+func (l *Ledger) storeLines(c *Place, d *demand, r *row) {
 	simple := isSimple(c.Options.Lines)
 	if simple {
 		r.anyOf = d.anyOfDigest
@@ -226,13 +227,17 @@ func (l *Ledger) storeLines(c *Place, d *demand, r *row) *stock.Cart {
 		r.variant = d.picks[0].Variant
 	}
 	if simple && len(d.picks) <= 1 {
-		return nil
+		return
 	}
-	k := newCart(l.contentsOf(d), c.keyed().linesDigest(c.SKU))
-	r.amount = k.SumOf(l.address()).Amount
 	r.placedQty, r.placedExpires = r.asPlaced()
+	request := c.keyed().linesDigest(c.SKU)
+	if lines := c.Options.Lines; isNamed(lines) {
+		l.buf, r.cart = appendCopy(l.buf, l.journal.lastCart.newOrder(lines[0].At(l.address()), request))
+		return
+	}
+	k := newCart(l.contentsOf(d), request)
+	r.amount = k.SumOf(l.address()).Amount
 	l.setCart(l.rows.len()+1, r, k)
-	return &stock.Cart{Revision: k.Revision, Contents: k.Contents}
 }
 
 func (l *Ledger) initialState() stock.State {

@@ -81,7 +81,9 @@ func (c *Return) apply(l *Ledger) stock.Outcome {
 	returned, refund := returnedBetween(before, k.Lines, len(r.paymentID) > 0)
 	l.recordReturned(counter, &r, returned)
 	l.addReturn(c, &r, k.Lines)
-	return stock.Outcome{Code: stock.OK, Order: l.view(counter, &r), RefundAmount: refund}
+	out := l.reply(counter, &r)
+	out.RefundAmount = refund
+	return out
 }
 
 // returnCoupons restocks the coupons and budgets once all goods are returned. The coupon of a gift

@@ -138,6 +138,14 @@ func (r *row) hash(counter uint64) uint64 {
 	return statehash.Mix(statehash.Mix(statehash.Mix(h, r.firstVersion), r.version), uint64(r.caller))
 }
 
+// reply returns OK with the current state of the order, unless no caller waits for it.
+func (l *Ledger) reply(counter uint64, r *row) stock.Outcome {
+	if l.journal.noReply {
+		return stock.Outcome{Code: stock.OK}
+	}
+	return stock.Outcome{Code: stock.OK, Order: l.view(counter, r)}
+}
+
 // view returns the current state of the order.
 func (l *Ledger) view(counter uint64, r *row) *stock.Order {
 	o := l.newOrder()
@@ -149,8 +157,7 @@ func (l *Ledger) view(counter uint64, r *row) *stock.Order {
 func (l *Ledger) viewInto(o *stock.Order, counter uint64, r *row) {
 	l.viewWithTexts(o, counter, r)
 	if len(r.cart) > 0 {
-		k := r.loadCart()
-		l.showCart(o, &stock.Cart{Revision: k.Revision, Contents: k.Contents})
+		l.showCart(o, l.viewCart(r))
 	}
 	o.PaymentID = string(r.paymentID)
 	o.PaidAmount = r.paid

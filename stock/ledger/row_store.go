@@ -228,7 +228,7 @@ func (l *Ledger) scratch(s string) (b []byte) {
 }
 
 // appendCopy appends s to buf and also returns the appended part.
-func appendCopy(buf []byte, s string) (grown, text []byte) {
+func appendCopy[T string | []byte](buf []byte, s T) (grown, text []byte) {
 	at := len(buf)
 	buf = append(buf, s...)
 	return buf, buf[at:len(buf):len(buf)]

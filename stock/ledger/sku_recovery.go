@@ -55,7 +55,7 @@ func (l *Ledger) mayBeLostEntry(d *demand) bool {
 // repeatsWin reports whether a payment shows that its entry has won in the old cluster, and the
 // units are available. The new ranking may differ, and would then sell those units again.
 func (l *Ledger) repeatsWin(c *Pay, r *row) bool {
-	if !c.Recovery || !l.recovering() || r.state != stock.StateEntered || r.mismatch(c.charge()) != 0 {
+	if !c.Recovery || !l.recovering() || r.state != stock.StateEntered || l.mismatch(r, c.charge()) != 0 {
 		return false
 	}
 	return r.qty <= l.balanceOf(r.variant).Takeable() && l.allocation.fitsWave(r.entry.wave, r.qty)

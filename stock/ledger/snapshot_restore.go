@@ -86,7 +86,7 @@ func (f *frameReader) value(want byte, v any) error {
 func (b *Book) readLedgers(f *frameReader, n uint64) error {
 	var last *Ledger
 	for range n {
-		l, err := readLedger(f)
+		l, err := readLedger(f, b.journal)
 		switch {
 		case err != nil:
 			return err
@@ -105,7 +105,6 @@ func (b *Book) readLedgers(f *frameReader, n uint64) error {
 		}
 		l.settings = b.settings
 		l.level = b.level
-		l.journal = b.journal
 		b.insert(len(b.slots), l)
 		last = l
 	}
@@ -126,12 +125,12 @@ func (l *Ledger) precedes(next *Ledger) bool {
 	return l.spec.SKU < next.spec.SKU
 }
 
-func readLedger(f *frameReader) (*Ledger, error) {
+func readLedger(f *frameReader, journal *Journal) (*Ledger, error) {
 	var h ledgerHead
 	if err := f.value(frameLedger, &h); err != nil {
 		return nil, err
 	}
-	l := newLedger(h.Spec, h.Number, h.Epoch, h.Issuer, &h.Settings, nil)
+	l := newLedger(h.Spec, h.Number, h.Epoch, h.Issuer, &h.Settings, journal)
 	err := l.restore(&h)
 	if err == nil {
 		err = (&restorer{Ledger: l}).readTables(f, &h)

@@ -369,7 +369,11 @@ func TestRestoredShardMatchesOriginal(t *testing.T) {
 			index := lived.Index() + 1
 			c := f.command(index)
 			h := Header{Clock: f.now}
-			out, again := lived.Apply(lived.Begin(h, index), c), other.ApplyNoReply(other.Begin(h, index), c)
+			apply := other.Apply
+			if c.Kind() == KindPlace {
+				apply = other.ApplyNoReply
+			}
+			out, again := lived.Apply(lived.Begin(h, index), c), apply(other.Begin(h, index), c)
 			if p, ok := c.(*Place); ok && out.Code == stock.OK && !out.Replayed {
 				f.ids = append(f.ids, out.Order.ID)
 				again = other.Owner(p).Ledger.Read(&GetOrder{Order: out.Order.ID})

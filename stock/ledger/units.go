@@ -191,6 +191,8 @@ func (all portions) sum() (units int64) {
 func (all *portions) add(v variant, units int64) {
 	switch i, found := all.search(v); {
 	case units == 0:
+	case len(*all) == 0:
+		*all = portions{{v, units}}
 	case !found:
 		*all = slices.Insert(*all, i, portion{v, units})
 	case (*all)[i].Units+units == 0:
@@ -215,8 +217,11 @@ func mergePortions(list []portion) portions {
 	return merged
 }
 
-// beyond returns a new list with the units that other lacks.
+// beyond returns the units that other lacks. The result is read-only, because it may be all.
 func (all portions) beyond(other portions) (rest portions) {
+	if len(other) == 0 {
+		return all
+	}
 	for _, p := range all {
 		if units := p.Units - other.of(p.Variant); units > 0 {
 			rest = append(rest, portion{p.Variant, units})
@@ -242,7 +247,7 @@ func (l *Ledger) variantsInCart(r *row) bool { return len(r.cart) > 0 && l.hasVa
 // rowPortions divides row.qty among the variants.
 func (l *Ledger) rowPortions(r *row) (all portions) {
 	if l.variantsInCart(r) {
-		return l.portionsOf(r.loadCart().Lines)
+		return l.portionsOf(l.readCart(r).Lines)
 	}
 	all.add(r.variant, r.qty)
 	return all

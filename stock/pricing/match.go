@@ -185,6 +185,11 @@ func (p *Promotion) statusFor(r *Request, now time.Time) status {
 // depends on the ID, so that two trials get independent groups.
 func percentile(id, user string) int64 { return int64(xxhash.Sum64String(id+"\x00"+user) % 100) }
 
+// ForEveryUser reports whether the same cart of any other user has the same match at that time.
+func (m *Match) ForEveryUser() bool {
+	return !slices.ContainsFunc(m.candidates, func(c candidate) bool { return m.set.rules[c.position].RolloutPercent != nil })
+}
+
 // Codes returns the typed codes, normalised and each once. The caller must not change them.
 func (m *Match) Codes() []string { return m.codes }
 

@@ -251,3 +251,18 @@ func BenchmarkOneLine(b *testing.B) {
 		})
 	}
 }
+
+func TestOnlyARolloutDependsOnTheUser(t *testing.T) {
+	set, err := Parse([]byte(`{"promotions":[
+		{"id":"all","scope":"item","type":"discount","percent_off":5,"skus":["a","b"]},
+		{"id":"trial","scope":"item","type":"discount","percent_off":10,"skus":["a"],"rollout_percent":1}]}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for sku, want := range map[string]bool{"a": false, "b": true} {
+		m, err := set.Match(Request{User: "u", Lines: []Line{{Identity: Identity{SKU: sku}, Qty: 1}}}, now)
+		if err != nil || m.ForEveryUser() != want {
+			t.Errorf("%s: want %t: %v", sku, want, err)
+		}
+	}
+}
