@@ -145,7 +145,7 @@ func (p *Port) clientFor(target string) (*client, error) {
 		p.metrics.limited.WithLabelValues("rpc_peers").Inc()
 		return nil, fmt.Errorf("%w: %d nodes", ErrOverloaded, len(p.clients))
 	}
-	p.clients[target] = &client{port: p, target: target}
+	p.clients[target] = &client{port: p, stream: p.rpc, target: target}
 	return p.clients[target], nil
 }
 
@@ -176,6 +176,7 @@ func (p *Port) ResetBackoff(node, address string) {
 // node does not delay requests to other nodes.
 type client struct {
 	port   *Port
+	stream *Stream
 	target string
 
 	mu       sync.Mutex // guards the fields below
@@ -197,11 +198,10 @@ func (c *client) acquire(ctx context.Context) (*clientConn, error) {
 		conn, load := c.leastLoadedLocked()
 		shouldGrow := 2*load >= cfg.maxInFlight && len(c.conns) < cfg.maxClientConns
 		needed := conn == nil || shouldGrow
-		if needed && c.dialing == nil && !time.Now().Before(c.nextDial) {
-			if !c.port.spawn(c.connect) {
-				return nil, ErrClosed
+		if needed && c.mayDialLocked() {
+			if err := c.dialLocked(); err != nil {
+				return nil, err
 			}
-			c.dialing = make(chan struct{})
 		}
 		dialing := c.dialing
 		switch {
@@ -228,6 +228,17 @@ func (c *client) acquire(ctx context.Context) (*clientConn, error) {
 	return nil, c.closed
 }
 
+func (c *client) mayDialLocked() bool { return c.dialing == nil && !time.Now().Before(c.nextDial) }
+
+// dialLocked starts a dial in the background.
+func (c *client) dialLocked() error {
+	if !c.port.spawn(c.connect) {
+		return ErrClosed
+	}
+	c.dialing = make(chan struct{})
+	return nil
+}
+
 // leastLoadedLocked also removes dead connections from the pool.
 func (c *client) leastLoadedLocked() (best *clientConn, load int) {
 	c.conns = slices.DeleteFunc(c.conns, func(conn *clientConn) bool {
@@ -243,7 +254,7 @@ func (c *client) leastLoadedLocked() (best *clientConn, load int) {
 
 // connect dials a connection and runs it until it ends.
 func (c *client) connect() {
-	raw, err := c.port.rpc.dial(c.target, handshakeTimeout)
+	raw, err := c.stream.dialThroughGate(c.target, handshakeTimeout)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	close(c.dialing)
@@ -275,7 +286,7 @@ func (c *client) backOffLocked(cause error) {
 	c.backoff = min(max(2*c.backoff, minRedialDelay), maxRedialDelay)
 	c.dialErr = cause
 	c.nextDial = time.Now().Add(c.backoff)
-	c.port.metrics.dialsFailed.Inc()
+	c.stream.metrics.dialsFailed.Inc()
 }
 
 // retire closes each connection once its requests have finished.

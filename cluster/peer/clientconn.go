@@ -37,7 +37,7 @@ type rpcCall struct {
 }
 
 func newClientConn(conn *peerConn) *clientConn {
-	conn.port.metrics.clientConns.Inc()
+	conn.stream.metrics.clientConns.Inc()
 	return &clientConn{
 		peerConn: conn, wake: make(chan struct{}, 1), done: make(chan struct{}), pending: make(map[uint64]*rpcCall),
 	}
@@ -49,7 +49,7 @@ func (c *clientConn) run() {
 	wg.Go(c.writeLoop)
 	c.kill(c.readLoop())
 	wg.Wait()
-	c.port.metrics.clientConns.Dec()
+	c.stream.metrics.clientConns.Dec()
 }
 
 func (c *clientConn) load() (pending int, dead bool) {
@@ -170,6 +170,7 @@ func (c *clientConn) writeLoop() {
 		buf = resetBuffer(buf)
 		select {
 		case <-c.wake:
+			c.yieldToGroups()
 		case <-pings.C:
 			if c.idle() > pingTimeout {
 				c.kill(errPingTimeout)

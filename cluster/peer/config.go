@@ -152,7 +152,7 @@ func CheckNodeID(id string) error {
 type metrics struct {
 	conns, clientConns, calling, serving prometheus.Gauge
 	dropped, calls, served, limited      *prometheus.CounterVec
-	dialsFailed                          prometheus.Counter
+	dialsFailed, writes                  prometheus.Counter
 }
 
 func newMetrics(reg prometheus.Registerer) *metrics {
@@ -173,5 +173,6 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		served:      counter("responses_total", "Requests from other nodes by result.", "result"),
 		limited:     counter("overloaded_total", "Requests between nodes that were rejected at a limit.", "bound"),
 		dialsFailed: counter("dial_failures_total", "Failed dials of RPC connections.").WithLabelValues(),
+		writes:      counter("writes_total", "Writes to Raft and RPC connections.").WithLabelValues(),
 	}
 }

@@ -14,7 +14,7 @@ import (
 	"holdfast/stock"
 )
 
-// RPC and join connections carry frames. Sizes are in bytes and numbers are little-endian.
+// RPC, shared and join connections carry frames. Sizes are in bytes and numbers are little-endian.
 //
 //	| length 4 | CRC32C 4 | version 1 | type 1 | kind 2 | id 8 | timeout 4 | attempt 2 |
 //	| caller length 2 | caller | body |

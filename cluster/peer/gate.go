@@ -32,7 +32,7 @@ const maxIntroductionBytes = 64 << 10
 // so that CloseRaftExcept cannot miss a process that was accepted before its successor.
 func (c *peerConn) passGate(timeout time.Duration) error {
 	gate := c.port.cfg.RaftGate
-	if gate == nil || c.stream.key.kind != streamRaft {
+	if gate == nil || c.stream.key.kind == streamRPC {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(c.stream.ctx, timeout)

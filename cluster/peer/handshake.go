@@ -41,7 +41,8 @@ type streamKind uint8
 const (
 	streamRaft streamKind = iota + 1
 	streamRPC
-	streamJoin // uses a cluster id of zero
+	streamJoin   // uses a cluster id of zero
+	streamShared // small messages of all Raft groups
 )
 
 // streamKey identifies a stream. Shard is 0 unless kind is streamRaft.

@@ -1,9 +1,10 @@
 // Package peer implements the one port on which the nodes of a cluster reach each other.
 //
 // Every connection starts with a handshake that names the cluster, the dialing node and a stream.
-// There are three kinds of stream:
+// There are four kinds of stream:
 //
 //   - one per Raft group, which Port.RaftStream hands to the Raft transport;
+//   - shared, which carries the small messages of all Raft groups (Stream.Call);
 //   - RPC, which multiplexes Port.Call to the handlers registered with Port.Handle;
 //   - join, which carries a single request from a node that is not a member yet (Join).
 //
@@ -45,15 +46,17 @@ type Port struct {
 	wg      sync.WaitGroup
 
 	rpc          *Stream      // nil on a bootstrap port
+	shared       *Stream      // likewise
 	servingBytes atomic.Int64 // inbound requests in memory
 	joinHandler  atomic.Pointer[JoinHandler]
 	joinSlots    chan struct{}
 	dropLog      lograte.Group[dropBudget]
 
 	// Lock order: rpcMu, client.mu, clientConn.mu, mu.
-	rpcMu    sync.Mutex // guards the next two fields
-	handlers map[Kind]Handler
-	clients  map[string]*client // by target
+	rpcMu         sync.Mutex // guards the next three fields
+	handlers      map[Kind]Handler
+	clients       map[string]*client // by target
+	sharedClients map[string]*client // likewise
 
 	mu         sync.Mutex // guards the fields below
 	streams    map[streamKey]*Stream
@@ -84,6 +87,8 @@ func Open(cfg Config) (*Port, error) {
 	p := newPort(cfg)
 	p.reportIdentity()
 	p.rpc = p.serve(streamRPC, p.serveRPC)
+	p.shared = p.serve(streamShared, p.serveShared)
+	p.shared.metrics = newMetrics(nil) // Raft messages do not count as requests.
 	p.wg.Go(p.accept)
 	return p, nil
 }
@@ -93,7 +98,7 @@ func newPort(cfg Config) *Port {
 	cfg.Advertise = cmp.Or(cfg.Advertise, cfg.Listener.Addr().String())
 	p := &Port{
 		cfg: cfg, metrics: newMetrics(cfg.Registerer), joinSlots: make(chan struct{}, cfg.maxJoins),
-		handlers: make(map[Kind]Handler), clients: make(map[string]*client),
+		handlers: make(map[Kind]Handler), clients: make(map[string]*client), sharedClients: make(map[string]*client),
 		streams: make(map[streamKey]*Stream), conns: make(map[*peerConn]struct{}),
 	}
 	p.dropLog.New = newDropLimiter

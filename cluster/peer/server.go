@@ -156,12 +156,19 @@ func (s *serverConn) readRequest(frames *frameReader, f *frame, size int) error 
 	return err
 }
 
+func (s *serverConn) handlerFor(kind uint16) Handler {
+	if s.stream.key.kind == streamShared {
+		return s.port.sharedHandler(uint32(kind))
+	}
+	s.port.rpcMu.Lock()
+	defer s.port.rpcMu.Unlock()
+	return s.port.handlers[Kind(kind)]
+}
+
 // start returns statusDone if it started the handler, which then releases the reserved bytes.
 func (s *serverConn) start(f *frame, reserved int64) (rpcStatus, error) {
 	p := s.port
-	p.rpcMu.Lock()
-	handler := p.handlers[Kind(f.kind)]
-	p.rpcMu.Unlock()
+	handler := s.handlerFor(f.kind)
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -186,9 +193,9 @@ func (s *serverConn) start(f *frame, reserved int64) (rpcStatus, error) {
 }
 
 func (s *serverConn) serve(ctx context.Context, h Handler, f *frame) {
-	s.port.metrics.serving.Inc()
+	s.stream.metrics.serving.Inc()
 	status, body := s.port.invoke(ctx, h, s.node, f)
-	s.port.metrics.serving.Dec()
+	s.stream.metrics.serving.Dec()
 	s.mu.Lock()
 	delete(s.serving, f.id) // The client may reuse the slot as soon as it has the response.
 	s.mu.Unlock()
@@ -199,7 +206,7 @@ func (s *serverConn) serve(ctx context.Context, h Handler, f *frame) {
 }
 
 func (s *serverConn) respond(f *frame, status rpcStatus, body []byte) {
-	s.port.metrics.served.WithLabelValues(status.String()).Inc()
+	s.stream.metrics.served.WithLabelValues(status.String()).Inc()
 	s.send(f.response(status, body))
 }
 
@@ -218,6 +225,7 @@ func (s *serverConn) writeLoop() {
 		select {
 		case b := <-s.responses:
 			buf = append(buf, b...)
+			s.yieldToGroups()
 		case <-s.ctx.Done():
 			return
 		}

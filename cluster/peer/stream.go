@@ -20,6 +20,8 @@ type Stream struct {
 	key      streamKey
 	handle   func(*peerConn) // serves an inbound connection
 	incoming chan net.Conn   // connections for Accept; Raft streams only
+	handler  Handler         // for Call; Raft streams only; guarded by Port.mu
+	metrics  *metrics        // for requests and their connections; nil for Raft streams
 	ctx      context.Context // canceled under Port.mu when the stream or the port closes
 	cancel   context.CancelFunc
 }
@@ -28,9 +30,9 @@ type Stream struct {
 // so a few suffice; a further handshake waits for room.
 const acceptBacklog = 16
 
-// serve opens the RPC or join stream. It is called before the port accepts connections.
+// serve opens the RPC, shared or join stream. It is called before the port accepts connections.
 func (p *Port) serve(kind streamKind, handle func(*peerConn)) *Stream {
-	s := &Stream{port: p, key: streamKey{kind: kind}, handle: handle, ctx: p.ctx}
+	s := &Stream{port: p, key: streamKey{kind: kind}, handle: handle, metrics: p.metrics, ctx: p.ctx}
 	p.streams[s.key] = s
 	return s
 }
@@ -89,7 +91,15 @@ func splitTarget(target string) (node, address string) {
 
 // Dial connects to the same stream on another node. See DialTarget.
 func (s *Stream) Dial(target raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
-	c, err := s.dial(string(target), timeout)
+	c, err := s.dialThroughGate(string(target), timeout)
+	if err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+func (s *Stream) dialThroughGate(target string, timeout time.Duration) (*peerConn, error) {
+	c, err := s.dial(target, timeout)
 	if err != nil {
 		return nil, err
 	}
@@ -202,6 +212,7 @@ func (c *peerConn) Read(p []byte) (int, error) {
 // Write ends the current inbound message.
 func (c *peerConn) Write(p []byte) (int, error) {
 	c.messageBytes.Store(0)
+	c.port.metrics.writes.Inc()
 	return c.Conn.Write(p)
 }
 

@@ -66,6 +66,9 @@ type Config struct {
 	NewMachine func(g *Group) (Machine, error)
 	// Entries lets a simulation observe or alter the entries for each machine of a data shard.
 	Entries func(shard uint32, number uint64) func(LogEntry) LogEntry
+	// ShareLoneAppends sends all small appends over the shared connections. A simulation needs it
+	// to test them, because its groups rarely propose at the same time.
+	ShareLoneAppends bool
 	// AddressOf returns a node's current peer address, or "" to use the address in the Raft
 	// configuration. It is called for every message and must not block.
 	AddressOf func(node string) string

@@ -49,7 +49,7 @@ type lossyConn struct {
 
 func (c *lossyConn) Write(b []byte) (int, error) {
 	c.fleet.mu.Lock()
-	lost := b[0] == c.fleet.loses
+	lost := c.fleet.loses != loseNothing && b[0] == c.fleet.loses
 	c.fleet.mu.Unlock()
 	if lost {
 		return len(b), nil

@@ -39,8 +39,9 @@ var (
 // Host runs the Raft groups that have a replica on this node.
 type Host struct {
 	cfg       Config
-	slots     []slot     // by shard id
-	machineMu sync.Mutex // serializes Config.NewMachine
+	slots     []slot       // by shard id
+	machineMu sync.Mutex   // serializes Config.NewMachine
+	proposals atomic.Int64 // in flight, in all groups
 
 	closing   atomic.Bool
 	closeOnce sync.Once

@@ -69,6 +69,8 @@ func (r *replica) admit(p *proposal, bytes int) error {
 		return fmt.Errorf("%w: %d", ErrOutstanding, len(r.pending))
 	}
 	r.pending[p] = struct{}{}
+	r.proposals.Add(1)
+	r.group.host.proposals.Add(1)
 	r.inFlight.add(1)
 	r.metrics.outstanding.Set(float64(len(r.pending)))
 	return nil
@@ -80,6 +82,8 @@ func (r *replica) finish(p *proposal, outcome error) {
 	_, pending := r.pending[p]
 	if pending {
 		delete(r.pending, p)
+		r.group.host.proposals.Add(-1)
+		r.proposals.Add(-1)
 		r.metrics.outstanding.Set(float64(len(r.pending)))
 		r.group.callbacks.add(1)
 		r.inFlight.add(-1)

@@ -43,7 +43,8 @@ type replica struct {
 	resigning        atomic.Bool
 	probe            transferProbe
 	installs         installCounter
-	inFlight         activity // proposals and spawned tasks
+	inFlight         activity     // proposals and spawned tasks
+	proposals        atomic.Int64 // len(pending), for Raft's goroutines, which must not wait for mu
 
 	mu       sync.Mutex // guards the fields below
 	pending  map[*proposal]struct{}
@@ -133,6 +134,8 @@ func (r *replica) start(machine Machine, stream *peer.Stream) (err error) {
 	}
 
 	r.transport = newTransport(stream, r.cfg, logger)
+	r.transport.shared = &sharedSender{stream: stream, timeout: r.cfg.rpcTimeout, worthwhile: r.sharesAppends}
+	stream.Handle(r.transport.serveAppend)
 	r.transport.acks = g.acks
 	r.transport.positions = &g.positions
 	r.transport.members = r.members

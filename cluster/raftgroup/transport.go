@@ -22,6 +22,7 @@ type transport struct {
 	*raft.NetworkTransport // only receives
 
 	pool      *pool
+	shared    *sharedSender
 	addressOf func(node string) string
 	acks      *ackTracker
 	positions *positionTracker
@@ -35,6 +36,7 @@ type transport struct {
 	// heartbeat.
 	heartbeatInterval time.Duration
 
+	sharedRPCs       chan raft.RPC // inbound appends from shared connections
 	rpcs             chan raft.RPC // filtered inbound requests
 	stop             chan struct{}
 	started, stopped sync.Once
@@ -57,7 +59,7 @@ func newTransport(s raft.StreamLayer, cfg *Config, logger hclog.Logger) *transpo
 	return &transport{
 		NetworkTransport: raft.NewNetworkTransportWithConfig(&network), pool: newPool(network),
 		addressOf: cfg.AddressOf, acks: newAckTracker(), positions: new(positionTracker),
-		rpcs: make(chan raft.RPC), stop: make(chan struct{}),
+		sharedRPCs: make(chan raft.RPC), rpcs: make(chan raft.RPC), stop: make(chan struct{}),
 		heartbeatInterval: cfg.HeartbeatTimeout * 2 / 5,
 	}
 }
@@ -101,7 +103,7 @@ func (t *transport) AppendEntries(id raft.ServerID, at raft.ServerAddress,
 	}
 	sequence := t.acks.sent.Add(1)
 	sentAt := time.Now()
-	err := t.pool.AppendEntries(id, t.useTarget(id, at), req, resp)
+	err := t.sendAppend(id, t.useTarget(id, at), req, resp)
 	err = t.checkTerm(checkResponder(err, id, resp), req.Term, &resp.Term)
 	if extends {
 		t.extender.observe(id, req, err == nil && resp.Success, time.Since(sentAt))
@@ -216,17 +218,19 @@ func (t *transport) Consumer() <-chan raft.RPC {
 
 func (t *transport) filterLoop() {
 	for {
+		var rpc raft.RPC
 		select {
-		case rpc := <-t.NetworkTransport.Consumer():
-			if !t.filter(&rpc) {
-				continue
-			}
-			select {
-			case t.rpcs <- rpc:
-			case <-t.stop:
-			}
+		case rpc = <-t.NetworkTransport.Consumer():
+		case rpc = <-t.sharedRPCs:
 		case <-t.stop:
 			return
+		}
+		if !t.filter(&rpc) {
+			continue
+		}
+		select {
+		case t.rpcs <- rpc:
+		case <-t.stop:
 		}
 	}
 }
