@@ -53,7 +53,7 @@ func (g *Gateway) ReadIndex(shard uint32, member string, term uint64) (ReadIndex
 // published availability suggests a refusal. It leaves half of ctx's time to the leader, so a slow
 // follower fails no order. All requests must have the same class and caller.
 //
-// If a Check is refused, the other Checks of the call get an outcome too where possible, so that a
+// If a Check is refused, the other Checks of its user get an outcome too where possible, so that a
 // cart with a sold-out line reaches no leader.
 func (g *Gateway) Refuse(ctx context.Context, reqs []ledger.Request) []stock.Outcome {
 	outs := make([]stock.Outcome, len(reqs))
@@ -74,14 +74,27 @@ func (g *Gateway) Refuse(ctx context.Context, reqs []ledger.Request) []stock.Out
 		defer cancel()
 	}
 	gather(ctx, shares, outs)
-	// A Check that passes here ignores the orders in flight, so it only accompanies a refusal.
-	refused := slices.ContainsFunc(outs, func(out stock.Outcome) bool { return out.Code.Refused() })
-	for i := range outs {
-		if code := outs[i].Code; !code.Refused() && !(refused && code == stock.OK) {
+	keepRefusals(reqs, outs)
+	return outs
+}
+
+// keepRefusals clears the other outcomes. A Check that passes at a follower ignores the orders in
+// flight, so it only accompanies a refusal. The carts of a batch share a call, so that refusal must
+// be for the same user.
+func keepRefusals(reqs []ledger.Request, outs []stock.Outcome) {
+	refused := make(map[string]bool)
+	for i, req := range reqs {
+		if check, ok := req.(*ledger.Check); ok && outs[i].Code.Refused() {
+			refused[check.User] = true
+		}
+	}
+	for i, req := range reqs {
+		check, ok := req.(*ledger.Check)
+		accompanies := ok && outs[i].Code == stock.OK && refused[check.User]
+		if !outs[i].Code.Refused() && !accompanies {
 			outs[i] = stock.Outcome{}
 		}
 	}
-	return outs
 }
 
 // followerShares returns the requests that are worth a read index, by replica.

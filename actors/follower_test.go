@@ -383,3 +383,12 @@ func TestRequestWithAReadIndexIsNeverProposed(t *testing.T) {
 		}
 	})
 }
+
+func TestRefusedCartPassesNoCheckOfAnotherBuyer(t *testing.T) {
+	check := func(user string) ledger.Request { return &ledger.Check{Ask: ledger.Ask{User: user}} }
+	outs := []stock.Outcome{{Code: stock.OK}, {Code: stock.SoldOut}, {Code: stock.OK}}
+	keepRefusals([]ledger.Request{check("ann"), check("ann"), check("bob")}, outs)
+	if outs[0].Code != stock.OK || outs[1].Code != stock.SoldOut || outs[2].Code != 0 {
+		t.Errorf("got %v, %v and %v", outs[0].Code, outs[1].Code, outs[2].Code)
+	}
+}

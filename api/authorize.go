@@ -9,6 +9,7 @@ import (
 	"holdfast/api/access"
 	"holdfast/api/monitor/audit"
 	"holdfast/internal/share"
+	"holdfast/stock"
 )
 
 // authorize checks access and writes a denial to the audit log. r is nil if no route matched.
@@ -202,6 +203,21 @@ func (req *request) auditResult(status int) {
 	if req.audited {
 		_ = req.server.cfg.Audit.Write(req.auditRecord(audit.Response, status, req.code))
 	}
+}
+
+// itemRecord returns the record of an audited op in a batch. The item names the op and the order.
+func (req *request) itemRecord(event audit.Event, c *opCall, code stock.Code) audit.Record {
+	r := req.auditRecord(event, 0, "")
+	r.SKU = c.auditSKU
+	r.Change = c.text
+	if code != stock.OK {
+		kind := problemTypeOf(code)
+		r.Status = kind.status
+		r.Code = kind.name
+	} else if event == audit.Response {
+		r.Status = http.StatusOK
+	}
+	return r
 }
 
 func (req *request) auditRecord(event audit.Event, status int, code string) audit.Record {

@@ -1,248 +1,328 @@
+// This file executes POST /v1/orders:batch. Each item takes the steps of its single route.
+//
+// Normally all items share one call of the Core. But some must wait first: for the gate, for
+// payment_rps, for a turn to be priced, or for a read of their order. Each reason has its own
+// batchPart, and the parts run concurrently, so that the other items do not wait too.
+
 package api
 
 import (
-	"cmp"
-	"net/http"
-	"runtime"
+	"context"
 	"slices"
-	"strconv"
 	"sync"
-	"sync/atomic"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
+	"holdfast/api/monitor/audit"
+	"holdfast/cluster/cart"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 )
 
-// typicalResultBytes is the estimated response size per order, used to preallocate.
-const typicalResultBytes = 336
+// batchRun is the state of one batch.
+type batchRun struct {
+	req     *request
+	limiter *limiter
+	marks   marks
+	items   []batchItem
+	// ops counts the items with op, and lines the lines that all items have sent.
+	ops, lines int
+	// passedGate is false if the orders must still wait at the gate, for at most gateWait.
+	passedGate bool
+	gateWait   time.Duration
+}
 
-// maxLargeResponseBytes holds the results of 1,024 orders.
-const maxLargeResponseBytes = 1024 * typicalResultBytes
+// batchPart has admitted items that wait for the same things, and share one call of the Core.
+type batchPart struct {
+	items []*batchItem
+	// payments counts the delayed payments, of which the last is released at due.
+	payments int
+	due      time.Time
+}
 
-// largeResponses holds the buffers that requestPool would drop. A request that takes one is charged
-// for all of it as body memory.
-var largeResponses = sync.Pool{New: func() any { return new([maxLargeResponseBytes]byte) }}
+// The parts of a batch.
+const (
+	readyPart = iota
+	gatedPart
+	pacedPart
+	pricedPart
+	// lookupPart alone may change the request while the parts run.
+	lookupPart
+	numParts
+)
 
-// placeBatch places independent orders. A structural error fails the whole request. A value that is
-// out of range fails only its order.
-func (req *request) placeBatch() *problem {
+func (req *request) placeBatch() (p *problem) {
 	cfg := &req.server.cfg
-	retry, p := req.isRetry()
+	run := &batchRun{req: req, gateWait: min(cfg.MaxBatchWait, req.timeout/2)}
+	run.marks, p = req.readMarks(marks{retry: true, recovery: true})
 	if p != nil {
 		return p
 	}
-	recovery, p := req.isRecovery()
-	if p != nil {
-		return p
-	}
+	req.isOrderBatch = true
 	if p := req.readBody(cfg.MaxBatchBytes, requiredBody); p != nil {
 		return p
 	}
-	arrived := time.Now()
-	if !req.scope.batches.wait(req.r.Context().Done(), min(cfg.MaxBatchWait, req.timeout/2)) {
-		return overloaded(boundBatchWait)
+	run.passedGate = req.scope.batches.isOpen()
+	if !run.passedGate && !mayHaveOp(req.in) {
+		arrived := time.Now()
+		run.passedGate = req.scope.batches.wait(req.r.Context().Done(), run.gateWait)
+		if !run.passedGate {
+			return overloaded(boundBatchWait)
+		}
+		req.timeout -= time.Since(arrived)
 	}
-	req.timeout -= time.Since(arrived)
-	items, p := decodeBatch(req.in, cfg.MaxBatchItems)
+	run.items, p = decodeBatch(req.in, cfg.MaxBatchItems)
 	if p != nil {
 		return p
 	}
-	if !req.reserve(int64(len(items)) * maxProblemBytes) {
+	if !run.reserveResults() {
 		return req.outOfMemory()
 	}
-	req.items = len(items)
-	prices := req.preparePrices(items)
-	outcomes := req.doAll(req.admitItems(items, retry, recovery), items, prices)
-	req.hintRoute(items[0].SKU, anyCannotSell(outcomes))
-	return req.writeBatch(items, outcomes)
+	req.items = len(run.items)
+	run.limiter = req.server.limiter.Load()
+	run.prepareItems()
+	run.preparePrices()
+	run.doParts(run.admitItems())
+	req.countItems(run.items)
+	run.hintRoute()
+	return run.writeResults()
 }
 
-// admitItems returns the valid orders that the limits admit. All other items have a rejection.
-func (req *request) admitItems(items []orderBody, retry, recovery bool) []ledger.Request {
-	l := req.server.limiter.Load()
-	orders := make([]ledger.Request, 0, len(items))
-	for i := range items {
-		o := &items[i]
-		o.Caller = req.caller.Name
-		o.Retry = retry
-		if o.rejection == nil && o.ticket != "" {
-			o.rejection = req.verifyTicket(o)
+// prepareItems runs the steps that come before the limits.
+func (run *batchRun) prepareItems() {
+	req := run.req
+	maxBytes := req.server.cfg.MaxBodyBytes
+	for i := range run.items {
+		switch it := &run.items[i]; {
+		case it.rejection != nil:
+		case it.call != nil && int64(len(it.call.text)) > maxBytes: // It may go to the audit log.
+			it.rejection = &problem{code: bodyTooLarge, detail: &stock.Detail{Limit: maxBytes}}
+		case it.call != nil:
+			it.rejection = req.prepareOp(it.call, run.marks)
+		case req.spare > 0 || !req.reservePicks(&it.orderBody):
+			it.rejection = req.outOfMemory()
+		default:
+			it.Caller = req.caller.Name
+			it.Retry = run.marks.retry
+			it.rejection = req.setTicket(&it.orderBody, run.marks.recovery)
 		}
-		if recovery {
-			o.Ticket = stock.RecoveryTicket()
+	}
+}
+
+// terms returns those of an item that is still to be priced with the number of its lines, or nil.
+func (it *batchItem) terms() (t *terms, lines int) {
+	switch {
+	case it.rejection != nil:
+	case it.call != nil:
+		return it.call.terms()
+	case it.priced != nil:
+		return &it.priced.terms, max(1, len(it.lines))
+	}
+	return nil, 0
+}
+
+// preparePrices gives all priced items the same promotions and time. If that fails, only they are
+// rejected.
+func (run *batchRun) preparePrices() {
+	var count, lines int
+	for i := range run.items {
+		if t, n := run.items[i].terms(); t != nil {
+			count++
+			lines += n
 		}
-		if o.rejection == nil && o.Options != nil {
-			o.rejection = req.reservePicks(o.Options.Lines, o.priced != nil)
+	}
+	if count == 0 {
+		return
+	}
+	var common terms
+	p := run.req.completeTerms(&common, lines)
+	if p == nil && !run.req.reserve(int64(count*(unknownResultBytes-maxProblemBytes))) {
+		p = run.req.outOfMemory()
+	}
+	for i := range run.items {
+		if t, _ := run.items[i].terms(); t != nil {
+			run.items[i].rejection = p
+			t.Set = common.Set
+			t.Now = common.Now
+			t.InTurn = common.InTurn
+			t.version = common.version
 		}
-		if o.rejection == nil && l.restrictsOrders() {
-			o.rejection = req.limitOrder(l, o)
+	}
+}
+
+// admitItems applies the rates, and divides the items that pass.
+func (run *batchRun) admitItems() *[numParts]batchPart {
+	req := run.req
+	parts := &[numParts]batchPart{readyPart: {items: make([]*batchItem, 0, len(run.items))}}
+	for i := range run.items {
+		it := &run.items[i]
+		var delay time.Duration
+		switch {
+		case it.rejection != nil:
+		case it.call != nil:
+			delay, it.rejection = req.schedulePayment(run.limiter, it.call)
+		case run.limiter.restrictsOrders():
+			it.rejection = req.limitOrder(run.limiter, &it.orderBody)
 		}
-		if o.rejection == nil {
-			orders = append(orders, &o.Place)
+		switch terms, _ := it.terms(); {
+		case it.rejection != nil:
+		case it.call == nil && !run.passedGate:
+			parts[gatedPart].add(it, 0)
+		case it.call != nil && req.needsOrder(run.limiter, it.call):
+			parts[lookupPart].add(it, delay)
+		case delay > 0:
+			parts[pacedPart].add(it, delay)
+		case terms != nil && terms.InTurn != nil:
+			parts[pricedPart].add(it, 0)
+		default:
+			parts[readyPart].add(it, 0)
+		}
+	}
+	return parts
+}
+
+func (part *batchPart) add(it *batchItem, delay time.Duration) {
+	part.items = append(part.items, it)
+	if delay == 0 {
+		return
+	}
+	part.payments++
+	if due := time.Now().Add(delay); due.After(part.due) {
+		part.due = due
+	}
+}
+
+// doParts runs the last part on the request's goroutine, so that most batches start no other.
+func (run *batchRun) doParts(parts *[numParts]batchPart) {
+	req := run.req
+	ctx, cancel := req.context()
+	defer cancel()
+	req.coreStart = req.server.cfg.Now()
+	var others sync.WaitGroup
+	defer func() { // also after a panic, because the request is then reused
+		others.Wait()
+		req.coreEnd = req.server.cfg.Now()
+	}()
+	last := readyPart
+	for kind := range parts {
+		if len(parts[kind].items) > 0 {
+			last = kind
+		}
+	}
+	for kind := range last {
+		if len(parts[kind].items) > 0 {
+			others.Go(func() { run.doPart(ctx, kind, &parts[kind]) })
+		}
+	}
+	run.doPart(ctx, last, &parts[last])
+}
+
+func (run *batchRun) doPart(ctx context.Context, kind int, part *batchPart) {
+	req := run.req
+	items := part.items
+	if req.diverts(run.limiter) {
+		orders := placesOf(items)
+		req.server.diversion.count(1, orders...)
+		defer req.server.diversion.count(-1, orders...)
+	}
+	if kind == gatedPart && !req.scope.batches.wait(ctx.Done(), run.gateWait) {
+		rejectAll(items, overloaded(boundBatchWait))
+		return
+	}
+	if part.payments > 0 {
+		if p := req.awaitPayments(run.limiter, part.payments, part.due); p != nil {
+			rejectAll(items, p)
+			return
+		}
+	}
+	req.scope.batches.enter(len(items))
+	defer req.scope.batches.leave(len(items))
+	if kind == lookupPart {
+		run.checkOrders(ctx, items)
+		items = slices.DeleteFunc(items, func(it *batchItem) bool { return it.rejection != nil })
+	}
+	if len(items) == 0 {
+		return
+	}
+	outcomes := req.doItems(ctx, items)
+	if len(outcomes) != len(items) { // a bug in the Core
+		rejectAll(items, &problem{code: stock.Internal})
+		return
+	}
+	for i, it := range items {
+		it.out = &outcomes[i]
+	}
+}
+
+func placesOf(items []*batchItem) (orders []*ledger.Place) {
+	for _, it := range items {
+		if it.call == nil {
+			orders = append(orders, &it.Place)
 		}
 	}
 	return orders
 }
 
-// reservePicks reserves the response memory for the further lines that any_of can give an item.
-// Without it, each small item could add 100 lines to the response, even as a replay.
-func (req *request) reservePicks(lines []ledger.Line, priced bool) *problem {
-	// lineBytes excludes the SKU and the ref, which escapes can double.
-	const lineBytes = 112 + stock.MaxNameBytes
-	if len(lines) == 0 || !lines[0].Picks() || lines[0].Qty <= 1 {
-		return nil
+func rejectAll(items []*batchItem, p *problem) {
+	for _, it := range items {
+		it.rejection = p
 	}
-	line := &lines[0]
-	further := min(line.Qty, stock.MaxLines) - 1
-	each := lineBytes + len(line.SKU) + 2*len(line.Ref)
-	if priced {
-		each += maxPriceBytes
-	}
-	if !req.reserve(further * int64(each)) {
-		return req.outOfMemory()
-	}
-	return nil
 }
 
-// doAll executes the admitted items, which orders lists. prices is the result of preparePrices.
-func (req *request) doAll(orders []ledger.Request, items []orderBody, prices *terms) (outcomes []stock.Outcome) {
-	s := req.server
-	ctx, cancel := req.context()
+// checkOrders reads the orders of ops, and audits and limits the ops. The reads get only half of
+// the time, so that a shard without a leader does not fail the items of the other shards.
+func (run *batchRun) checkOrders(ctx context.Context, items []*batchItem) {
+	req := run.req
+	deadline, _ := ctx.Deadline()
+	ctx, cancel := context.WithTimeout(ctx, time.Until(deadline)/2)
 	defer cancel()
-	req.scope.batches.enter(len(orders))
-	defer req.scope.batches.leave(len(orders))
-	if req.diverts(s.limiter.Load()) {
-		s.diversion.count(1, orders...)
-		defer s.diversion.count(-1, orders...)
+	lookups := make([]ledger.Request, len(items))
+	for i, it := range items {
+		lookups[i] = it.call.lookup()
 	}
-	req.coreStart = s.cfg.Now()
-	if prices != nil {
-		outcomes = req.doPriced(ctx, items, prices)
-	} else if len(orders) > 0 {
-		outcomes = req.scope.core.DoAll(ctx, orders)
-	}
-	req.coreEnd = s.cfg.Now()
-	req.countOrders(orders, outcomes)
-	return outcomes
-}
-
-func anyCannotSell(outcomes []stock.Outcome) bool {
-	for i := range outcomes {
-		if outcomes[i].RefusesEveryone() {
-			return true
+	found := req.scope.core.DoAll(ctx, lookups)
+	var records []audit.Record
+	for i, it := range items {
+		it.rejection = req.decideAudit(it.call, &found[i])
+		if it.call.audited {
+			records = append(records, req.itemRecord(audit.Request, it.call, stock.OK))
 		}
 	}
-	return false
+	var auditErr error
+	if len(records) > 0 {
+		auditErr = req.server.cfg.Audit.Write(records...)
+	}
+	for i, it := range items {
+		if it.call.audited && auditErr != nil {
+			it.rejection = overloaded(boundAudit)
+		}
+		if it.rejection == nil {
+			it.rejection = req.limitOp(run.limiter, it.call, &found[i])
+		}
+	}
 }
 
-// writeBatch sends one result per item. outcomes has one entry per admitted item.
-func (req *request) writeBatch(items []orderBody, outcomes []stock.Outcome) *problem {
-	req.setServerTiming()
-	size := len(items) * typicalResultBytes
-	isLarge := size > maxPooledBytes && size <= maxLargeResponseBytes
-	if isLarge && req.reserve(max(0, maxLargeResponseBytes-req.reserved)) {
-		large := largeResponses.Get().(*[maxLargeResponseBytes]byte)
-		req.out = large[:0]
-		defer func() {
-			req.out = nil // After a panic, the problem would be written into it.
-			largeResponses.Put(large)
-		}()
-	}
-	b := append(slices.Grow(req.out, size), `{"results":[`...)
-	for i := range items {
-		if i > 0 {
-			b = append(b, ',')
+func (it *batchItem) needsDoBatch() bool { return it.call != nil || it.isPlacement() }
+
+func (req *request) doItems(ctx context.Context, items []*batchItem) []stock.Outcome {
+	if !slices.ContainsFunc(items, (*batchItem).needsDoBatch) {
+		orders := make([]ledger.Request, len(items))
+		for i, it := range items {
+			orders[i] = &it.Place
 		}
-		switch {
-		case items[i].rejection != nil:
-			b = req.appendItemProblem(b, items[i].rejection)
-		case len(outcomes) == 0: // a bug in the Core
-			b = req.appendItemProblem(b, &problem{code: stock.Internal})
+		return req.scope.core.DoAll(ctx, orders)
+	}
+	work := make([]cart.Item, len(items))
+	for i, it := range items {
+		switch c := it.call; {
+		case c != nil && c.change != nil:
+			work[i].Change = &c.change.change
+		case c != nil:
+			work[i].Request = c.command
+		case it.isPlacement():
+			work[i].Placement = req.placement(&it.orderBody)
 		default:
-			b = req.appendItem(b, &items[i], &outcomes[0])
-			outcomes = outcomes[1:]
+			work[i].Request = &it.Place
 		}
 	}
-	return req.writeJSON(http.StatusOK, append(b, `]}`...))
-}
-
-func (req *request) appendItem(b []byte, o *orderBody, out *stock.Outcome) []byte {
-	if p := outcomeProblem(out, out.Order != nil); p != nil {
-		return req.appendItemProblem(b, req.explainOrder(p, o))
-	}
-	b = append(b, `{"status":201`...)
-	if out.Replayed {
-		b = append(b, `,"replayed":true`...)
-	}
-	b = appendCurrentState(b, out)
-	return append(appendOrder(fieldName(b, "order"), out.Order), '}')
-}
-
-func (req *request) appendItemProblem(b []byte, p *problem) []byte {
-	req.countProblem(p)
-	status := problemTypeOf(p.code).status
-	switch status {
-	case http.StatusInternalServerError, http.StatusGatewayTimeout:
-		req.unknown++
-	case http.StatusServiceUnavailable:
-		req.failed++
-		req.bound = cmp.Or(p.details().Bound, req.bound)
-	}
-	b = strconv.AppendInt(append(b, `{"status":`...), int64(status), 10)
-	return append(appendProblem(fieldName(b, "problem"), p, req.id), '}')
-}
-
-// batchGate delays the decoding of batches while many orders are in flight. Decoding and rejecting
-// a batch costs a quarter as much as executing it, and rejected clients retry immediately. Without
-// the gate, an overloaded node would spend most of its time on rejections.
-type batchGate struct {
-	threshold int64
-	inFlight  atomic.Int64 // orders, not batches
-	waiting   prometheus.Gauge
-	// finished admits the oldest waiting batch each time a batch completes.
-	finished chan struct{}
-	// idle admits one batch at a time when the CPU has no other work. Otherwise the orders of one
-	// stalled shard would block the batches for all shards.
-	idle chan struct{}
-}
-
-func newBatchGate(threshold int, waiting prometheus.Gauge) *batchGate {
-	return &batchGate{
-		threshold: int64(threshold), waiting: waiting,
-		finished: make(chan struct{}), idle: make(chan struct{}, 1),
-	}
-}
-
-// wait blocks until a batch may be decoded. It returns false on cancellation or timeout.
-func (g *batchGate) wait(cancelled <-chan struct{}, timeout time.Duration) bool {
-	if g.inFlight.Load() <= g.threshold {
-		return true
-	}
-	g.waiting.Inc()
-	defer g.waiting.Dec()
-	select {
-	case <-g.finished:
-		return true
-	case g.idle <- struct{}{}:
-		runtime.Gosched() // returns after the other runnable goroutines have run
-		<-g.idle
-		return true
-	case <-time.After(timeout):
-	case <-cancelled:
-	}
-	return false
-}
-
-func (g *batchGate) enter(orders int) { g.inFlight.Add(int64(orders)) }
-
-func (g *batchGate) leave(orders int) {
-	if g.inFlight.Add(-int64(orders)) <= g.threshold {
-		select {
-		case g.finished <- struct{}{}:
-		default:
-		}
-	}
+	return req.scope.core.DoBatch(ctx, work)
 }

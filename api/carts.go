@@ -1,13 +1,10 @@
-// This file passes orders with lines, and changes, to package cart, which adds the lines up and
-// runs the two-phase commit. It also counts them for the limits.
+// This file prepares orders with lines for package cart, which adds the lines up and runs the
+// two-phase commit. It also counts them, and changes, for the limits.
 
 package api
 
 import (
 	"cmp"
-	"context"
-	"math"
-	"net/http"
 	"slices"
 	"strings"
 
@@ -40,13 +37,11 @@ func hasTicket(lines []cart.Line) bool {
 // hasTicket reports whether the body has a ticket, valid or not.
 func (o *orderBody) hasTicket() bool { return o.ticket != "" || hasTicket(o.lines) }
 
-// place executes an order with lines or prices.
-func (req *request) place(ctx context.Context, o *orderBody) stock.Outcome {
-	return req.scope.core.Place(ctx, new(req.placement(o)))
-}
+// isPlacement reports whether the order needs package cart.
+func (o *orderBody) isPlacement() bool { return o.lines != nil || o.priced != nil }
 
-func (req *request) placement(o *orderBody) cart.Placement {
-	p := cart.Placement{
+func (req *request) placement(o *orderBody) *cart.Placement {
+	p := &cart.Placement{
 		Meta: o.Meta, User: o.User, ClientRef: o.ClientRef, HoldTTLMS: o.HoldTTLMS, Lines: o.lines, Verify: req.server.verify,
 		Recovery: o.Ticket.IsRecovery(),
 	}
@@ -76,83 +71,6 @@ func (req *request) explainOrder(p *problem, o *orderBody) *problem {
 	return req.withQuote(withinLine(p, o.lines), &o.priced.terms)
 }
 
-// updateOrder sends a change of the lines to package cart. A new deadline alone is one command.
-func (req *request) updateOrder() *problem {
-	extend := &ledger.Amend{Meta: req.commandMeta()}
-	var lines []cart.Line
-	var variant *string
-	var qty, amount, revision *int64
-	var t terms
-	if p := req.decode(requiredBody,
-		field{name: "expires_at", dst: &extend.ExpiresAt},
-		revisionField(&revision),
-		field{name: "lines", dst: &lines},
-		field{name: "variant", dst: &variant},
-		field{name: "qty", dst: &qty, min: 1, max: math.MaxInt64},
-		field{name: "amount", dst: &amount, max: stock.MaxAmount},
-		t.field("codes"), t.field("exclude"), t.field("expected_total"),
-	); p != nil {
-		return p
-	}
-	recovery, p := req.isRecovery()
-	if p != nil {
-		return p
-	}
-	retry, p := req.isRetry()
-	priced := t.sent != "" || asksForPrice(lines)
-	if priced {
-		p = cmp.Or(p, t.checkLines(lines))
-	}
-	switch {
-	case p != nil:
-		return p
-	case lines == nil && variant == nil && qty == nil && amount == nil:
-		return req.changeOrder(extend, &extend.Meta, &extend.Order)
-	case lines != nil && variant != nil:
-		return besideLines("variant")
-	case lines != nil && qty != nil:
-		return besideLines("qty")
-	case lines != nil && amount != nil:
-		return besideLines("amount")
-	case variant != nil && stock.CheckSKU(*variant) != "":
-		return invalid("variant", stock.CheckSKU(*variant))
-	case hasTicket(lines) && req.server.signer.Load() == nil:
-		return &problem{code: stock.NoLeader}
-	}
-	if p := req.addressOrder(extend, &extend.Meta, &extend.Order); p != nil {
-		return p
-	}
-	c := &cart.Change{
-		Meta: extend.Meta, Order: extend.Order, ExpiresAt: extend.ExpiresAt, Lines: lines, Verify: req.server.verify,
-		Revision: *cmp.Or(revision, new(int64(1))), Qty: *cmp.Or(qty, new(int64)), Recovery: recovery,
-		Variant: *cmp.Or(variant, new(string)),
-	}
-	c.Retry = retry
-	if amount != nil {
-		c.Amount = stock.AmountOf(*amount)
-	}
-	if priced {
-		c.Pricing = &t.Pricing
-	}
-	return req.change(c, &t)
-}
-
-// change executes c. t has its terms, if it is priced.
-func (req *request) change(c *cart.Change, t *terms) *problem {
-	if l := req.server.limiter.Load(); l.restrictsOrders() {
-		if p := req.limitChange(l, c); p != nil {
-			return p
-		}
-	}
-	if c.Pricing != nil {
-		if p := req.completeTerms(t, len(c.Lines)); p != nil {
-			return p
-		}
-	}
-	out := req.call(func(ctx context.Context) stock.Outcome { return req.scope.core.Change(ctx, c) })
-	return req.withQuote(explainChange(withinLine(req.writeOrder(http.StatusOK, &out), c.Lines)), t)
-}
-
 func besideLines(name string) *problem {
 	return invalid("lines", "cannot be combined with "+name+"; move it into a line")
 }
@@ -160,13 +78,7 @@ func besideLines(name string) *problem {
 // limitChange counts each rising SKU as an order. A change that only gives units back, or that
 // repeats an accepted change, passes at every rate and degradation level. Only goods count, both
 // as wanted and as held.
-func (req *request) limitChange(l *limiter, c *cart.Change) *problem {
-	found := req.do(&ledger.GetOrder{Order: c.Order, Caller: c.Caller})
-	req.timeout -= req.coreEnd.Sub(req.coreStart)
-	if p := outcomeProblem(&found, found.Order != nil); p != nil {
-		return p
-	}
-	order := found.Order
+func (req *request) limitChange(l *limiter, c *cart.Change, order *stock.Order) *problem {
 	switch {
 	case !c.Admin && order.Caller != c.Caller:
 		return &problem{code: stock.OrderNotFound}

@@ -125,8 +125,6 @@ func TestBadCarts(t *testing.T) {
 		}
 	}
 	s.wantMembers(s.want(s.postCart("k", `[{"sku":"cap"},{"qty":1}]`), 400, "missing_field"), `{"field":"lines[1].sku"}`)
-	batch := s.public(postBatch, `{"orders":[{"key":"k","user":"ann","lines":[{"sku":"cap"}]}]}`)
-	s.wantMembers(s.want(batch, 400, "unknown_field"), `{"field":"orders[0].lines"}`)
 	s.wantHeld("cap", 0)
 }
 

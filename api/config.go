@@ -41,7 +41,8 @@ type Core interface {
 	Do(ctx context.Context, r ledger.Request) stock.Outcome
 	// DoAll executes independent requests and returns their outcomes in the same order.
 	DoAll(ctx context.Context, rs []ledger.Request) []stock.Outcome
-	// Place, Change and Quote are those of cart.EntryNode.
+	// DoBatch, Place, Change and Quote are those of cart.EntryNode.
+	DoBatch(ctx context.Context, items []cart.Item) []stock.Outcome
 	Place(ctx context.Context, p *cart.Placement) stock.Outcome
 	Change(ctx context.Context, c *cart.Change) stock.Outcome
 	Quote(ctx context.Context, q *cart.Inquiry) stock.Outcome
@@ -60,8 +61,8 @@ type Core interface {
 	SKUs(ctx context.Context, after string, limit int, filter stock.SKUFilter) (skus []stock.SKU, more bool, err error)
 	// Shards returns one partition of each shard, for requests that address a whole shard.
 	Shards() []stock.Partition
-	// Locate returns a SKU's shard and the ID of its leader, or "" if it has no leader.
-	Locate(sku string) (shard uint32, leader string)
+	// LocatePartition returns a partition's shard and the ID of its leader, or "" if it has none.
+	LocatePartition(p stock.Partition) (shard uint32, leader string)
 }
 
 // Build identifies the running binary.
@@ -101,7 +102,7 @@ type Config struct {
 	MaxBodyBytes, MaxBatchBytes int64
 	MaxBatchItems               int
 	// MaxBodyMemoryBytes limits the total size of the large bodies, batch responses and pages in
-	// flight.
+	// flight. The ops of batches may use an eighth more.
 	MaxBodyMemoryBytes int64
 	// While more than BatchGateThreshold batched orders are in flight, a new batch waits for at
 	// most MaxBatchWait.

@@ -6,7 +6,6 @@ import (
 	"regexp"
 	"time"
 
-	"holdfast/cluster/cart"
 	"holdfast/stock"
 )
 
@@ -117,8 +116,6 @@ func (f *field) scan(s *scanner) (p *problem) {
 		}
 	case *bool:
 		*dst, p = s.boolean(f.name)
-	case *stock.Amount:
-		*dst, p = scanValidAmount(s, f.name)
 	case *stock.Time:
 		*dst, p = f.scanTime(s)
 	case **stock.Time:
@@ -138,10 +135,6 @@ func (f *field) scan(s *scanner) (p *problem) {
 		if !s.literal("null") {
 			*dst = new(string)
 			**dst, p = s.text(f.name)
-		}
-	case *[]cart.Line:
-		if !s.literal("null") {
-			*dst, p = scanLines(s, lineFields)
 		}
 	case scanFunc:
 		p = dst(s)

@@ -174,6 +174,14 @@ func BenchmarkAppendTime(b *testing.B) {
 	})
 }
 
+func TestTimesAreShownLikePackageTime(t *testing.T) {
+	for at := stock.Time(1); at < stock.MaxTime; at += 123_456_789_013 {
+		if got, want := appendTime(nil, at), at.Std().Format(`"2006-01-02T15:04:05.000Z"`); string(got) != want {
+			t.Fatalf("%s, want %s", got, want)
+		}
+	}
+}
+
 // A time outside the range of RFC 3339 is clamped, so that it cannot break a listing.
 func TestStoredTimesAreAlwaysShown(t *testing.T) {
 	for at, want := range map[stock.Time]string{
@@ -274,12 +282,18 @@ func FuzzBatchBody(f *testing.F) {
 		}
 	})
 	f.Add([]byte(`{"orders":[{"key":"a","sku":"s","user":"u"},{"key":"b","sku":"s","user":"u","qty":0},{"key":"","sku":"","user":""}]}`))
+	for _, step := range saleSteps {
+		f.Add([]byte(batchOf(itemOf(step.op, someID, "k", step.body), capItem)))
+	}
 	f.Fuzz(checkBatch)
 }
 
 func checkBatch(t *testing.T, body []byte) {
 	want, bads, v := refBatch(body, 3)
 	items, p := decodeBatch(body, 3)
+	if p != nil && v != nil && strings.HasPrefix(p.details().Reason, "the item at") && !json.Valid(body) {
+		return // The reference cannot find op or lines in invalid JSON.
+	}
 	agree(t, body, p, v)
 	if p != nil {
 		return
@@ -288,8 +302,14 @@ func checkBatch(t *testing.T, body []byte) {
 		t.Fatalf("%q: %d orders, want %d", body, len(items), len(want))
 	}
 	for i := range items {
+		if bads[i] == refOp {
+			if items[i].call == nil && items[i].rejection == nil {
+				t.Fatalf("%q: item %d became an order", body, i)
+			}
+			continue
+		}
 		agree(t, body, items[i].rejection, bads[i])
-		if items[i].rejection == nil && !reflect.DeepEqual(items[i], want[i]) {
+		if items[i].rejection == nil && !reflect.DeepEqual(items[i].orderBody, want[i]) {
 			t.Fatalf("%q order %d: %+v, want %+v", body, i, items[i], want[i])
 		}
 	}
@@ -315,11 +335,11 @@ func decodeOther(s *fixture, call string, b []byte) (any, *problem) {
 	}[call], b)
 	switch c := decoded.(type) {
 	case *ledger.Confirm:
-		return confirmBody{c.PaymentID, c.Revision, c.Amount}, p
+		return refConfirmed{c.PaymentID, c.Revision, c.Amount}, p
 	case *ledger.Cancel:
 		return c.Reason, p
 	case *ledger.Return:
-		return returnBody{c.SKU, c.Variant, c.Ref, c.Qty, c.Restock}, p
+		return refReturned{c.SKU, c.Variant, c.Ref, c.Qty, c.Restock}, p
 	case *ledger.Create:
 		return c.Spec, p
 	case *ledger.Update:
@@ -366,6 +386,7 @@ func FuzzOtherBodies(f *testing.F) {
 		call := otherCalls[int(which)%len(otherCalls)].name
 		want, v := refOther(call, body)
 		got, p := decodeOther(s, call, body)
+		checkAsItem(t, call, string(body))
 		agree(t, body, p, v)
 		if p == nil && (!reflect.DeepEqual(got, want) || !json.Valid(body)) {
 			t.Fatalf("%s %q: %+v, want %+v", call, body, got, want)
@@ -414,7 +435,11 @@ func FuzzIdempotencyKey(f *testing.F) {
 
 // The decoder and the reference agree on every truncation and single-byte edit of a batch.
 func TestDecoderMatchesReferenceAfterEdits(t *testing.T) {
-	const valid = `{"orders":[{"key":"k","sku":"\ud83d\ude00\"","user":"\u00e9\/","qty":10,"any_of":["a"]}, {"sku":"s","user":"u","key":"l","any_of":["a"]}]}`
+	checkEdits(t, `{"orders":[{"key":"k","sku":"\ud83d\ude00\"","user":"\u00e9\/","qty":10,"any_of":["a"]}, {"sku":"s","user":"u","key":"l","any_of":["a"]}]}`)
+	checkEdits(t, batchOf(`{"op":"cancel","id":"]"}`, `{"id":"x","op":"cancel"}`, `{"key":"k","user":"u","lines":[{"sku":"s","qty":1}]}`))
+}
+
+func checkEdits(t *testing.T, valid string) {
 	for i := range len(valid) {
 		checkBatch(t, []byte(valid[:i]))
 		for _, edit := range append(strings.Split("{}[],:\"\\ -+0_.edun\x00", ""), "", "null") {

@@ -14,7 +14,7 @@ func (req *request) appendSKU(b []byte, k *stock.SKU) []byte { return append(req
 
 // beginSKU leaves the object open for a variant.
 func (req *request) beginSKU(b []byte, k *stock.SKU) []byte {
-	shard, leader := req.scope.core.Locate(k.SKU)
+	shard, leader := req.scope.core.LocatePartition(stock.PartitionOf(k.SKU))
 	b = appendString(append(b, `{"sku":`...), k.SKU)
 	b = constField(b, "id", k.ID().String())
 	b = intField(b, "stock", k.Stock)
@@ -94,13 +94,30 @@ func nullableTimeField(b []byte, name string, t stock.Time) []byte {
 	return timeField(b, name, t)
 }
 
-// appendTime appends a quoted UTC time with three decimals. It adds the decimals by hand because
-// package time has a fast path only for the standard layout (BenchmarkAppendTime).
+// appendTime appends a quoted UTC time with three decimals. An order has three, and formatting them
+// with package time would be half the cost of its JSON (BenchmarkAppendTime).
 func appendTime(b []byte, t stock.Time) []byte {
 	std := t.Std()
-	b = std.AppendFormat(append(b, '"'), time.RFC3339)
+	year, month, day := std.Date()
+	hour, minute, second := std.Clock()
 	ms := std.Nanosecond() / int(time.Millisecond)
-	return append(b[:len(b)-1], '.', '0'+byte(ms/100), '0'+byte(ms/10%10), '0'+byte(ms%10), 'Z', '"')
+	start := len(b)
+	b = append(b, `"YYYY-MM-DDThh:mm:ss.mmmZ"`...)
+	text := b[start:]
+	putTwoDigits := func(at, n int) {
+		text[at] = '0' + byte(n)/10
+		text[at+1] = '0' + byte(n)%10
+	}
+	putTwoDigits(1, year/100)
+	putTwoDigits(3, year%100)
+	putTwoDigits(6, int(month))
+	putTwoDigits(9, day)
+	putTwoDigits(12, hour)
+	putTwoDigits(15, minute)
+	putTwoDigits(18, second)
+	putTwoDigits(21, ms/10)
+	text[23] = '0' + byte(ms%10)
+	return b
 }
 
 // appendString appends a JSON string with minimal escaping. Invalid UTF-8 becomes U+FFFD.

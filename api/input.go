@@ -246,7 +246,7 @@ func (req *request) receive(limit int64) *problem {
 	for have, room := int64(0), int64(0); have < limit; {
 		if have == room {
 			room = min(limit, have+max(have, firstReadBytes))
-			if room > firstReadBytes && !req.reserve(room-req.reserved) {
+			if room > firstReadBytes && !req.reserveBody(room-req.reserved) {
 				return req.outOfMemory().closing()
 			}
 			if int64(cap(req.in)) < room {

@@ -114,30 +114,29 @@ func (req *request) hasPriority(o *orderBody, from sender) bool {
 	return !from.repeated && req.hasActiveTicket(o)
 }
 
-// pacePayment delays a payment until the leaky bucket releases it. The payment keeps at least half
-// of its timeout for the Core.
-func (req *request) pacePayment() *problem {
-	l := req.server.limiter.Load()
-	if l.payments == nil || req.scope.shadow {
-		return nil
+// schedulePayment returns the time until the leaky bucket releases a payment, and 0 for other ops.
+// The payment keeps at least half of its timeout for the Core.
+func (req *request) schedulePayment(l *limiter, c *opCall) (time.Duration, *problem) {
+	if !c.op.paced || l.payments == nil || req.scope.shadow {
+		return 0, nil
 	}
-	id, ok := req.scope.orderID(req.params[0])
+	delay, ok := l.payments.schedule(req.sender(waitingroom.Paying, c.order.String()), min(maxPaymentWait, req.timeout/2))
 	if !ok {
-		return nil // The handler rejects it without calling the Core.
+		return 0, req.rejectAboveRate(l, boundPayments)
 	}
-	delay, ok := l.payments.schedule(req.sender(waitingroom.Paying, id.String()), min(maxPaymentWait, req.timeout/2))
-	if !ok {
-		return req.rejectAboveRate(l, boundPayments)
-	}
-	req.scope.metrics.waitingPayments.Inc()
-	defer req.scope.metrics.waitingPayments.Dec()
+	return delay, nil
+}
+
+// awaitPayments waits until n scheduled payments are due, unless the client leaves.
+func (req *request) awaitPayments(l *limiter, n int, due time.Time) *problem {
+	req.scope.metrics.waitingPayments.Add(float64(n))
+	defer req.scope.metrics.waitingPayments.Sub(float64(n))
 	select {
-	case <-time.After(delay):
+	case <-time.After(time.Until(due)):
+		return nil
 	case <-req.r.Context().Done():
 		return req.rejectAboveRate(l, boundPayments)
 	}
-	req.timeout -= delay
-	return nil
 }
 
 // rejectedFrom wraps a handler that the given degradation level, and each higher level, turns off.

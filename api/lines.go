@@ -7,7 +7,6 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
-	"math"
 	"slices"
 
 	"holdfast/cluster/cart"
@@ -17,8 +16,9 @@ import (
 var lineFields = []string{skuAt: "sku", "qty", "unit_price", "variant", "any_of", "ref", "amount", "ticket", "optional", "shop", "tags"}
 
 // scanLines reads lines with the given members, of which sku is the first.
-func scanLines(s *scanner, names []string) (lines []cart.Line, p *problem) {
-	p = s.array("lines", func() *problem {
+func scanLines(s *scanner, names []string) ([]cart.Line, *problem) {
+	lines := make([]cart.Line, 0, 8) // on the stack, so that a usual cart is allocated once
+	p := s.array("lines", func() *problem {
 		if len(lines) == stock.MaxLines {
 			return invalid("lines", fmt.Sprintf("must have at most %d lines", stock.MaxLines))
 		}
@@ -32,7 +32,7 @@ func scanLines(s *scanner, names []string) (lines []cart.Line, p *problem) {
 	if p == nil && len(lines) == 0 {
 		p = invalid("lines", "must not be empty; to give up all units of an order, cancel it")
 	}
-	return lines, p
+	return append([]cart.Line(nil), lines...), p
 }
 
 func linePath(i int) string { return fmt.Sprintf("lines[%d]", i) }
@@ -45,8 +45,7 @@ func scanLine(s *scanner, names []string) (line cart.Line, p *problem) {
 		case "sku":
 			line.SKU, p = s.text(name)
 		case "qty":
-			qty := field{name: name, min: 1, max: math.MaxInt64}
-			line.Qty, p = qty.scanInt(s)
+			line.Qty, p = scanPositive(s, name)
 		case "amount":
 			line.Amount, p = scanValidAmount(s, name)
 		case "unit_price", "shop", "tags":

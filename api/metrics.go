@@ -11,7 +11,6 @@ import (
 
 	"holdfast/api/waitingroom"
 	"holdfast/cluster/cart"
-	"holdfast/internal/share"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 )
@@ -74,7 +73,7 @@ func (f metricFactory) gauge(name, help string) prometheus.Gauge {
 	return f.NewGauge(prometheus.GaugeOpts{Name: name, Help: help})
 }
 
-func newMetrics(reg prometheus.Registerer, bodyMemory *share.Pool, queues *waitingroom.Queues) *metrics {
+func newMetrics(reg prometheus.Registerer, bodyMemory func() int64, queues *waitingroom.Queues) *metrics {
 	limits := newLimitMetrics(prometheus.WrapRegistererWithPrefix("holdfast_limits_", reg))
 	queue := newQueueMetrics(prometheus.WrapRegistererWithPrefix("holdfast_queue_", reg), queues)
 	reg = prometheus.WrapRegistererWithPrefix(metricPrefix, reg)
@@ -98,7 +97,7 @@ func newMetrics(reg prometheus.Registerer, bodyMemory *share.Pool, queues *waiti
 	}
 	f.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "body_memory_bytes", Help: "Memory reserved for large request bodies, batch responses and pages (max-body-memory).",
-	}, func() float64 { return float64(bodyMemory.Used()) })
+	}, func() float64 { return float64(bodyMemory()) })
 	problems := f.counters("problems_total", "Error responses and failed batch items, by problem code.", "code")
 	for code := range numCodes {
 		m.problems[code] = problems.WithLabelValues(problemTypeOf(code).name)

@@ -112,8 +112,8 @@ func unknownName(name string, known []string) *problem {
 	if slices.Contains(variantSynonyms, name) && slices.Contains(known, "variant") {
 		text = "A size, a seat or the like is a variant of the SKU. Send its name as variant. " + text
 	}
-	if name == "lines" && slices.Equal(known, batchItemFields) {
-		text = "Lines " + stock.FeatureLines.Conflict(stock.FeatureBatch).Reason + "."
+	if name == "id" && slices.Equal(known, batchItemFields) {
+		text = "An item for an existing order needs op: pay, confirm, cancel, change or return."
 	}
 	if name == "lines" && slices.Contains(known, "restock") {
 		text = "Send one return for each line, with its sku, variant and ref. " + text

@@ -136,7 +136,7 @@ paths:
     parameters: *common
     post:
       operationId: placeBatch
-      summary: Place many independent orders
+      summary: Place, pay, confirm, cancel, change or return many orders
       tags: [orders]
       parameters:
         - $ref: '#/components/parameters/Idempotency-Retry'
@@ -153,13 +153,16 @@ paths:
                 - {key: cart-9, sku: sneaker, user: eve, qty: 3}
       responses:
         '200':
-          description: One result per order, in request order. Items fail like placeOrder.
+          description: >-
+            One result per item, in request order. Items are independent, run in any order, and
+            succeed or fail like their single operations.
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
             Holdfast-Shadow: {$ref: '#/components/headers/Holdfast-Shadow'}
             Holdfast-Shard: {$ref: '#/components/headers/Holdfast-Shard'}
             Holdfast-Leader: {$ref: '#/components/headers/Holdfast-Leader'}
             Holdfast-Voters: {$ref: '#/components/headers/Holdfast-Voters'}
+            Holdfast-Partitions: {$ref: '#/components/headers/Holdfast-Partitions'}
             Server-Timing: {$ref: '#/components/headers/Server-Timing'}
           content:
             application/json:
@@ -197,6 +200,8 @@ paths:
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
             Holdfast-Shadow: {$ref: '#/components/headers/Holdfast-Shadow'}
+            Holdfast-Shard: {$ref: '#/components/headers/Holdfast-Shard'}
+            Holdfast-Leader: {$ref: '#/components/headers/Holdfast-Leader'}
             Server-Timing: {$ref: '#/components/headers/Server-Timing'}
           content:
             application/json:
@@ -231,6 +236,8 @@ paths:
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
             Holdfast-Shadow: {$ref: '#/components/headers/Holdfast-Shadow'}
+            Holdfast-Shard: {$ref: '#/components/headers/Holdfast-Shard'}
+            Holdfast-Leader: {$ref: '#/components/headers/Holdfast-Leader'}
             Server-Timing: {$ref: '#/components/headers/Server-Timing'}
           content:
             application/json:
@@ -270,6 +277,8 @@ paths:
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
             Holdfast-Shadow: {$ref: '#/components/headers/Holdfast-Shadow'}
+            Holdfast-Shard: {$ref: '#/components/headers/Holdfast-Shard'}
+            Holdfast-Leader: {$ref: '#/components/headers/Holdfast-Leader'}
             Server-Timing: {$ref: '#/components/headers/Server-Timing'}
           content:
             application/json:
@@ -308,6 +317,8 @@ paths:
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
             Holdfast-Shadow: {$ref: '#/components/headers/Holdfast-Shadow'}
+            Holdfast-Shard: {$ref: '#/components/headers/Holdfast-Shard'}
+            Holdfast-Leader: {$ref: '#/components/headers/Holdfast-Leader'}
             Server-Timing: {$ref: '#/components/headers/Server-Timing'}
           content:
             application/json:
@@ -344,6 +355,8 @@ paths:
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
             Holdfast-Shadow: {$ref: '#/components/headers/Holdfast-Shadow'}
+            Holdfast-Shard: {$ref: '#/components/headers/Holdfast-Shard'}
+            Holdfast-Leader: {$ref: '#/components/headers/Holdfast-Leader'}
             Server-Timing: {$ref: '#/components/headers/Server-Timing'}
           content:
             application/json:
@@ -374,6 +387,8 @@ paths:
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
             Holdfast-Shadow: {$ref: '#/components/headers/Holdfast-Shadow'}
+            Holdfast-Shard: {$ref: '#/components/headers/Holdfast-Shard'}
+            Holdfast-Leader: {$ref: '#/components/headers/Holdfast-Leader'}
             Server-Timing: {$ref: '#/components/headers/Server-Timing'}
           content:
             application/json:
@@ -410,6 +425,8 @@ paths:
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
             Holdfast-Shadow: {$ref: '#/components/headers/Holdfast-Shadow'}
+            Holdfast-Shard: {$ref: '#/components/headers/Holdfast-Shard'}
+            Holdfast-Leader: {$ref: '#/components/headers/Holdfast-Leader'}
             Server-Timing: {$ref: '#/components/headers/Server-Timing'}
             Idempotent-Replayed: {$ref: '#/components/headers/Idempotent-Replayed'}
             Holdfast-Order-State: {$ref: '#/components/headers/Holdfast-Order-State'}
@@ -2015,8 +2032,14 @@ components:
       required: true
       schema: {type: string, pattern: '^"[0-9]+-[0-9a-f]{16}"$'}
     Holdfast-Shard:
-      description: Shard of the order's SKU. For a batch, the shard of its first order.
+      description: Shard of the order. For a batch, the shard of its first item.
       schema: {type: integer, minimum: 1}
+    Holdfast-Partitions:
+      description: >-
+        The partitions of that shard, as 1,024 bits in hex. Partition 0 is the highest bit of the
+        first digit. The partition of a SKU is the xxhash64 of its name modulo 1,024. That of an
+        order is the second and third character of its ID, in Crockford's base 32. Only a hint.
+      schema: {type: string, pattern: '^[0-9a-f]{256}$'}
     Holdfast-Leader:
       description: Advertised host and port of that shard's leader, if known. Only a hint.
       schema: {type: string, pattern: '^[!-~]+:[0-9]+$'}
@@ -2401,6 +2424,17 @@ components:
             If the line is refused, the order succeeds and lists it in dropped. Not with unit_price.
             The default is false.
     BatchItem:
+      description: A new order, or with op a command for an existing one. op is fastest as the first field.
+      oneOf:
+        - $ref: '#/components/schemas/OrderItem'
+        - $ref: '#/components/schemas/CartItem'
+        - $ref: '#/components/schemas/PayItem'
+        - $ref: '#/components/schemas/ConfirmItem'
+        - $ref: '#/components/schemas/CancelItem'
+        - $ref: '#/components/schemas/ChangeItem'
+        - $ref: '#/components/schemas/ReturnItem'
+    OrderItem:
+      description: An order of one SKU.
       type: object
       additionalProperties: false
       required: [key, sku, user]
@@ -2430,6 +2464,111 @@ components:
           description: >-
             A refusal for stock becomes an entry. The SKU needs closes_at. Idempotency does not
             compare this field. The default is false.
+    CartItem:
+      description: An order with lines. See PlaceCart.
+      type: object
+      additionalProperties: false
+      required: [key, lines, user]
+      properties:
+        key: {$ref: '#/components/schemas/IdempotencyKey'}
+        lines:
+          type: array
+          items: {$ref: '#/components/schemas/NewLine'}
+          minItems: 1
+          maxItems: 100
+          contains: {properties: {optional: {const: false}}}
+        codes: {$ref: '#/components/schemas/Codes'}
+        exclude: {$ref: '#/components/schemas/ExcludedPromotions'}
+        expected_total: {$ref: '#/components/schemas/Amount'}
+        user: {$ref: '#/components/schemas/Name'}
+        client_ref: {$ref: '#/components/schemas/ClientRef'}
+        hold_ttl_ms: {$ref: '#/components/schemas/HoldTtl'}
+        score: {$ref: '#/components/schemas/Score'}
+        wave: {$ref: '#/components/schemas/WaveName'}
+        waitlist: {type: boolean}
+    PayItem:
+      description: A call of reportPayment. See ConfirmOrder.
+      type: object
+      additionalProperties: false
+      required: [op, id, payment_id]
+      properties:
+        op: {type: string, const: pay}
+        id: {$ref: '#/components/schemas/OrderIdInput'}
+        payment_id: {$ref: '#/components/schemas/Name'}
+        revision: {$ref: '#/components/schemas/Revision'}
+        amount: {$ref: '#/components/schemas/Amount'}
+    ConfirmItem:
+      description: A call of confirmOrder. See ConfirmOrder.
+      type: object
+      additionalProperties: false
+      required: [op, id, payment_id]
+      properties:
+        op: {type: string, const: confirm}
+        id: {$ref: '#/components/schemas/OrderIdInput'}
+        payment_id: {$ref: '#/components/schemas/Name'}
+        revision: {$ref: '#/components/schemas/Revision'}
+        amount: {$ref: '#/components/schemas/Amount'}
+    CancelItem:
+      description: A call of cancelOrder. See CancelOrder.
+      type: object
+      additionalProperties: false
+      required: [op, id]
+      properties:
+        op: {type: string, const: cancel}
+        id: {$ref: '#/components/schemas/OrderIdInput'}
+        reason: {$ref: '#/components/schemas/Reason'}
+    ChangeItem:
+      description: A call of updateOrder. See UpdateOrder.
+      type: object
+      additionalProperties: false
+      required: [op, id]
+      not:
+        required: [lines]
+        properties: {lines: {type: array}}
+        not: {properties: {variant: {type: 'null'}, qty: {type: 'null'}, amount: {type: 'null'}}}
+      properties:
+        op: {type: string, const: change}
+        id: {$ref: '#/components/schemas/OrderIdInput'}
+        expires_at: {$ref: '#/components/schemas/TimeInput'}
+        revision:
+          type: [integer, 'null']
+          format: int64
+          minimum: 1
+        lines:
+          type: [array, 'null']
+          items: {$ref: '#/components/schemas/NewLine'}
+          minItems: 1
+          maxItems: 100
+        codes: {$ref: '#/components/schemas/Codes'}
+        exclude: {$ref: '#/components/schemas/ExcludedPromotions'}
+        expected_total: {$ref: '#/components/schemas/Amount'}
+        variant: {$ref: '#/components/schemas/NullableVariantName'}
+        qty:
+          type: [integer, 'null']
+          format: int64
+          minimum: 1
+        amount:
+          type: [integer, 'null']
+          format: int64
+          minimum: 0
+          maximum: 1000000000000000
+    ReturnItem:
+      description: A call of returnOrder. See ReturnOrder.
+      type: object
+      additionalProperties: false
+      required: [op, id, key]
+      properties:
+        op: {type: string, const: return}
+        id: {$ref: '#/components/schemas/OrderIdInput'}
+        key: {$ref: '#/components/schemas/IdempotencyKey'}
+        sku: {$ref: '#/components/schemas/SkuName'}
+        variant: {$ref: '#/components/schemas/VariantName'}
+        ref: {$ref: '#/components/schemas/LineRef'}
+        qty:
+          type: integer
+          format: int64
+          minimum: 1
+        restock: {type: boolean}
     PlaceBatch:
       type: object
       additionalProperties: false
@@ -3518,6 +3657,8 @@ components:
     BatchResult:
       oneOf:
         - $ref: '#/components/schemas/PlacedItem'
+        - $ref: '#/components/schemas/ChangedItem'
+        - $ref: '#/components/schemas/PaidItem'
         - $ref: '#/components/schemas/FailedItem'
     PlacedItem:
       type: object
@@ -3529,6 +3670,24 @@ components:
           $ref: '#/components/schemas/OrderState'
           description: Present if order repeats an earlier response, and so may be outdated.
         order: {$ref: '#/components/schemas/Order'}
+    ChangedItem:
+      description: The result of confirm, cancel, change or return. Only a return is marked as a replay.
+      type: object
+      required: [status, order]
+      properties:
+        status: {type: integer, const: 200}
+        replayed: {type: boolean, enum: [true]}
+        current_state:
+          $ref: '#/components/schemas/OrderState'
+          description: Present if order repeats an earlier response, and so may be outdated.
+        order: {$ref: '#/components/schemas/Order'}
+    PaidItem:
+      description: The result of pay.
+      type: object
+      required: [status, payment]
+      properties:
+        status: {type: integer, const: 200}
+        payment: {$ref: '#/components/schemas/Payment'}
     FailedItem:
       description: An item of a batch that failed. With status 500 or 504, its outcome is unknown.
       type: object

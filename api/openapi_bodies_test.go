@@ -32,6 +32,9 @@ func (s *fixture) decodeBody(name string, body []byte) (decoded ledger.Request, 
 		items, p := decodeBatch(body, DefaultMaxBatchItems)
 		for _, item := range items {
 			p = cmp.Or(p, item.rejection)
+			if item.call != nil && item.call.id != someID {
+				p = cmp.Or(p, &problem{code: stock.OrderNotFound})
+			}
 		}
 		return nil, p
 	}
@@ -272,6 +275,9 @@ func edgeValues(ref *openapi3.SchemaRef) []string {
 	}
 	if schema.Properties != nil {
 		values = append(values, variants(schema, validBodies[path.Base(ref.Ref)])...)
+	}
+	for _, variant := range schema.OneOf {
+		values = append(values, edgeValues(variant)...)
 	}
 	if schema.Items != nil {
 		for _, item := range edgeValues(schema.Items) {

@@ -45,7 +45,9 @@ var validBodies = map[string]string{
 
 	"PlaceOrder": `{"sku":"shoe","user":"bob"}`, "PlaceBatch": `{"orders":[{"key":"b","sku":"shoe","user":"bob"}]}`, "ConfirmOrder": `{"payment_id":"p"}`,
 	"UpdateOrder": `{"qty":2}`, "CancelOrder": `{"reason":"r"}`, "ReturnOrder": `{"qty":1}`,
-	"BatchItem": `{"key":"b","sku":"shoe","user":"bob"}`, "CreateSku": `{"stock":7}`, "UpdateSku": `{"max_qty":2}`,
+	"CartItem": itemOf("", "", "k", cartOf(1)), "PayItem": payItem(someID), "ConfirmItem": itemOf("confirm", someID, "", `{"payment_id":"p"}`),
+	"CancelItem": itemOf("cancel", someID, "", `{}`), "ChangeItem": itemOf("change", someID, "", `{}`), "ReturnItem": itemOf("return", someID, "k", `{}`),
+	"OrderItem": `{"key":"b","sku":"shoe","user":"bob"}`, "CreateSku": `{"stock":7}`, "UpdateSku": `{"max_qty":2}`,
 	"AdjustSku": `{"delta":1,"reason":"r"}`, "AddNode": `{"id":"n4","peer":"a:1"}`, "TransferShard": `{"to":"n2"}`, "RebuildReplica": `{"node":"n2"}`,
 	"SwitchSite":     `{"site":"west"}`,
 	"CountSku":       `{"on_hand":8,"sold_seen":0,"counted_at":"2026-11-11T12:00:01Z"}`,

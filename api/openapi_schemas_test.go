@@ -168,6 +168,9 @@ func TestEveryDocumentedFieldOccurs(t *testing.T) {
 	pay := order + "/payments"
 	seen.addText(t, "Payment", s.public(pay, `{"payment_id":"in time"}`).body)
 	seen.addText(t, "Order", s.public(order+"/return", `{}`, "Idempotency-Key: r").body)
+	id := path.Base(order)
+	ops := batchOf(payItem(id), itemOf("return", id, "r", `{}`), itemOf("cancel", s.place("l", `{"sku":"cap","user":"bob"}`), "", `{}`))
+	seen.addText(t, "BatchResults", s.public(postBatch, ops).body)
 	seen.addText(t, "Sku", s.admin("POST /v1/skus/cap/freeze", "", recovering).body)
 	s.admin(postSKUs, skuBatchOf(maxPageSize))
 	seen.addText(t, "Reopened", s.admin("POST /v1/cluster/reopen", "").body)

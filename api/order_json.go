@@ -1,13 +1,11 @@
 // This file holds the JSON of an order, in both directions. It is written by hand because it runs
-// once per order (ADR 58); all other request bodies use request.decode. To add a field, follow
+// once per order (ADR 58); the bodies of rarer calls use request.decode. To add a field, follow
 // docs/design/recipes.md.
 
 package api
 
 import (
-	"bytes"
 	"cmp"
-	"fmt"
 	"math"
 	"slices"
 	"strconv"
@@ -50,9 +48,9 @@ var (
 		"qty", "variant", "client_ref", "amount", "unit_price", "expected_total", "any_of", "ticket", "hold_ttl_ms", "ref",
 		"codes", "exclude", "shop", "tags", "score", "wave", "waitlist",
 	}
-	// A single order has its key in a header, and only a single order can have lines.
+	// A single order has its key in a header.
 	singleOrderFields = slices.Concat([]string{skuAt: "sku", userAt: "user", "lines"}, orderFields)
-	batchItemFields   = slices.Concat([]string{skuAt: "sku", userAt: "user", keyAt: "key"}, orderFields)
+	batchItemFields   = slices.Concat([]string{skuAt: "sku", userAt: "user", keyAt: "key", "lines"}, orderFields)
 )
 
 func decodeOrder(body []byte, o *orderBody) *problem {
@@ -74,7 +72,6 @@ func (o *orderBody) scan(s *scanner, names []string) *problem {
 		switch name := names[i]; name {
 		case "sku":
 			o.SKU, p = s.textLike(name, s.sku)
-			s.sku = o.SKU
 		case "user":
 			o.User, p = s.text(name)
 		case "qty":
@@ -111,7 +108,7 @@ func (o *orderBody) scan(s *scanner, names []string) *problem {
 	if p != nil {
 		return p
 	}
-	if p := o.checkMembers(names, seen); p != nil {
+	if p := o.checkMembers(s, names, seen); p != nil {
 		return p
 	}
 	o.Variant = chosen.variant
@@ -125,7 +122,7 @@ func (o *orderBody) scan(s *scanner, names []string) *problem {
 }
 
 // checkMembers checks which members the order has, and its texts. It reports errors like scan.
-func (o *orderBody) checkMembers(names []string, seen fieldSet) *problem {
+func (o *orderBody) checkMembers(s *scanner, names []string, seen fieldSet) *problem {
 	inBatch := names[keyAt] == "key"
 	switch {
 	case !seen.has(skuAt) && o.lines == nil:
@@ -145,10 +142,22 @@ func (o *orderBody) checkMembers(names []string, seen fieldSet) *problem {
 		}
 	}
 	o.rejection = cmp.Or(o.rejection,
-		invalidIf("sku", stock.CheckSKU(o.SKU)),
+		s.checkSKU(o.SKU),
 		invalidIf("user", stock.CheckText(o.User, 1, stock.MaxUserBytes)),
 		invalidIf("client_ref", stock.CheckText(o.ClientRef, 0, stock.MaxClientRefBytes)))
 	return nil
+}
+
+// checkSKU validates a run of equal SKUs only once.
+func (s *scanner) checkSKU(sku string) *problem {
+	if sku != "" && sku == s.sku {
+		return nil
+	}
+	p := invalidIf("sku", stock.CheckSKU(sku))
+	if p == nil {
+		s.sku = sku
+	}
+	return p
 }
 
 // scanOption reads score, wave or waitlist. It leaves o.Options nil while all options are zero.
@@ -176,26 +185,6 @@ func (o *orderBody) scanOption(s *scanner, name string) (p *problem) {
 		o.Options = new(options)
 	}
 	return p
-}
-
-func decodeBatch(body []byte, maxItems int) ([]orderBody, *problem) {
-	s, p := newScanner(body)
-	if p != nil {
-		return nil, p
-	}
-	const minItemBytes = len(`{"key":"","sku":"","user":""}`)
-	items := make([]orderBody, 0, min(maxItems, len(body)/minItemBytes, bytes.Count(body, []byte("{"))))
-	p = s.batch("orders", maxItems, func(i int) *problem {
-		items = append(items, orderBody{})
-		if p := items[i].scan(&s, batchItemFields); p != nil {
-			return p.within(fmt.Sprintf("orders[%d]", i))
-		}
-		return nil
-	})
-	if p != nil {
-		return nil, p
-	}
-	return items, nil
 }
 
 // batch scans a whole body whose only field is an array of 1 to limit items. It calls item with the

@@ -111,11 +111,11 @@ func (d *diversion) endLookup(o *ledger.Place) {
 }
 
 // count adds delta to the undecided orders with the key of each given order.
-func (d *diversion) count(delta int, orders ...ledger.Request) {
+func (d *diversion) count(delta int, orders ...*ledger.Place) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, o := range orders {
-		key := keyOf(o.(*ledger.Place))
+		key := keyOf(o)
 		d.undecided[key] += delta
 		if d.undecided[key] == 0 {
 			delete(d.undecided, key)

@@ -66,7 +66,7 @@ var features = map[string]feature{
 	"rise":         {bit: stock.FeatureRise},
 	"swap":         {bit: stock.FeatureSwap, brings: "variants"},
 	"shadow":       {bit: stock.FeatureShadow},
-	"batch":        {bit: stock.FeatureBatch},
+	"batch":        {},
 	"codes":        {brings: "coupon"},
 	"optional":     {brings: "lines"},
 	"coupon":       {brings: "priced"},

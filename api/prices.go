@@ -236,8 +236,5 @@ func priceFields(b []byte, unitPrice stock.Amount, discounts stock.Discounts) []
 		return b
 	}
 	b = intField(b, "unit_price", unitPrice.Value())
-	return appendArray(fieldName(b, "discounts"), discounts.List(), func(b []byte, d *stock.Discount) []byte {
-		b = appendString(append(b, `{"promotion":`...), d.Promotion)
-		return append(intField(b, "amount", d.Amount), '}')
-	})
+	return discounts.AppendJSON(fieldName(b, "discounts"))
 }

@@ -10,9 +10,9 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"holdfast/cluster/cart"
 	"holdfast/cluster/meta"
 	"holdfast/stock"
-	"holdfast/stock/ledger"
 )
 
 const tenPercent = `{"promotions":[{"id":"ten","scope":"platform","type":"discount","percent_off":10}]}`
@@ -159,23 +159,23 @@ func TestBatchMixesAllKindsOfItems(t *testing.T) {
 	}
 }
 
-// onlyDoAll is a Core without any other method.
-type onlyDoAll struct {
+// onlyDoBatch is a Core without any other method.
+type onlyDoBatch struct {
 	Core
 	all   Core
 	calls int
 }
 
-func (c *onlyDoAll) DoAll(ctx context.Context, rs []ledger.Request) []stock.Outcome {
+func (c *onlyDoBatch) DoBatch(ctx context.Context, items []cart.Item) []stock.Outcome {
 	c.calls++
-	return c.all.DoAll(ctx, rs)
+	return c.all.DoBatch(ctx, items)
 }
 
-func TestPricedBatchWithoutCouponsIsOneCall(t *testing.T) {
+func TestPricedBatchIsOneCall(t *testing.T) {
 	t.Parallel()
 	s := newPricedShop(t)
 	s.want(s.admin(putPromotions, tenPercent), 200, "")
-	core := &onlyDoAll{all: s.core}
+	core := &onlyDoBatch{all: s.core}
 	s.server.real.core = core
 	if got := s.batchOfBoots(`"unit_price":100`, `"amount":7`, `"unit_price":200,"expected_total":180`); got != "ok:90 ok:7 ok:180" || core.calls != 1 {
 		t.Errorf("%s in %d calls", got, core.calls)

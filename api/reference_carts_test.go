@@ -85,13 +85,13 @@ func refOrderMembers(seen map[string]bool) *refError {
 	return refMissing(seen, "user")
 }
 
-type confirmBody struct {
+type refConfirmed struct {
 	paymentID string
 	revision  int64
 	amount    stock.Amount
 }
 
-func refConfirm(b []byte) (c confirmBody, v *refError) {
+func refConfirm(b []byte) (c refConfirmed, v *refError) {
 	v = refBody(b, []string{"payment_id", "revision", "amount"}, func(r *refParser, name string) (v *refError) {
 		if name == "amount" {
 			bad, v := r.money(name, &c.amount)
@@ -109,14 +109,14 @@ func refConfirm(b []byte) (c confirmBody, v *refError) {
 	return c, v
 }
 
-type returnBody struct {
+type refReturned struct {
 	sku, variant string
 	ref          *string
 	qty          int64
 	restock      bool
 }
 
-func refReturn(b []byte) (back returnBody, v *refError) {
+func refReturn(b []byte) (back refReturned, v *refError) {
 	back.restock = true
 	v = refBody(b, []string{"sku", "variant", "ref", "qty", "restock"}, func(r *refParser, name string) (v *refError) {
 		switch name {

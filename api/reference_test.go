@@ -362,13 +362,36 @@ func refBatch(b []byte, most int) (items []orderBody, bads []*refError, v *refEr
 	return items, bads, v
 }
 
+// refOp is the verdict on an item with op, which checkAsItem covers instead.
+var refOp = new(refError)
+
+// item lets no error in an item with op or lines fail the batch, if the item is valid JSON.
 func (r *refParser) item() (o orderBody, bad, v *refError) {
+	var members map[string]json.RawMessage
+	d := json.NewDecoder(bytes.NewReader(r.rest))
+	_ = d.Decode(&members) // Invalid JSON leaves members empty.
+	after := r.rest[d.InputOffset():]
+	o, bad, v = r.orderItem()
+	switch {
+	case members["op"] != nil:
+		bad = refOp
+	case members["lines"] == nil:
+		return o, bad, v
+	case v != nil:
+		bad = v
+	}
+	r.rest = after
+	return o, bad, nil
+}
+
+func (r *refParser) orderItem() (o orderBody, bad, v *refError) {
 	o.Qty = 1
 	r.chosen = cart.Line{}
-	seen, v := r.object(append(refOrderNames, "key"), func(name string) *refError { return r.order(&o, name, &bad) })
-	if v == nil {
-		v = refMissing(seen, "sku", "user", "key")
+	seen, v := r.object(append(refOrderNames, "key", "lines"), func(name string) *refError { return r.order(&o, name, &bad) })
+	if !seen["lines"] {
+		v = first(v, refMissing(seen, "sku"))
 	}
+	v = first(v, refMissing(seen, "user", "key"), refOrderMembers(seen))
 	refChoose(&o, &r.chosen)
 	return o, lateOrder(&o, bad, true), v
 }

@@ -37,16 +37,19 @@ type request struct {
 	r      *http.Request
 	conn   transport.Conn // zero if the request did not arrive through Server.Serve
 
-	id       string
-	params   [2]string     // path parameters
-	query    url.Values    // set by parseQuery; each parameter has one value
-	ifID     stock.SKUID   // the query parameter if_id, or 0
-	caller   access.Caller // zero without API keys
-	timeout  time.Duration // time left for the Core
-	in, out  []byte        // request body and response body
-	users    []string      // scratch space of recordRefusals
-	reserved int64         // share of Server.bodyMemory
+	id           string
+	params       [2]string     // path parameters
+	query        url.Values    // set by parseQuery; each parameter has one value
+	ifID         stock.SKUID   // the query parameter if_id, or 0
+	caller       access.Caller // zero without API keys
+	timeout      time.Duration // time left for the Core
+	in, out      []byte        // request body and response body
+	users        []string      // scratch space of recordRefusals
+	reserved     int64         // share of Server.bodyMemory and Server.spareMemory
+	spare        int64         // the part of reserved that is spare memory
+	headerValues []string      // unused space for setHeader
 
+	isOrderBatch  bool // its body may get spare memory
 	hasTurn       bool // occupies an element of Server.turns
 	hasShadowSlot bool // counts in router.shadowRequests
 	awaitedQueue  bool // has waited for the state of a queue
@@ -107,7 +110,10 @@ func (req *request) finish() {
 	}
 	req.scope.metrics.sent.Add(float64(req.sent))
 	if req.reserved > 0 {
-		s.bodyMemory.Return(req.caller.Party(), req.reserved)
+		s.bodyMemory.Return(req.caller.Party(), req.reserved-req.spare)
+	}
+	if req.spare > 0 {
+		s.spareMemory.Return(req.caller.Party(), req.spare)
 	}
 	if req.hasShadowSlot {
 		req.router.shadowRequests.Return(share.Shadow, 1)
@@ -176,12 +182,27 @@ var (
 	cacheFiveSeconds = []string{"max-age=5"}
 )
 
+// setHeader sets a header with a canonical name, unless the value is empty. The headers of an order
+// share one allocation.
+func (req *request) setHeader(name, value string) {
+	const headersOfAnOrder = 5
+	if value == "" {
+		return
+	}
+	if len(req.headerValues) == 0 {
+		req.headerValues = make([]string, headersOfAnOrder)
+	}
+	req.headerValues[0] = value
+	req.w.Header()[name] = req.headerValues[:1:1]
+	req.headerValues = req.headerValues[1:]
+}
+
 // write sends a complete response.
 func (req *request) write(status int, contentType []string, body []byte) {
 	h := req.w.Header()
 	req.auditResult(status)
 	h["Content-Type"] = contentType
-	h["Content-Length"] = []string{strconv.Itoa(len(body))}
+	req.setHeader("Content-Length", strconv.Itoa(len(body)))
 	req.writeHeader(status)
 	n, err := req.w.Write(body)
 	req.sent += n
@@ -253,7 +274,7 @@ func (req *request) setServerTiming() {
 	var buf [64]byte
 	b := strconv.AppendFloat(append(buf[:0], "admit;dur="...), millis(req.start, req.coreStart), 'f', 3, 64)
 	b = strconv.AppendFloat(append(b, ", commit;dur="...), millis(req.coreStart, req.coreEnd), 'f', 3, 64)
-	req.w.Header()["Server-Timing"] = []string{string(b)}
+	req.setHeader("Server-Timing", string(b))
 }
 
 func millis(from, to time.Time) float64 { return float64(to.Sub(from).Microseconds()) / 1000 }

@@ -15,8 +15,10 @@ import (
 type scanner struct {
 	b []byte
 	i int // offset of the next byte
-	// sku is the SKU of the previous order, which the orders of a batch mostly share.
+	// sku is the last valid SKU of an order, which the orders of a batch mostly share.
 	sku string
+	// op is likewise the previous op.
+	op string
 	// anyOf is likewise the previous valid any_of, and anyOfText is its JSON.
 	anyOf     []string
 	anyOfText []byte
@@ -252,7 +254,7 @@ func (s *scanner) peek() byte {
 
 func (s *scanner) skipSpace() {
 	for ; s.i < len(s.b); s.i++ {
-		if c := s.b[s.i]; c != ' ' && c != '\t' && c != '\n' && c != '\r' {
+		if c := s.b[s.i]; c > ' ' || (c != ' ' && c != '\t' && c != '\n' && c != '\r') {
 			return
 		}
 	}

@@ -54,7 +54,7 @@ func (s *Server) newScope(shadow bool) *scope {
 		sc.monitor = cfg.Monitor
 		sc.memoryLimit = cfg.MaxBodyMemoryBytes
 		sc.memoryBound = boundMemory
-		sc.metrics = newMetrics(cfg.Registry, &s.bodyMemory, sc.queues)
+		sc.metrics = newMetrics(cfg.Registry, func() int64 { return s.bodyMemory.Used() + s.spareMemory.Used() }, sc.queues)
 	}
 	sc.batches = newBatchGate(cfg.BatchGateThreshold, sc.metrics.waitingBatches)
 	return sc
@@ -136,25 +136,28 @@ func (c shadowCore) Do(ctx context.Context, r ledger.Request) stock.Outcome {
 
 // DoAll implements Core.
 func (c shadowCore) DoAll(ctx context.Context, rs []ledger.Request) []stock.Outcome {
-	outcomes := c.all.DoAll(ctx, editedAll(rs, func(r *ledger.Request) { *r = shadowRequest(*r) }))
-	for i := range outcomes {
-		outcomes[i] = publicOutcome(outcomes[i])
-	}
-	return outcomes
+	return publicOutcomes(c.all.DoAll(ctx, editedAll(rs, func(r *ledger.Request) { *r = shadowRequest(*r) })))
+}
+
+// DoBatch implements Core.
+func (c shadowCore) DoBatch(ctx context.Context, items []cart.Item) []stock.Outcome {
+	return publicOutcomes(c.all.DoBatch(ctx, editedAll(items, func(it *cart.Item) {
+		if it.Request != nil {
+			it.Request = shadowRequest(it.Request)
+		}
+		it.Placement = edited(it.Placement, shadowPlacement)
+		it.Change = edited(it.Change, shadowChange)
+	})))
 }
 
 // Place implements Core.
 func (c shadowCore) Place(ctx context.Context, p *cart.Placement) stock.Outcome {
-	placement := *p
-	placement.Lines = shadowLines(p.Lines)
-	return publicOutcome(c.all.Place(ctx, &placement))
+	return publicOutcome(c.all.Place(ctx, edited(p, shadowPlacement)))
 }
 
 // Change implements Core.
 func (c shadowCore) Change(ctx context.Context, change *cart.Change) stock.Outcome {
-	renamed := *change
-	renamed.Lines = shadowLines(change.Lines)
-	return publicOutcome(c.all.Change(ctx, &renamed))
+	return publicOutcome(c.all.Change(ctx, edited(change, shadowChange)))
 }
 
 // Quote implements Core. Package cart looks up the coupons and gifts of the lines' scope.
@@ -202,8 +205,10 @@ func (c shadowCore) SKUs(ctx context.Context, after string, limit int, filter st
 // Shards implements Core.
 func (c shadowCore) Shards() []stock.Partition { return c.all.Shards() }
 
-// Locate implements Core.
-func (c shadowCore) Locate(sku string) (uint32, string) { return c.all.Locate(stock.ShadowName(sku)) }
+// LocatePartition implements Core. A shadow SKU has the partition of its public name.
+func (c shadowCore) LocatePartition(p stock.Partition) (uint32, string) {
+	return c.all.LocatePartition(p)
+}
 
 // shadowRequest panics if a handler has bypassed scope.orderID, or sends a type that is closed.
 func shadowRequest(r ledger.Request) ledger.Request {
@@ -214,8 +219,19 @@ func shadowRequest(r ledger.Request) ledger.Request {
 	return renamed
 }
 
+func shadowPlacement(p *cart.Placement) { p.Lines = shadowLines(p.Lines) }
+
+func shadowChange(c *cart.Change) { c.Lines = shadowLines(c.Lines) }
+
 func shadowLines(lines []cart.Line) []cart.Line {
 	return editedAll(lines, func(line *cart.Line) { addPrefix(&line.SKU) })
+}
+
+func publicOutcomes(outcomes []stock.Outcome) []stock.Outcome {
+	for i := range outcomes {
+		outcomes[i] = publicOutcome(outcomes[i])
+	}
+	return outcomes
 }
 
 // publicOutcome returns out with the names that clients use.

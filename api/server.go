@@ -57,14 +57,16 @@ type Server struct {
 	limiter                    atomic.Pointer[limiter]
 	*queueService
 	verify cart.Verifier // Server.verifiedTicket; a method value would allocate for each cart
-	// bodyMemory is the sum of request.reserved over all requests in flight.
-	bodyMemory   share.Pool
-	explains     share.Pool // the running calls of Monitor.Explain
-	promotions   promotionCache
-	variantViews *variantViews
-	readTurns    readTurns
-	backingUp    atomic.Bool
-	draining     atomic.Bool
+	// bodyMemory + spareMemory is the sum of request.reserved over all requests in flight.
+	bodyMemory     share.Pool
+	spareMemory    share.Pool // only for the ops of batches
+	partitionHints func() map[uint32]string
+	explains       share.Pool // the running calls of Monitor.Explain
+	promotions     promotionCache
+	variantViews   *variantViews
+	readTurns      readTurns
+	backingUp      atomic.Bool
+	draining       atomic.Bool
 	// feedWaits counts the requests that wait for events.
 	feedWaits   share.Pool
 	feedReaders *feedReaders
@@ -82,6 +84,7 @@ func New(cfg Config) (*Server, error) {
 	s.serving, s.stopServing = context.WithCancel(context.Background())
 	s.queueService = newQueueService(&s.cfg)
 	s.verify = s.verifiedTicket
+	s.partitionHints = sync.OnceValue(s.buildPartitionHints)
 	s.real = s.newScope(false)
 	s.shadow = s.newScope(true)
 	s.metrics = s.real.metrics

@@ -116,8 +116,8 @@ func appendVariant(b []byte, v *stock.Variant) []byte {
 // nameField binds a member that follows the rules of SKU names.
 func nameField(name string, dst *string) field {
 	return field{name: name, dst: scanFunc(func(s *scanner) (p *problem) {
-		*dst, p = s.text(name)
-		return cmp.Or(p, invalidIf(name, stock.CheckSKU(*dst)))
+		*dst, p = scanName(s, name)
+		return p
 	})}
 }
 

@@ -17,7 +17,6 @@ import (
 	"holdfast/api/monitor/watch"
 	"holdfast/cluster/cart"
 	"holdfast/stock"
-	"holdfast/stock/ledger"
 )
 
 // Monitor counts the traffic of the public listener and describes the cluster. A node uses
@@ -117,29 +116,54 @@ func (req *request) countRequest(elapsed time.Duration) {
 	}
 }
 
-// countOrders counts the outcomes of orders, but not replays, and records the refusals. It counts a
-// run of equal outcomes at once, so that a batch for one SKU costs little more than one order.
-func (req *request) countOrders(orders []ledger.Request, outcomes []stock.Outcome) {
-	m := req.scope.monitor
-	if m == nil || len(outcomes) != len(orders) {
-		return
+// countOrder counts the outcome of an order, unless it is a replay, and records a refusal.
+func (req *request) countOrder(o *orderBody, out *stock.Outcome) {
+	switch {
+	case req.scope.monitor == nil:
+	case o.countsAsCart(out):
+		req.countCart(o.User, o.lines, out)
+	default:
+		req.countEqual(o.SKU, out, 1, func(int) string { return o.User })
 	}
-	skuOf := func(i int) string { return orders[i].(*ledger.Place).SKU }
-	for start, end := 0, 0; start < len(orders); start = end {
-		sku := skuOf(start)
-		first := &outcomes[start]
-		for end++; end < len(orders); end++ {
-			out := &outcomes[end]
-			if out.Code != first.Code || out.Replayed != first.Replayed || skuOf(end) != sku {
-				break
+}
+
+func (o *orderBody) countsAsCart(out *stock.Outcome) bool {
+	return len(o.lines) > 1 || hasDerivedLines(out.Order)
+}
+
+// countItems is countOrder for the executed orders of a batch. It counts a run of equal outcomes at
+// once, so that a batch for one SKU costs little more than one order.
+func (req *request) countItems(items []batchItem) {
+	for req.scope.monitor != nil && len(items) > 0 {
+		n := 1
+		switch first := &items[0]; {
+		case first.call != nil || first.out == nil:
+		case first.countsAsCart(first.out):
+			req.countCart(first.User, first.lines, first.out)
+		default:
+			for n < len(items) && items[n].countsLike(first) {
+				n++
 			}
+			req.countEqual(first.SKU, first.out, n, func(i int) string { return items[i].User })
 		}
-		if first.Code != stock.OK || !first.Replayed {
-			m.CountOrders(sku, first.Code, end-start)
-		}
-		if first.Code != stock.OK {
-			req.recordRefusals(sku, orders[start:end], first.Code)
-		}
+		items = items[n:]
+	}
+}
+
+func (it *batchItem) countsLike(first *batchItem) bool {
+	if it.call != nil || it.out == nil || it.countsAsCart(it.out) {
+		return false
+	}
+	return it.SKU == first.SKU && it.out.Code == first.out.Code && it.out.Replayed == first.out.Replayed
+}
+
+// countEqual counts n orders of a SKU that have the same outcome.
+func (req *request) countEqual(sku string, out *stock.Outcome, n int, userOf func(i int) string) {
+	if out.Code != stock.OK || !out.Replayed {
+		req.scope.monitor.CountOrders(sku, out.Code, n)
+	}
+	if out.Code != stock.OK {
+		req.recordRefusals(sku, out.Code, n, userOf)
 	}
 }
 
@@ -148,7 +172,7 @@ func (req *request) countOrders(orders []ledger.Request, outcomes []stock.Outcom
 func (req *request) countCart(user string, lines []cart.Line, out *stock.Outcome) {
 	m := req.scope.monitor
 	replayedSuccess := out.Code == stock.OK && out.Replayed
-	if m == nil || replayedSuccess {
+	if replayedSuccess {
 		return
 	}
 	m.CountCart(out.Code)
@@ -158,6 +182,9 @@ func (req *request) countCart(user string, lines []cart.Line, out *stock.Outcome
 			if i == 0 || line.SKU != taken[i-1].SKU {
 				m.CountLine(line.SKU, stock.OK)
 			}
+		}
+		if out.Order.Cart == nil || len(out.Order.Cart.Dropped) == 0 {
+			return
 		}
 	}
 	at := stock.TimeOf(cmp.Or(req.coreEnd, req.start))
@@ -194,26 +221,26 @@ func refusedSKUs(lines []cart.Line, out *stock.Outcome) map[string]stock.Code {
 // countRejection counts an order that a limit kept from the Core.
 func (req *request) countRejection(o *orderBody, p *problem) {
 	if m := req.scope.monitor; m != nil {
+		user := func(int) string { return o.User }
 		m.CountOrders(o.SKU, stock.Overloaded, 1)
-		req.recordRefusals(o.SKU, []ledger.Request{&o.Place}, p.code)
+		req.recordRefusals(o.SKU, p.code, 1, user)
 		for _, line := range risingLines(o.lines, nil) {
 			if line.SKU != o.SKU {
 				m.CountLine(line.SKU, stock.Overloaded)
-				req.recordRefusals(line.SKU, []ledger.Request{&o.Place}, p.code)
+				req.recordRefusals(line.SKU, p.code, 1, user)
 			}
 		}
 	}
 }
 
-// recordRefusals copies the users to a pooled slice. Passing orders to the Monitor would move each
-// caller's slice to the heap.
-func (req *request) recordRefusals(sku string, orders []ledger.Request, code stock.Code) {
+// recordRefusals copies the users of n orders to a pooled slice, so that it allocates nothing.
+func (req *request) recordRefusals(sku string, code stock.Code, n int, userOf func(i int) string) {
 	// Each call takes a lock. Groups share its cost, and keep the pooled slice small.
 	const usersPerCall = 256
 	at := stock.TimeOf(cmp.Or(req.coreEnd, req.start))
-	for i, o := range orders {
-		req.users = append(req.users, o.(*ledger.Place).User)
-		if len(req.users) == usersPerCall || i == len(orders)-1 {
+	for i := range n {
+		req.users = append(req.users, userOf(i))
+		if len(req.users) == usersPerCall || i == n-1 {
 			req.scope.monitor.RecordRefusals(sku, req.users, problemTypeOf(code).name, at)
 			clear(req.users)
 			req.users = req.users[:0]

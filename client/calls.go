@@ -9,6 +9,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -19,7 +20,22 @@ type object = map[string]any
 // orderStateHeader has the current state of an order if the body repeats an earlier response.
 const orderStateHeader = "Holdfast-Order-State"
 
-func orderPath(id string) string { return "/v1/orders/" + url.PathEscape(id) }
+const batchPath = "/v1/orders:batch"
+
+// orderCall returns a request to the leader of an order's shard. suffix follows the ID in the path.
+func (c *Client) orderCall(method, id, suffix string, body any) *call {
+	k := c.public.call(method, "/v1/orders/"+url.PathEscape(id)+suffix, body)
+	k.partition = partitionOfOrder(id)
+	return k
+}
+
+// orderOf returns the order in the result of submit.
+func orderOf(r reply, err error) (Order, error) {
+	if err != nil {
+		return Order{}, err
+	}
+	return *r.Order, nil
+}
 
 func skuPath(sku string) string { return "/v1/skus/" + url.PathEscape(sku) }
 
@@ -32,13 +48,17 @@ func outcomePath(sku, key string) string { return skuPath(sku) + "/outcomes/" + 
 // caller, and returns a replayed order without an error even if its State shows that it has ended.
 func (c *Client) PlaceOrder(ctx context.Context, key string, o NewOrder) (p Placed, err error) {
 	k := c.public.call("POST", "/v1/orders", nil).withKey(key)
-	k.sku = o.Coordinator()
+	k.partition = PartitionOf(o.Coordinator())
 	k.priority = o.Priority
-	k.refusing = o.Lines == nil && !o.Waitlist && c.routes.isRefusing(o.SKU)
-	err = c.execute(ctx, k, func(ctx context.Context) error { return c.placeOnce(ctx, k, &o, &p) })
-	if o.Lines == nil {
-		c.routes.noteResult(o.SKU, p.Replayed, err)
+	cmd := command{op: opPlace, lines: o.Lines, spreadSKU: o.spreadSKU(), validUTF8: o.validUTF8()}
+	k.refusing = c.routes.isRefusing(cmd.spreadSKU)
+	r, err := c.submit(ctx, k, &cmd, o.appendFields)
+	if err == nil {
+		p.Order = *r.Order
+		p.Replayed = r.Replayed
+		p.RequestID = r.requestID
 	}
+	c.routes.noteResult(o.SKU, p.Replayed, err)
 	// The overflow cluster has other promotions and coupons, so it must not price the order.
 	if c.overflow != nil && !k.inDoubt && CodeOf(err) == "diverted" && !o.isPriced() {
 		p, err = c.overflowClient().PlaceOrder(ctx, key, o)
@@ -61,9 +81,18 @@ func (c *Client) overflowClient() *Client {
 // retrying client retries a failed request, but not failed items. If an item has text that is not
 // UTF-8, PlaceBatch sends nothing and returns ErrNotUTF8.
 func (c *Client) PlaceBatch(ctx context.Context, items []BatchItem) (results []BatchResult, err error) {
-	k := c.batchCall(items)
+	k := c.public.call("POST", batchPath, items)
+	k.items = len(items)
+	k.refusing = c.routes.allRefusing(items)
+	if len(items) > 0 {
+		k.partition = PartitionOf(items[0].Coordinator())
+	}
 	err = c.fetch(ctx, k, func(body []byte) (err error) {
 		results, err = k.batchResults(body)
+		if slices.ContainsFunc(results, func(r BatchResult) bool { return r.payment != nil }) {
+			results = nil
+			return notHoldfast(errWrongResult)
+		}
 		return err
 	})
 	for i := range results {
@@ -74,36 +103,40 @@ func (c *Client) PlaceBatch(ctx context.Context, items []BatchItem) (results []B
 
 // Order returns the current state of an order.
 func (c *Client) Order(ctx context.Context, id string) (Order, error) {
-	return do[Order](ctx, c, c.public.call("GET", orderPath(id), nil))
+	return do[Order](ctx, c, c.orderCall("GET", id, "", nil))
 }
 
 // Confirm records a payment that the shop can still void. After a 409, such as underpaid or
 // revision_mismatch, that payment can never buy the order.
 func (c *Client) Confirm(ctx context.Context, id string, charge Charge) (Order, error) {
-	return do[Order](ctx, c, c.public.call("POST", orderPath(id)+"/confirm", charge))
+	cmd := command{op: opConfirm, id: id, validUTF8: validTexts(charge.PaymentID)}
+	return orderOf(c.submit(ctx, c.orderCall("POST", id, "/confirm", nil), &cmd, charge.appendFields))
 }
 
 // ReportPayment reports a payment and returns the final decision. A refund that is due is a
 // result, not an error.
 func (c *Client) ReportPayment(ctx context.Context, id string, charge Charge) (Payment, error) {
-	return do[Payment](ctx, c, c.public.call("POST", orderPath(id)+"/payments", charge))
+	cmd := command{op: opPay, id: id, validUTF8: validTexts(charge.PaymentID)}
+	r, err := c.submit(ctx, c.orderCall("POST", id, "/payments", nil), &cmd, charge.appendFields)
+	if err != nil {
+		return Payment{}, err
+	}
+	return *r.payment, nil
 }
 
 // MarkRefunded records that a payment was paid back, even before it was reported. For the payment
 // that bought the order, it fails with payment_bought_order; use Return instead.
 func (c *Client) MarkRefunded(ctx context.Context, id, paymentID string) (Refund, error) {
-	return do[Refund](ctx, c, c.public.call("POST", orderPath(id)+"/refunds", object{"payment_id": paymentID}))
+	return do[Refund](ctx, c, c.orderCall("POST", id, "/refunds", object{"payment_id": paymentID}))
 }
 
 // UpdateOrder changes an unpaid order. It needs no key: the server recognizes a repetition of the
 // latest change, and refuses older changes with revision_mismatch.
 func (c *Client) UpdateOrder(ctx context.Context, id string, p OrderPatch) (Order, error) {
-	p.ExpiresAt = p.ExpiresAt.Truncate(time.Millisecond) // the API rejects more decimals
-	if !validLines(p.Lines) || !validTexts(p.Variant) || !validTexts(p.Exclude...) {
-		return Order{}, &NoResponseError{Err: ErrNotUTF8, permanent: true}
-	}
-	k := c.public.call("PATCH", orderPath(id), p)
-	o, err := do[Order](ctx, c, k)
+	cmd := command{op: opChange, id: id, lines: p.Lines}
+	cmd.validUTF8 = validLines(p.Lines) && validTexts(p.Variant) && validTexts(p.Exclude...)
+	k := c.orderCall("PATCH", id, "", nil)
+	o, err := orderOf(c.submit(ctx, k, &cmd, p.appendFields))
 	if refusal, ok := errors.AsType[*Problem](err); ok && k.inDoubt && refusal.Revision > max(p.Revision, 1)+1 {
 		// An earlier attempt may have succeeded before another change replaced it.
 		err = &NoResponseError{Sent: true, Err: refusal}
@@ -113,22 +146,18 @@ func (c *Client) UpdateOrder(ctx context.Context, id string, p OrderPatch) (Orde
 
 // Cancel cancels an unpaid order. The reason may be empty.
 func (c *Client) Cancel(ctx context.Context, id, reason string) (Order, error) {
-	return do[Order](ctx, c, c.public.call("POST", orderPath(id)+"/cancel", optional(object{}, "reason", reason)))
+	cmd := command{op: opCancel, id: id, validUTF8: validTexts(reason)}
+	body := func(b []byte) []byte { return textField(b, "reason", reason) }
+	return orderOf(c.submit(ctx, c.orderCall("POST", id, "/cancel", nil), &cmd, body))
 }
 
 // Return returns units of a confirmed order. Each return needs its own idempotency key. If the
 // lines have amounts, Order.RefundAmount is what to pay back.
 func (c *Client) Return(ctx context.Context, key, id string, units ReturnUnits) (Order, error) {
-	body := optional(object{"restock": !units.Discard}, "qty", units.Qty)
-	body = optional(body, "sku", units.SKU)
-	body = optional(body, "variant", units.Variant)
-	if units.Ref != nil {
-		body["ref"] = *units.Ref
-	}
-	k := c.public.call("POST", orderPath(id)+"/return", body).withKey(key)
-	o, err := do[Order](ctx, c, k)
-	o.setCurrentState(k.header.Get(orderStateHeader))
-	return o, err
+	cmd := command{op: opReturn, id: id}
+	cmd.validUTF8 = validTexts(units.SKU, units.Variant) && (units.Ref == nil || validTexts(*units.Ref))
+	k := c.orderCall("POST", id, "/return", nil).withKey(key)
+	return orderOf(c.submit(ctx, k, &cmd, units.appendFields))
 }
 
 // optional adds a field to body unless its value is zero.

@@ -8,10 +8,11 @@
 // identifies a rejection by the server. The plain calls, such as PlaceOrder and Cancel, send each
 // request once. The client returned by Retrying resends them until the outcome is known (retry.go).
 //
-// Share one Client among all goroutines. It sends concurrent orders as batches (group.go), and to
-// the leader of their shard if Config.Nodes lists that node (route.go). Orders for a SKU that
-// cannot sell are spread over the shard's voters. If a follower fails, even a Client that does not
-// retry resends them to the leader (spread.go).
+// Share one Client among all goroutines. It sends concurrent orders, payments, cancellations,
+// changes and returns as batches (lane.go, group.go), and to the leader of their shard if
+// Config.Nodes lists that node (route.go). Orders for a SKU that cannot sell are spread over the
+// shard's voters. If a follower fails, even a Client that does not retry resends them to the leader
+// (spread.go).
 //
 // The package imports nothing of the server. Calls that manage a cluster are in api/operator.
 package client
@@ -53,9 +54,10 @@ type Config struct {
 	// HTTP. A URL may have a proxy's path prefix. An address that is not used may be empty.
 	Addr, AdminAddr string
 	// Nodes lists the public listeners of the cluster's nodes, with the host and port that each
-	// advertises. The client sends orders to the leader if it is listed, and avoids failed nodes.
-	// Orders for a sold-out SKU go to all listed voters in turn. Other requests go to the first
-	// working node, starting with Addr. Without Nodes, every request goes to Addr.
+	// advertises. The client sends orders, and calls with an order's ID, to the leader if it is
+	// listed, and avoids failed nodes. Orders for a sold-out SKU go to all listed voters in turn.
+	// Other requests go to the first working node, starting with Addr. Without Nodes, every request
+	// goes to Addr.
 	Nodes []string
 	// AdminNodes lists further admin listeners. A request goes to the first working listener,
 	// starting with AdminAddr.
@@ -71,8 +73,8 @@ type Config struct {
 	// HTTP, if set, replaces the built-in transport, MaxConns and RootCAs. Its transport must not
 	// retry. Redirects are never followed, because they would carry the API key.
 	HTTP *http.Client
-	// DisableGrouping sends each order in its own request. HTTP then gets the caller's context
-	// values, such as a trace, with every order.
+	// DisableGrouping sends each call in its own request. HTTP then gets the caller's context
+	// values, such as a trace, with every call.
 	DisableGrouping bool
 	// Overflow is a client of the overflow cluster, with an API key of that cluster. PlaceOrder
 	// sends a diverted order and all its retries there. The two clusters do not share idempotency
@@ -186,10 +188,10 @@ type call struct {
 	endpoint          endpoint
 	method, path, key string
 	body              any
-	sku               string    // if set, the request goes to this SKU's leader
+	partition         int       // the request goes to its leader, unless it is noPartition
 	serverDeadline    time.Time // if set, the server times out before it instead of the context
 	refusing          bool      // all orders are for SKUs that cannot sell; see spread.go
-	items             int       // of a batch of orders
+	items             int       // of a batch
 	priority          bool
 	ticket            string // for the header Queue-Ticket
 	ifMatch           string
@@ -207,7 +209,7 @@ type call struct {
 }
 
 func (e endpoint) call(method, path string, body any) *call {
-	return &call{endpoint: e, method: method, path: path, body: body}
+	return &call{endpoint: e, method: method, path: path, body: body, partition: noPartition}
 }
 
 func (k *call) withKey(key string) *call {
@@ -293,15 +295,9 @@ func (c *Client) newRequest(ctx context.Context, k *call, timeout time.Duration)
 	if k.endpoint == "" {
 		return nil, fmt.Errorf("%w: not configured for %s %s", ErrAddr, k.method, k.path)
 	}
-	var body []byte
-	if k.body != nil {
-		if err := checkUTF8(k.body); err != nil {
-			return nil, err
-		}
-		body, err = json.Marshal(k.body)
-		if err != nil {
-			return nil, err
-		}
+	body, err := encodeBody(k.body)
+	if err != nil {
+		return nil, err
 	}
 	base := k.endpoint
 	if k.node != nil {
@@ -343,6 +339,21 @@ func (c *Client) newRequest(ctx context.Context, k *call, timeout time.Duration)
 	return req, nil
 }
 
+func encodeBody(body any) ([]byte, error) {
+	if err := checkUTF8(body); err != nil {
+		return nil, err
+	}
+	switch body := body.(type) {
+	case nil:
+		return nil, nil
+	case encodedBody:
+		return body, nil
+	case []BatchItem:
+		return encodeBatch(body), nil
+	}
+	return json.Marshal(body)
+}
+
 // checkUTF8 rejects a body that would not arrive unchanged. encoding/json replaces invalid bytes,
 // so two different users or payments could get the same name.
 func checkUTF8(body any) error {
@@ -353,8 +364,6 @@ func checkUTF8(body any) error {
 		}
 	case SKUSpec:
 		return cmp.Or(checkUTF8(body.PublicSource), checkUTF8(body.Variants))
-	case Charge:
-		return checkUTF8(body.PaymentID)
 	case countBody:
 		return checkUTF8(body.Variant)
 	case []NewVariant:

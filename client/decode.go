@@ -5,8 +5,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"time"
+	"unicode/utf8"
 )
 
 // decode parses the body of a successful response.
@@ -14,6 +16,10 @@ func decode(body []byte, result any) error {
 	if err := json.Unmarshal(body, result); err != nil {
 		return notHoldfast(err)
 	}
+	return checkFilled(result)
+}
+
+func checkFilled(result any) error {
 	if r, ok := result.(interface{ isEmpty() bool }); ok && r.isEmpty() {
 		return notHoldfast(errors.New("the JSON lacks the fields of the result"))
 	}
@@ -39,8 +45,20 @@ func notHoldfast(cause error) error {
 	return &NoResponseError{Sent: true, Err: fmt.Errorf("%w: %w", ErrNotHoldfast, cause)}
 }
 
-// decodeResults parses the response to a batch of n orders. Each result has either an order or a
-// problem.
+var errWrongResult = errors.New("an item of the batch needs either its result or a problem")
+
+// decodeWith is decode with a fast path.
+func decodeWith[T any](scan func(*orderScanner) *T, body []byte) (*T, error) {
+	s := orderScanner{rest: body}
+	result := scan(&s)
+	if s.matched(body) && len(s.rest) == 0 {
+		return result, checkFilled(result)
+	}
+	result = new(T)
+	return result, decode(body, result)
+}
+
+// decodeResults parses the response to a batch of n items.
 func decodeResults(body []byte, n int) ([]BatchResult, error) {
 	results, ok := scanResults(body, n)
 	if !ok {
@@ -51,16 +69,25 @@ func decodeResults(body []byte, n int) ([]BatchResult, error) {
 		results = response.Results
 	}
 	if len(results) != n {
-		return nil, notHoldfast(fmt.Errorf("%d results for %d orders", len(results), n))
+		return nil, notHoldfast(fmt.Errorf("%d results for %d items", len(results), n))
 	}
 	for _, r := range results {
-		badProblem := r.Problem != nil && r.Problem.Status < 400
-		badOrder := r.Order != nil && r.Order.isEmpty()
-		if (r.Order == nil) == (r.Problem == nil) || badProblem || badOrder {
-			return nil, notHoldfast(errors.New("a result needs either an order or a problem"))
+		if !r.isValid() {
+			return nil, notHoldfast(errWrongResult)
 		}
 	}
 	return results, nil
+}
+
+// isValid reports whether r has exactly one of a problem, a payment and an order.
+func (r *BatchResult) isValid() bool {
+	switch {
+	case r.Problem != nil:
+		return r.Problem.Status >= 400 && r.payment == nil && r.Order == nil
+	case r.payment != nil:
+		return !r.payment.isEmpty() && r.Order == nil
+	}
+	return r.Order != nil && !r.Order.isEmpty()
 }
 
 // scanResults is the fast path of decodeResults. With encoding/json alone, decoding would be the
@@ -70,39 +97,106 @@ func scanResults(body []byte, n int) (results []BatchResult, ok bool) {
 	rest, ok := bytes.CutPrefix(body, []byte(`{"results":[`))
 	results = make([]BatchResult, n)
 	var s orderScanner
-	var previous []byte
+	var previous []byte // the text of the previous result, if that is a problem without a quote
 	for i := 0; ok && i < n; i++ {
-		// If a string contains these braces, the item is cut short and fails to parse.
-		end := bytes.Index(rest, []byte("}}")) + len("}}")
-		if end < len("}}") || end == len(rest) {
-			return nil, false
-		}
-		if i < n-1 && rest[end] != ',' {
-			return nil, false
-		}
-		switch item := rest[:end]; {
-		case i > 0 && results[i-1].Problem != nil && bytes.Equal(item, previous): // a sold-out SKU
+		var end int
+		switch {
+		case previous != nil && bytes.HasPrefix(rest, previous): // sold out
+			end = len(previous)
 			results[i] = results[i-1]
 			results[i].Problem = new(*results[i].Problem)
-		case !s.accepted(item, &results[i]):
-			ok = json.Unmarshal(item, &results[i]) == nil
+			results[i].Problem.Refused = slices.Clone(results[i].Problem.Refused)
+		case s.accepted(rest, &results[i]):
+			end = len(rest) - len(s.rest)
+		default:
+			end = objectEnd(rest)
+			ok = results[i].UnmarshalJSON(rest[:end]) == nil
 		}
-		previous = rest[:end]
+		previous = nil
+		if p := results[i].Problem; p != nil && p.Quote == nil {
+			previous = rest[:end]
+		}
 		rest = rest[end:]
-		if i < n-1 {
-			rest = rest[1:]
+		if ok && i < n-1 {
+			rest, ok = bytes.CutPrefix(rest, []byte(","))
 		}
 	}
 	return results, ok && string(rest) == "]}"
 }
 
-// orderScanner reads the result of a newly placed or replayed order.
+// objectEnd returns the length of the object at the start of text. If its strings contain braces,
+// the length may be wrong, and the object then fails to parse.
+func objectEnd(text []byte) int {
+	depth := 0
+	for i, c := range text {
+		switch c {
+		case '{':
+			depth++
+		case '}':
+			depth--
+		}
+		if depth == 0 {
+			return i + 1
+		}
+	}
+	return 0
+}
+
+// orderScanner reads orders and payments.
 type orderScanner struct {
 	rest   []byte
 	failed bool
-	// The orders of a batch mostly share these values, so each is converted only when it changes.
+	// These values mostly repeat within a batch, so each is converted only when it changes.
 	sku, variant, ref, state, mode, kind, promotion string
-	expires, created                                cachedTime
+	result, reason, paymentID                       string
+	expires, created, updated                       cachedTime
+}
+
+// matched reports whether text, up to s.rest, has the expected layout and no escapes.
+func (s *orderScanner) matched(text []byte) bool {
+	read := text[:len(text)-len(s.rest)]
+	return !s.failed && bytes.IndexByte(read, '\\') < 0 && utf8.Valid(read)
+}
+
+// accepted reads the successful result at the start of text. If it returns false, r is unchanged.
+func (s *orderScanner) accepted(text []byte, r *BatchResult) bool {
+	s.rest = text
+	s.failed = false
+	got := BatchResult{Status: int(s.number(`{"status":`))}
+	got.Replayed = s.skip(`,"replayed":true`)
+	current := s.optionalText(`,"current_state":"`, &s.state)
+	switch {
+	case s.skip(`,"order":`):
+		got.Order = s.order()
+		got.Order.setCurrentState(current)
+	case s.skip(`,"payment":`):
+		got.payment = s.payment()
+	default:
+		return false
+	}
+	s.expect("}")
+	if !s.matched(text) {
+		return false
+	}
+	*r = got
+	return true
+}
+
+func (s *orderScanner) payment() *Payment {
+	var one struct { // one allocation
+		payment Payment
+		parts   orderParts
+	}
+	p := &one.payment
+	p.Result = s.repeated(`{"result":"`, &s.result)
+	p.Reason = s.optionalText(`,"reason":"`, &s.reason)
+	p.Amount = s.optionalNumber(`,"amount":`)
+	p.Late = s.skip(`,"late":true`)
+	p.PaymentID = s.repeated(`,"payment_id":"`, &s.paymentID)
+	s.expect(`,"order":`)
+	s.orderInto(&p.Order, &one.parts)
+	s.expect("}")
+	return p
 }
 
 type cachedTime struct {
@@ -116,6 +210,11 @@ func (s *orderScanner) skip(prefix string) (found bool) {
 		s.rest = s.rest[len(prefix):]
 	}
 	return found
+}
+
+func (s *orderScanner) expect(prefix string) {
+	found := s.skip(prefix)
+	s.failed = s.failed || !found
 }
 
 // quoted reads prefix and then a string up to its closing quote.
@@ -155,6 +254,13 @@ func (s *orderScanner) number(prefix string) int64 {
 	s.rest = s.rest[digits:]
 	s.failed = s.failed || !found || err != nil
 	return n
+}
+
+func (s *orderScanner) numberOrZero(prefix string) int64 {
+	if !s.skip(prefix) {
+		return 0
+	}
+	return s.number("")
 }
 
 func (s *orderScanner) optionalNumber(prefix string) *int64 {

@@ -10,7 +10,8 @@ import (
 )
 
 // serverResponses returns responses to batches. A test in api/clienttest keeps them equal to the
-// server's. The first has an accepted order, its replay, and a priced order of a variant.
+// server's. The first has an accepted order, its replay, and a priced order of a variant. The
+// second has a cart and the results of all ops.
 func serverResponses(t testing.TB) [][]byte {
 	data, err := os.ReadFile("testdata/batch_responses.jsonl")
 	if err != nil {
@@ -21,16 +22,19 @@ func serverResponses(t testing.TB) [][]byte {
 
 // If the server's layout changes, the client stays correct but becomes slow.
 func TestScannerAcceptsTheServersLayout(t *testing.T) {
-	body := string(serverResponses(t)[0])
-	items := strings.SplitAfter(strings.TrimPrefix(body, `{"results":[`), "}}")
-	for i := range 3 {
-		var r BatchResult
-		if !new(orderScanner).accepted([]byte(strings.TrimPrefix(items[i], ",")), &r) || r.Replayed != (i == 1) {
-			t.Errorf("%s: %+v", items[i], r)
+	for _, body := range serverResponses(t)[:2] {
+		var response struct{ Results []json.RawMessage }
+		if err := json.Unmarshal(body, &response); err != nil {
+			t.Fatal(err)
 		}
-	}
-	if _, ok := scanResults([]byte(body), 3); !ok {
-		t.Error(body)
+		for _, item := range response.Results {
+			if !new(orderScanner).accepted(item, new(BatchResult)) {
+				t.Errorf("the scanner rejects the item %s", item)
+			}
+		}
+		if _, ok := scanResults(body, len(response.Results)); !ok {
+			t.Errorf("the scanner rejects %s", body)
+		}
 	}
 }
 

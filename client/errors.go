@@ -243,6 +243,12 @@ func isRateLimit(err error) bool {
 	return ok && (p.Bound == "limited_rps" || p.Bound == "reject_rps")
 }
 
+// isBatchLimit reports whether the node rejected a request because of a limit on batches.
+func isBatchLimit(err error) bool {
+	p, ok := errors.AsType[*Problem](err)
+	return ok && (p.Bound == "max-batch-wait" || p.Bound == "max-body-memory")
+}
+
 // isTransient reports whether a retry may get a different result.
 func isTransient(err error) bool {
 	if e, ok := errors.AsType[*NoResponseError](err); ok {

@@ -1,3 +1,5 @@
+// This file sends a command alone or in a group, with the same result. lane.go forms the groups.
+
 package client
 
 import (
@@ -6,277 +8,207 @@ import (
 	"errors"
 	"net/http"
 	"runtime"
+	"slices"
 	"sync"
 	"time"
 )
 
-// maxGroup bounds a lane. A full lane is sent without waiting for the request in flight. A group is
-// answered as a whole, so a larger one would delay its first orders.
-const maxGroup = 256
+const (
+	// maxItemBytes keeps a full group at 1 MiB, far below the size limit of a batch. A larger
+	// command is sent alone.
+	maxItemBytes = 4 << 10
+	// typicalItemBytes is used to preallocate.
+	typicalItemBytes = 128
+)
 
-// errSendAlone makes a caller send its order as a plain request. The order was not executed.
+// The values of a batch item's op.
+const (
+	opPlace   = ""
+	opPay     = "pay"
+	opConfirm = "confirm"
+	opCancel  = "cancel"
+	opChange  = "change"
+	opReturn  = "return"
+)
+
+// errSendAlone makes a caller send its command as a plain request. The command was not executed.
 var errSendAlone = errors.New("client: group rejected")
 
-// grouper sends concurrent orders as batches, without a timer. An order that finds no request in
-// flight for its shard is sent at once, by its caller. Later orders wait in a lane, and leave
-// together when that request ends. Groups therefore grow with the load.
-//
-// Invariants:
-//
-//   - A group has one shard, so an election delays only that shard's orders.
-//   - Orders that are spread have separate lanes, so a slow follower delays no order that can sell.
-//   - A group has no marked retries. Idempotency-Retry would apply to all its orders, and a retry
-//     needs its own timeout to outlast the earlier attempts (R4).
-//   - The server's timeout ends before the deadline of every order in the group.
-//   - A group's request is cancelled when its last caller has left, and not earlier.
-type grouper struct {
-	mu    sync.Mutex // guards lanes, their contents and group.callers
-	lanes map[laneKey]*lane
-
-	// Each garbage collection scans the stacks of all callers, so a large crowd makes garbage
-	// expensive.
-	orders, buffers sync.Pool // of *pendingOrder and *groupBuffers
+// command is a call that a batch can carry: a new order, or an op on the order with an ID.
+type command struct {
+	op, id    string
+	lines     []NewLine
+	spreadSKU string // see NewOrder.spreadSKU
+	validUTF8 bool   // see checkUTF8
 }
 
-// laneKey is a shard, or a partition whose shard is still unknown.
-type laneKey struct {
-	shard     uint32
+// fields appends the fields of a command's body. It is not part of command, because that would
+// move the caller's arguments to the heap.
+type fields func([]byte) []byte
+
+// reply is the result of a command that has succeeded. It has a payment after opPay, and otherwise
+// an order.
+type reply struct {
+	*BatchResult
+	requestID string
+}
+
+// member is one caller's command in a lane. The sender writes reply or err, sends true to answered,
+// and then no longer touches the member. Only a member that was answered in time is reused.
+type member struct {
+	item      []byte // of a batch
 	partition int
-	refusing  bool // see routes.isRefusing
-}
-
-// lane exists while a request for its key is in flight. The sender of that request owns it.
-type lane struct {
-	key     laneKey
-	sent    time.Time // of the request in flight
-	waiting []*pendingOrder
-}
-
-// pendingOrder is one caller's order. The sender writes result or err, sends true to answered, and
-// then no longer touches the order. Only an order that was answered in time is reused.
-type pendingOrder struct {
-	item     BatchItem
-	deadline time.Time
-	group    *group // nil until the order is sent
-	left     bool   // the caller has stopped waiting
+	class     class
+	spreadSKU string
+	deadline  time.Time
+	group     *group // nil until the command is sent
+	left      bool   // the caller has stopped waiting
 
 	answered chan bool   // has room for the sender's value and the timer's
 	timer    *time.Timer // sends false at the deadline; nil until it is first needed
 
-	result    *BatchResult // of an accepted order
-	requestID string
-	err       error
-	node      *node // that returned err
+	reply reply
+	err   error
+	node  *node // that returned err
 }
 
-// groupBuffers is the memory that sendGroup reuses.
-type groupBuffers struct {
-	items    []BatchItem
-	response bytes.Buffer
+// submit executes a command. k is the request that sends it alone.
+func (c *Client) submit(ctx context.Context, k *call, cmd *command, body fields) (r reply, err error) {
+	err = c.execute(ctx, k, func(ctx context.Context) (err error) {
+		switch {
+		case !cmd.validUTF8:
+			err = &NoResponseError{Err: ErrNotUTF8, permanent: true}
+		case c.grouper != nil && cmd.fitsGroup(k) && ctx.Err() == nil:
+			r, err = c.attemptInLane(ctx, k, cmd, body)
+		default:
+			r, err = c.attemptAlone(ctx, k, cmd, body)
+		}
+		return err
+	})
+	return r, err
 }
 
-// group is the orders of one batch request.
-type group struct {
-	orders           []*pendingOrder
-	callers          int       // that still wait
-	earliest, latest time.Time // deadlines
-	ctx              context.Context
-	cancel           context.CancelFunc
+// fitsGroup is false if the attempt needs its own headers or node, or has an invalid key or ID.
+func (cmd *command) fitsGroup(k *call) bool {
+	if k.inDoubt || k.priority || k.outage.cause != nil || k.partition == noPartition {
+		return false
+	}
+	needsKey := cmd.op == opPlace || cmd.op == opReturn
+	return !needsKey || ValidKey(k.key)
 }
 
-// placeOnce makes one attempt to place the order of k, and sets p if it succeeds. Copies of o and p
-// would enlarge the stack of every waiting caller, which is no longer cached when the caller wakes.
-func (c *Client) placeOnce(ctx context.Context, k *call, o *NewOrder, p *Placed) error {
-	if !o.validUTF8() {
-		return &NoResponseError{Err: ErrNotUTF8, permanent: true}
+func (c *Client) attemptInLane(ctx context.Context, k *call, cmd *command, body fields) (reply, error) {
+	g := c.grouper
+	m := g.newMember(k, cmd, body)
+	if len(m.item) > maxItemBytes {
+		return c.attemptAlone(ctx, k, cmd, body)
 	}
-	if c.grouper == nil || k.inDoubt || k.outage.cause != nil || k.priority || !fitsGroup(k.key, o) || ctx.Err() != nil {
-		return c.placeAlone(ctx, k, o, p)
+	var key laneKey
+	key, m.class = c.routes.laneOf(k, cmd)
+	if l := c.join(key, m); l != nil {
+		g.recycle(m)
+		defer c.release(l)
+		return c.attemptAlone(ctx, k, cmd, body)
 	}
-	key := laneKey{shard: c.routes.shard(o.SKU), refusing: k.refusing}
-	if key.shard == 0 {
-		key.partition = PartitionOf(o.SKU)
-	}
-	order, _ := c.grouper.orders.Get().(*pendingOrder)
-	if order == nil {
-		order = &pendingOrder{answered: make(chan bool, 2)}
-	}
-	order.item.Key = k.key
-	order.item.NewOrder = *o
-	order.deadline = k.deadline
-	order.item.detach() // The group may be encoded after this call has ended.
-	if l := c.join(key, order); l != nil {
-		c.grouper.recycle(order)
-		defer func() {
-			if !c.grouper.closeIfEmpty(l) {
-				go c.drain(l)
-			}
-		}()
-		return c.placeAlone(ctx, k, o, p)
-	}
-	reusable, err := order.wait(ctx)
+	reusable, err := m.wait(ctx)
 	if err != nil {
-		return &NoResponseError{Sent: c.grouper.leave(order), Err: err}
+		return reply{}, &NoResponseError{Sent: g.leave(m), Err: err}
 	}
 	if reusable {
-		defer c.grouper.recycle(order)
+		defer g.recycle(m)
 	}
-	// Nodes divert only single orders.
-	mayDivert := c.overflow != nil && isRateLimit(order.err)
-	if order.err == errSendAlone || mayDivert {
-		return c.placeAlone(ctx, k, o, p)
+	k.node = m.node
+	if m.err != nil && c.maySucceedAlone(cmd, m.err) {
+		return c.attemptAlone(ctx, k, cmd, body)
 	}
-	if r := order.result; r != nil {
-		p.Order = *r.Order
-		p.Replayed = r.Replayed
-		p.RequestID = order.requestID
-		return nil
+	if m.err == nil && (m.reply.payment != nil) != (cmd.op == opPay) {
+		return reply{}, notHoldfast(errWrongResult)
 	}
-	k.node = order.node
-	return order.err
+	return m.reply, m.err
 }
 
-// wait returns an error if ctx ends or the deadline passes before the order is answered. The order
-// is not reusable if its timer has fired, because the next caller would receive that value.
-func (o *pendingOrder) wait(ctx context.Context) (reusable bool, err error) {
+// maySucceedAlone reports whether a command was rejected only because it was in a batch. New orders
+// accept the limits on batches, because those protect the node from a flood of orders.
+func (c *Client) maySucceedAlone(cmd *command, err error) bool {
+	switch {
+	case err == errSendAlone:
+		return true
+	case cmd.op == opPlace:
+		return c.overflow != nil && isRateLimit(err) // Nodes divert only single orders.
+	}
+	return isBatchLimit(err)
+}
+
+func (g *grouper) newMember(k *call, cmd *command, body fields) *member {
+	m, _ := g.members.Get().(*member)
+	if m == nil {
+		m = &member{answered: make(chan bool, 2), item: make([]byte, 0, typicalItemBytes)}
+	}
+	b := textField(m.item, "op", cmd.op)
+	b = textField(b, "id", cmd.id)
+	b = textField(b, "key", k.key)
+	m.item = closeObject(body(b), 0)
+	m.partition = k.partition
+	m.spreadSKU = cmd.spreadSKU
+	m.deadline = k.deadline
+	return m
+}
+
+func (g *grouper) recycle(m *member) {
+	*m = member{answered: m.answered, timer: m.timer, item: m.item[:0]}
+	g.members.Put(m)
+}
+
+// wait returns an error if ctx ends or the deadline passes before m is answered. The member is
+// not reusable if its timer has fired, because the next caller would receive that value.
+func (m *member) wait(ctx context.Context) (reusable bool, err error) {
 	deadline, _ := ctx.Deadline()
-	timed := !deadline.Equal(o.deadline)
-	if timed && o.timer == nil {
-		answered := o.answered
-		o.timer = time.AfterFunc(time.Until(o.deadline), func() { answered <- false })
+	timed := !deadline.Equal(m.deadline)
+	if timed && m.timer == nil {
+		answered := m.answered
+		m.timer = time.AfterFunc(time.Until(m.deadline), func() { answered <- false })
 	} else if timed {
-		o.timer.Reset(time.Until(o.deadline))
+		m.timer.Reset(time.Until(m.deadline))
 	}
 	select {
-	case answered := <-o.answered:
+	case answered := <-m.answered:
 		if !answered {
 			err = context.DeadlineExceeded
 		}
 	case <-ctx.Done():
 		err = ctx.Err()
 	}
-	return !timed || o.timer.Stop(), err
+	return !timed || m.timer.Stop(), err
 }
 
-func (g *grouper) recycle(o *pendingOrder) {
-	*o = pendingOrder{answered: o.answered, timer: o.timer}
-	g.orders.Put(o)
-}
-
-func (c *Client) placeAlone(ctx context.Context, k *call, o *NewOrder, p *Placed) error {
-	k.body = *o
-	if o.Lines != nil {
-		k.body = cartBody{*o, o.SKU}
-	}
-	body, err := c.attempt(ctx, k)
+func (c *Client) attemptAlone(ctx context.Context, k *call, cmd *command, body fields) (reply, error) {
+	k.body = encodedBody(closeObject(body(make([]byte, 0, typicalItemBytes)), 0))
+	response, err := c.attempt(ctx, k)
 	if err != nil {
-		return err
+		return reply{}, err
 	}
-	var order Order
-	if err := decode(body, &order); err != nil {
-		return err
+	r := &BatchResult{Replayed: k.header.Get("Idempotent-Replayed") == "true"}
+	if cmd.op == opPay {
+		r.payment, err = decodeWith((*orderScanner).payment, response)
+	} else {
+		r.Order, err = decodeWith((*orderScanner).order, response)
 	}
-	p.Order = order
-	p.Replayed = k.header.Get("Idempotent-Replayed") == "true"
-	p.RequestID = k.header.Get("X-Request-Id")
-	p.setCurrentState(k.header.Get(orderStateHeader))
-	return nil
+	r.Order.setCurrentState(k.header.Get(orderStateHeader))
+	return reply{r, k.header.Get("X-Request-Id")}, err
 }
 
-// join adds an order to its lane. If no request is in flight, it returns a new, empty lane
-// instead; the caller owns that lane and sends the order itself.
-func (c *Client) join(key laneKey, order *pendingOrder) *lane {
-	g := c.grouper
-	now := time.Now()
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	l := g.lanes[key]
-	if l == nil {
-		g.lanes[key] = &lane{key: key, sent: now}
-		return g.lanes[key]
+// release ends a caller's ownership of l.
+func (c *Client) release(l *lane) {
+	if !c.grouper.closeIfEmpty(l) {
+		go c.drain(l, nil)
 	}
-	l.waiting = append(l.waiting, order)
-	if len(l.waiting) == maxGroup || now.Sub(l.sent) >= stallTime {
-		// A new sender takes over. The old sender finds its lane empty.
-		next := &lane{key: key, sent: now}
-		g.lanes[key] = next
-		groups := l.take(now)
-		go func() {
-			c.sendGroups(groups)
-			c.drain(next)
-		}()
-	}
-	return nil
 }
 
-// leave withdraws a caller and reports whether its order may have been sent.
-func (g *grouper) leave(order *pendingOrder) (sent bool) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	order.left = true
-	if order.group == nil {
-		return false
-	}
-	order.group.callers--
-	if order.group.callers == 0 {
-		order.group.cancel()
-	}
-	return true
-}
-
-func (g *grouper) closeIfEmpty(l *lane) bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if len(l.waiting) == 0 && g.lanes[l.key] == l {
-		delete(g.lanes, l.key)
-	}
-	return len(l.waiting) == 0
-}
-
-// drain sends the orders of l until l is empty. It never outlives their callers.
-func (c *Client) drain(l *lane) {
+// drain sends groups, and then the members of l until l is empty. It never outlives their callers.
+func (c *Client) drain(l *lane, groups []*group) {
+	c.sendGroups(groups)
 	for !c.grouper.closeIfEmpty(l) {
-		c.grouper.mu.Lock()
-		groups := l.take(time.Now())
-		c.grouper.mu.Unlock()
-		c.sendGroups(groups)
-	}
-}
-
-// take empties the lane. A batch has one timeout, so only orders with similar deadlines share a
-// group: each keeps at least three quarters of its remaining time. take requires grouper.mu.
-func (l *lane) take(now time.Time) (groups []*group) {
-	rest := l.waiting
-	l.waiting = nil
-	l.sent = now
-	for {
-		latest := now
-		for _, o := range rest {
-			if !o.left && o.deadline.After(latest) {
-				latest = o.deadline
-			}
-		}
-		if latest.Equal(now) {
-			return groups // The remaining callers have left or are about to time out.
-		}
-		cutoff := now.Add(min(latest.Sub(now), maxServerTimeout) * 3 / 4)
-		g := &group{earliest: latest, latest: latest, orders: make([]*pendingOrder, 0, len(rest))}
-		g.ctx, g.cancel = context.WithCancel(context.Background())
-		later := rest[:0]
-		for _, o := range rest {
-			if o.left || o.deadline.Before(cutoff) {
-				later = append(later, o)
-				continue
-			}
-			o.group = g
-			g.orders = append(g.orders, o)
-			if o.deadline.Before(g.earliest) {
-				g.earliest = o.deadline
-			}
-		}
-		g.callers = len(g.orders)
-		groups = append(groups, g)
-		rest = later
+		c.sendGroups(c.grouper.next(l))
 	}
 }
 
@@ -290,25 +222,17 @@ func (c *Client) sendGroups(groups []*group) {
 		}
 	}
 	others.Wait()
-	// The woken callers may order again. Without the yield, the first would leave alone.
-	runtime.Gosched()
+	runtime.Gosched() // The woken callers may join the next group.
 }
 
 func (c *Client) sendGroup(g *group) {
 	defer g.cancel()
-	b, _ := c.grouper.buffers.Get().(*groupBuffers)
-	if b == nil {
-		b = new(groupBuffers)
+	k := c.groupCall(g)
+	k.buffer, _ = c.grouper.responses.Get().(*bytes.Buffer)
+	if k.buffer == nil {
+		k.buffer = new(bytes.Buffer)
 	}
-	defer c.grouper.buffers.Put(b)
-	b.items = b.items[:0]
-	for _, o := range g.orders {
-		b.items = append(b.items, o.item)
-	}
-	k := c.batchCall(b.items)
-	k.serverDeadline = g.earliest
-	k.deadline = g.latest
-	k.buffer = &b.response
+	defer c.grouper.responses.Put(k.buffer)
 	body, err := c.attempt(g.ctx, k)
 	var results []BatchResult
 	if err == nil {
@@ -318,24 +242,43 @@ func (c *Client) sendGroup(g *group) {
 		c.routes.report(k.node, k.sent, results[0].Problem)
 	}
 	p, _ := errors.AsType[*Problem](err)
+	malformed := p != nil && (p.Status == http.StatusBadRequest || p.Status == http.StatusRequestEntityTooLarge)
 	id := k.header.Get("X-Request-Id")
-	for i, o := range g.orders {
+	for i, m := range g.members {
 		switch {
-		case p != nil && p.Status == http.StatusRequestEntityTooLarge:
-			o.err = errSendAlone
+		case malformed:
+			m.err = errSendAlone
 		case p != nil:
-			o.err = new(*p)
+			m.err = new(*p)
 		case err != nil:
-			o.err = err
+			m.err = err
 		case results[i].Problem != nil:
-			o.err = withRetryAfter(results[i].Problem)
+			m.err = withRetryAfter(results[i].Problem)
 		default:
-			o.result = &results[i]
-			o.requestID = id
+			m.reply = reply{&results[i], id}
 		}
-		o.node = k.node
-		o.answered <- true
+		m.node = k.node
+		m.answered <- true
 	}
+}
+
+// groupCall allocates a new body, because net/http may read it after the request has ended.
+func (c *Client) groupCall(g *group) *call {
+	size := len(`{"orders":[]}`)
+	for _, m := range g.members {
+		size += len(m.item) + len(",")
+	}
+	b := append(make([]byte, 0, size), `{"orders":[`...)
+	for i, m := range g.members {
+		b = append(appendComma(b, i), m.item...)
+	}
+	k := c.public.call("POST", batchPath, encodedBody(append(b, "]}"...)))
+	k.items = len(g.members)
+	k.partition = g.members[0].partition
+	k.refusing = !slices.ContainsFunc(g.members, func(m *member) bool { return !c.routes.isRefusing(m.spreadSKU) })
+	k.serverDeadline = g.earliest
+	k.deadline = g.latest
+	return k
 }
 
 // withRetryAfter sets the pause that the response to a plain request would have in its header.
@@ -348,14 +291,4 @@ func withRetryAfter(p *Problem) *Problem {
 		p.RetryAfter = min(max(time.Until(*p.OpensAt), time.Second), 24*time.Hour)
 	}
 	return p
-}
-
-func (c *Client) batchCall(items []BatchItem) *call {
-	k := c.public.call("POST", "/v1/orders:batch", object{"orders": items})
-	k.items = len(items)
-	k.refusing = c.routes.allRefusing(items)
-	if len(items) > 0 {
-		k.sku = items[0].SKU
-	}
-	return k
 }

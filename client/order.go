@@ -4,7 +4,6 @@
 package client
 
 import (
-	"bytes"
 	"encoding/json"
 	"slices"
 	"time"
@@ -28,7 +27,7 @@ type NewOrder struct {
 	UnitPrice *int64   `json:"unit_price,omitempty"`
 	Shop      string   `json:"shop,omitempty"`
 	Tags      []string `json:"tags,omitempty"`
-	// Lines makes the order a cart, which is held whole or not at all. A cart is never grouped.
+	// Lines makes the order a cart, which is held whole or not at all.
 	Lines     []NewLine `json:"lines,omitzero"`
 	ClientRef string    `json:"client_ref,omitempty"`
 	// Codes are what the buyer has typed. Like Exclude and ExpectedTotal, they need unit prices.
@@ -119,13 +118,46 @@ func cloneAmount(amount *int64) *int64 {
 	return new(*amount)
 }
 
-// cartBody is the request of a cart. Its SKU hides that of the order, so that it can be absent.
-type cartBody struct {
-	NewOrder
-	SKU string `json:"sku,omitempty"`
+func (o *NewOrder) appendFields(b []byte) []byte {
+	if o.Lines == nil || o.SKU != "" {
+		b = requiredField(b, "sku", o.SKU)
+	}
+	b = requiredField(b, "user", o.User)
+	b = intField(b, "qty", o.Qty)
+	b = textField(b, "variant", o.Variant)
+	b = anyOfField(b, o.AnyOf)
+	b = textField(b, "ref", o.Ref)
+	b = amountField(b, "amount", o.Amount)
+	b = amountField(b, "unit_price", o.UnitPrice)
+	b = textField(b, "shop", o.Shop)
+	b = listField(b, "tags", o.Tags)
+	b = linesField(b, o.Lines)
+	b = textField(b, "client_ref", o.ClientRef)
+	b = listField(b, "codes", o.Codes)
+	b = listField(b, "exclude", o.Exclude)
+	b = amountField(b, "expected_total", o.ExpectedTotal)
+	b = intField(b, "hold_ttl_ms", o.HoldTTLMS)
+	b = textField(b, "ticket", o.Ticket)
+	b = intField(b, "score", int64(o.Score))
+	b = textField(b, "wave", o.Wave)
+	return flagField(b, "waitlist", o.Waitlist)
 }
 
-// BatchItem is one order of a batch. A batch ignores Priority, and the server rejects Lines.
+func (l *NewLine) appendFields(b []byte) []byte {
+	b = requiredField(b, "sku", l.SKU)
+	b = intField(b, "qty", l.Qty)
+	b = textField(b, "variant", l.Variant)
+	b = anyOfField(b, l.AnyOf)
+	b = textField(b, "ref", l.Ref)
+	b = amountField(b, "amount", l.Amount)
+	b = amountField(b, "unit_price", l.UnitPrice)
+	b = textField(b, "shop", l.Shop)
+	b = listField(b, "tags", l.Tags)
+	b = textField(b, "ticket", l.Ticket)
+	return flagField(b, "optional", l.Optional)
+}
+
+// BatchItem is one order of a batch. A batch ignores Priority.
 type BatchItem struct {
 	Key string `json:"key"`
 	NewOrder
@@ -151,21 +183,6 @@ func validTexts(texts ...string) bool {
 		}
 	}
 	return true
-}
-
-// maxTicketBytes exceeds the size of every valid ticket.
-const maxTicketBytes = 512
-
-// fitsGroup keeps carts and oversized orders from failing the batch of other callers.
-func fitsGroup(key string, o *NewOrder) bool {
-	return o.Lines == nil && ValidKey(key) && len(o.SKU) <= MaxNameBytes && len(o.User) <= MaxUserBytes &&
-		len(o.ClientRef) <= MaxClientRefBytes && len(o.Ticket) <= maxTicketBytes && len(o.Wave) <= MaxWaveNameBytes &&
-		len(o.Variant) <= MaxNameBytes && len(o.Ref) <= MaxRefBytes && len(o.Shop) <= MaxNameBytes &&
-		isShortList(o.AnyOf) && isShortList(o.Tags) && isShortList(o.Codes) && isShortList(o.Exclude)
-}
-
-func isShortList(names []string) bool {
-	return len(names) <= MaxAnyOf && !slices.ContainsFunc(names, func(name string) bool { return len(name) > MaxNameBytes })
 }
 
 // Order is the state of an order. It always has Lines. SKU, Variant, Ref, Qty, Amount and
@@ -277,6 +294,8 @@ type BatchResult struct {
 	// Replayed is as in Placed. A replayed order may have ended, so check its State.
 	Replayed bool     `json:"replayed,omitempty"`
 	Problem  *Problem `json:"problem,omitempty"`
+
+	payment *Payment // replaces Order for a grouped ReportPayment
 }
 
 // UnmarshalJSON implements json.Unmarshaler.
@@ -284,9 +303,11 @@ func (r *BatchResult) UnmarshalJSON(data []byte) error {
 	type plain BatchResult
 	body := struct {
 		*plain
-		CurrentState string `json:"current_state"`
+		CurrentState string   `json:"current_state"`
+		Payment      *Payment `json:"payment"`
 	}{plain: (*plain)(r)}
 	err := json.Unmarshal(data, &body)
+	r.payment = body.Payment
 	r.Order.setCurrentState(body.CurrentState)
 	return err
 }
@@ -299,66 +320,76 @@ func (r BatchResult) Err() error {
 	return r.Problem
 }
 
-// accepted reads the result of a new order in a batch; see scanResults. It returns false, and
-// leaves r unchanged, if item has escapes or any other layout. So a field that is missing here is
-// slow, but not lost.
-func (s *orderScanner) accepted(item []byte, r *BatchResult) bool {
-	rest, ok := bytes.CutPrefix(item, []byte(`{"status":201`))
-	if !ok || bytes.IndexByte(rest, '\\') >= 0 || !utf8.Valid(rest) {
-		return false
-	}
-	s.rest = rest
-	s.failed = false
-	replayed := s.skip(`,"replayed":true`)
-	var current string
-	if s.skip(`,"current_state":"`) {
-		current = s.text("")
-	}
+// order reads an order. Any other layout fails the scanner, and encoding/json takes over. So a
+// field that is missing here is slow, but not lost.
+func (s *orderScanner) order() *Order {
 	var one struct { // one allocation
-		order   Order
-		lines   [1]Line
-		expires time.Time
+		order Order
+		parts orderParts
 	}
-	o := &one.order
-	*o = Order{
-		ID: s.text(`,"order":{"id":"`), SKU: s.repeated(`,"sku":"`, &s.sku),
-		Variant: s.optionalText(`,"variant":"`, &s.variant), Ref: s.optionalText(`,"ref":"`, &s.ref),
-		User: s.text(`,"user":"`), Qty: s.number(`,"qty":`), Amount: s.optionalNumber(`,"amount":`),
-		Total: s.optionalNumber(`,"total":`),
-		State: s.repeated(`,"state":"`, &s.state), Mode: s.repeated(`,"mode":"`, &s.mode),
-	}
+	s.orderInto(&one.order, &one.parts)
+	return &one.order
+}
+
+// orderParts is the memory that most orders point to.
+type orderParts struct {
+	lines   [1]Line
+	expires time.Time
+}
+
+func (s *orderScanner) orderInto(o *Order, parts *orderParts) {
+	o.ID = s.text(`{"id":"`)
+	o.SKU = s.optionalText(`,"sku":"`, &s.sku)
+	o.Variant = s.optionalText(`,"variant":"`, &s.variant)
+	o.Ref = s.optionalText(`,"ref":"`, &s.ref)
+	o.User = s.text(`,"user":"`)
+	o.Qty = s.numberOrZero(`,"qty":`)
+	o.Amount = s.optionalNumber(`,"amount":`)
+	o.Total = s.optionalNumber(`,"total":`)
+	o.PaidAmount = s.optionalNumber(`,"paid_amount":`)
+	o.State = s.repeated(`,"state":"`, &s.state)
+	o.Mode = s.repeated(`,"mode":"`, &s.mode)
 	if s.skip(`,"client_ref":"`) {
 		o.ClientRef = s.text("")
 	}
+	o.PaymentID = s.optionalText(`,"payment_id":"`, &s.paymentID)
 	if s.skip(`,"expires_at":"`) {
-		one.expires = s.time("", &s.expires)
-		o.ExpiresAt = &one.expires
+		parts.expires = s.time("", &s.expires)
+		o.ExpiresAt = &parts.expires
 	}
+	o.ReturnedQty = s.numberOrZero(`,"returned_qty":`)
 	o.CreatedAt = s.time(`,"created_at":"`, &s.created)
-	o.UpdatedAt = s.time(`,"updated_at":"`, &s.created)
+	o.UpdatedAt = s.time(`,"updated_at":"`, &s.updated)
 	o.AsOfIndex = uint64(s.number(`,"as_of_index":`))
 	o.Revision = s.number(`,"revision":`)
-	s.onlyLine(&one.lines[0])
-	o.Lines = one.lines[:]
-	if s.failed || string(s.rest) != "}]}}" {
-		return false
+	o.Lines = parts.lines[:0]
+	if o.SKU == "" {
+		const typicalLines = 4
+		o.Lines = make([]Line, 0, typicalLines)
 	}
-	o.setCurrentState(current)
-	*r = BatchResult{Status: 201, Order: o, Replayed: replayed}
-	return true
+	s.expect(`,"lines":[`)
+	for more := true; more && !s.failed; more = s.skip(",") {
+		o.Lines = append(o.Lines, s.line())
+	}
+	s.expect("]")
+	o.RefundAmount = s.optionalNumber(`,"refund_amount":`)
+	s.expect("}")
 }
 
-// onlyLine reads the first line of an order, up to its closing brace.
-func (s *orderScanner) onlyLine(line *Line) {
-	*line = Line{
-		SKU:     s.repeated(`,"lines":[{"sku":"`, &s.sku),
-		Variant: s.optionalText(`,"variant":"`, &s.variant), Ref: s.optionalText(`,"ref":"`, &s.ref),
-		Kind: s.repeated(`,"kind":"`, &s.kind), Qty: s.number(`,"qty":`), UnitPrice: s.optionalNumber(`,"unit_price":`),
-	}
+func (s *orderScanner) line() (line Line) {
+	line.SKU = s.repeated(`{"sku":"`, &s.sku)
+	line.Variant = s.optionalText(`,"variant":"`, &s.variant)
+	line.Ref = s.optionalText(`,"ref":"`, &s.ref)
+	line.Kind = s.repeated(`,"kind":"`, &s.kind)
+	line.Qty = s.number(`,"qty":`)
+	line.UnitPrice = s.optionalNumber(`,"unit_price":`)
 	if s.skip(`,"discounts":[`) {
 		line.Discounts = s.discounts()
 	}
 	line.Amount = s.optionalNumber(`,"amount":`)
+	line.ReturnedQty = s.numberOrZero(`,"returned_qty":`)
+	s.expect("}")
+	return line
 }
 
 func (s *orderScanner) discounts() []Discount {
@@ -366,8 +397,7 @@ func (s *orderScanner) discounts() []Discount {
 	prefix := `{"promotion":"`
 	for !s.failed && !s.skip("]") {
 		list = append(list, Discount{Promotion: s.repeated(prefix, &s.promotion), Amount: s.number(`,"amount":`)})
-		closed := s.skip("}")
-		s.failed = s.failed || !closed
+		s.expect("}")
 		prefix = `,{"promotion":"`
 	}
 	return list

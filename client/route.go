@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"encoding/hex"
 	"errors"
 	"net/http"
 	"slices"
@@ -23,8 +24,8 @@ const (
 )
 
 // routes selects the node for each request. It learns shards and leaders from the headers
-// Holdfast-Shard and Holdfast-Leader. Any node accepts any request, so a wrong route costs only a
-// forwarding hop.
+// Holdfast-Shard, Holdfast-Partitions and Holdfast-Leader. Any node accepts any request, so a wrong
+// route costs only a forwarding hop.
 //
 // A hint selects among the configured nodes and never adds a node. The API key therefore goes only
 // to addresses that the caller configured, with the configured scheme.
@@ -38,6 +39,7 @@ type routes struct {
 	mu      sync.Mutex // guards the fields below and the nodes' failures
 	leaders map[uint32]*node
 	voters  map[uint32]*rotation
+	owned   map[uint32]string // the latest Holdfast-Partitions
 	// outageUntil is probeInterval after the latest response of an open circuit breaker.
 	outageUntil time.Time
 }
@@ -60,7 +62,7 @@ func (n *node) available(now time.Time) bool {
 }
 
 func newRoutes(addrs []string) (*routes, error) {
-	r := &routes{leaders: make(map[uint32]*node), voters: make(map[uint32]*rotation)}
+	r := &routes{leaders: make(map[uint32]*node), voters: make(map[uint32]*rotation), owned: make(map[uint32]string)}
 	for _, addr := range addrs {
 		e, err := parseEndpoint(addr)
 		if err != nil {
@@ -76,11 +78,16 @@ func newRoutes(addrs []string) (*routes, error) {
 	return r, nil
 }
 
-// shard returns 0 if the SKU's shard is unknown.
-func (r *routes) shard(sku string) uint32 { return r.shards[PartitionOf(sku)].Load() }
+// shard returns 0 if the partition's shard is unknown.
+func (r *routes) shard(partition int) uint32 {
+	if partition == noPartition {
+		return 0
+	}
+	return r.shards[partition].Load()
+}
 
 // pick selects the node for an attempt. tried is outage.tried.
-func (r *routes) pick(sku string, tried []*node) *node {
+func (r *routes) pick(partition int, tried []*node) *node {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := time.Now()
@@ -88,18 +95,18 @@ func (r *routes) pick(sku string, tried []*node) *node {
 	if len(nodes) == 0 {
 		nodes = r.nodes
 	}
-	n := r.best(sku, nodes, now)
+	n := r.best(partition, nodes, now)
 	if !n.probeAt.IsZero() {
 		n.probeAt = now.Add(probeInterval)
 	}
 	return n
 }
 
-// best prefers the leader of the SKU, if there is a SKU, and then the first available node. If all
+// best prefers the leader of the partition, if known, and then the first available node. If all
 // nodes have failed, it returns the node whose failure is oldest. It requires r.mu.
-func (r *routes) best(sku string, nodes []*node, now time.Time) *node {
+func (r *routes) best(partition int, nodes []*node, now time.Time) *node {
 	oldest := nodes[0]
-	if leader := r.leaders[r.shard(sku)]; sku != "" && slices.Contains(nodes, leader) && leader.available(now) {
+	if leader := r.leaders[r.shard(partition)]; slices.Contains(nodes, leader) && leader.available(now) {
 		return leader
 	}
 	for _, n := range nodes {
@@ -128,17 +135,35 @@ func (r *routes) avoidUntil(n *node, end time.Time) {
 	}
 }
 
-// learn records the hints in the response to an order for sku.
-func (r *routes) learn(sku string, h http.Header) {
+// learn records the hints in the response to a request for the partition.
+func (r *routes) learn(partition int, h http.Header) {
 	shard, err := strconv.ParseUint(h.Get("Holdfast-Shard"), 10, 16)
-	if err != nil || shard == 0 {
+	if err != nil || shard == 0 || partition == noPartition {
 		return
 	}
-	r.shards[PartitionOf(sku)].Store(uint32(shard))
+	r.shards[partition].Store(uint32(shard))
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.leaders[uint32(shard)] = r.nodeAt(h.Get("Holdfast-Leader"))
 	r.learnVoters(uint32(shard), h.Get("Holdfast-Voters"))
+	r.learnPartitions(uint32(shard), h.Get("Holdfast-Partitions"))
+}
+
+// learnPartitions records all partitions of a shard, which a batch reports. It requires r.mu.
+func (r *routes) learnPartitions(shard uint32, header string) {
+	if len(header) != Partitions/4 || header == r.owned[shard] {
+		return
+	}
+	bits, err := hex.DecodeString(header)
+	if err != nil {
+		return
+	}
+	r.owned[shard] = header
+	for p := range Partitions {
+		if bits[p/8]&(0x80>>(p%8)) != 0 {
+			r.shards[p].Store(shard)
+		}
+	}
 }
 
 // nodeAt returns the configured node with this host and port, or nil.
@@ -202,10 +227,10 @@ func (c *Client) attempt(ctx context.Context, k *call) ([]byte, error) {
 func (c *Client) attemptAtLeader(ctx context.Context, k *call) (body []byte, err error) {
 	r := c.routesOf(k)
 	for range r.nodes {
-		k.node = r.pick(k.sku, k.outage.tried)
+		k.node = r.pick(k.partition, k.outage.tried)
 		k.sent = time.Now()
 		body, err = c.exchange(ctx, k)
-		r.learn(k.sku, k.header)
+		r.learn(k.partition, k.header)
 		r.report(k.node, k.sent, err)
 		if !IsUnreachable(err) || ctx.Err() != nil || k.outage.cause != nil {
 			break

@@ -51,11 +51,20 @@ func (r *routes) isRefusing(sku string) bool {
 	return refusing != nil && *refusing == sku
 }
 
-// allRefusing reports whether the voters of one shard can refuse a whole batch. They cannot
-// refuse an order for the waitlist, because it becomes an entry.
+// spreadSKU returns the SKU whose voters can refuse o, or "". They cannot refuse a cart, or an
+// order for the waitlist, which becomes an entry.
+func (o *NewOrder) spreadSKU() string {
+	if o.Lines != nil || o.Waitlist {
+		return ""
+	}
+	return o.SKU
+}
+
+// allRefusing reports whether the voters of one shard can refuse a whole batch.
 func (r *routes) allRefusing(items []BatchItem) bool {
 	for i := range items {
-		if items[i].Waitlist || !r.isRefusing(items[i].SKU) || r.shard(items[i].SKU) != r.shard(items[0].SKU) {
+		sku := items[i].spreadSKU()
+		if !r.isRefusing(sku) || r.shard(PartitionOf(sku)) != r.shard(PartitionOf(items[0].SKU)) {
 			return false
 		}
 	}
@@ -64,6 +73,9 @@ func (r *routes) allRefusing(items []BatchItem) bool {
 
 // noteResult updates isRefusing. Replays and other errors say nothing about the SKU's stock.
 func (r *routes) noteResult(sku string, replayed bool, err error) {
+	if sku == "" { // a cart
+		return
+	}
 	if err == nil {
 		if !replayed && r.isRefusing(sku) {
 			r.refusing[PartitionOf(sku)].Store(nil)
@@ -79,11 +91,11 @@ func (r *routes) noteResult(sku string, replayed bool, err error) {
 }
 
 // nextVoter returns the follower whose turn it is, or nil if it is the leader's turn.
-func (r *routes) nextVoter(sku string) *node {
+func (r *routes) nextVoter(partition int) *node {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := time.Now()
-	shard := r.shard(sku)
+	shard := r.shard(partition)
 	voters := r.voters[shard]
 	if voters == nil {
 		return nil
@@ -115,7 +127,7 @@ func (c *Client) attemptSpread(ctx context.Context, k *call) ([]byte, error) {
 	if timeout < minVoterTimeout {
 		return c.attemptAtLeader(ctx, k)
 	}
-	k.node = c.routes.nextVoter(k.sku)
+	k.node = c.routes.nextVoter(k.partition)
 	k.sent = time.Now()
 	if k.node == nil {
 		return c.attemptAtLeader(ctx, k)
@@ -129,7 +141,7 @@ func (c *Client) attemptSpread(ctx context.Context, k *call) ([]byte, error) {
 	c.routes.report(k.node, k.sent, err)
 	failed, inDoubt := voterFailed(body, err, k.items)
 	if !failed || ctx.Err() != nil {
-		c.routes.learn(k.sku, k.header)
+		c.routes.learn(k.partition, k.header)
 		return body, err
 	}
 

@@ -39,7 +39,6 @@ const (
 	FeatureRise        // a change that raises an order's quantity
 	FeatureSwap        // a change that replaces a variant by another
 	FeatureAnyOf       // a line with any_of
-	FeatureBatch       // an order in a batch
 	FeatureEntrants    // a change of a SKU that is ranked or has entries
 	FeatureShadow      // a SKU that a shadow key has created
 	FeatureShadowTTL   // a request with shadow_ttl_ms
@@ -203,16 +202,10 @@ var exclusions = []Exclusion{
 		Feature: FeatureSwap, Excludes: ranks, Why: "A buyer could enter for an unpopular size, win, and swap it.",
 		Field: "variant", Reason: "cannot change on a SKU with ranks; cancel the order and place another",
 	},
-	// General checks refuse the next two, as invalid_state and as unknown_field. The API explains
-	// those refusals with Reason.
+	// A general check refuses the next one as invalid_state. The API explains that with Reason.
 	{
 		Feature: FeatureRise | FeatureSwap, Excludes: FeatureOnOrder, Why: "The order is sold at once. Return it, and order again.",
 		Field: "lines", Reason: "cannot change once the order is sold, which in mode on_order is at once",
-	},
-	{
-		Feature: FeatureBatch, Excludes: FeatureLines | FeatureSeveralSKUs,
-		Why:   "A batch only saves requests. Send an order with lines by itself.",
-		Field: "lines", Reason: "cannot be in a batch; send this order to POST /v1/orders",
 	},
 
 	{

@@ -16,7 +16,7 @@ var featureNames = map[Features]string{
 	FeatureDrawAt: "`draw_at`", FeatureWindow: "`window_ms`", FeaturePublicSource: "`public_source`",
 	FeatureOwnHold: "an order's `hold_ttl_ms`", FeatureScore: "an order's `score`", FeatureWave: "an order's `wave`",
 	FeatureWaitlist: "an order's `waitlist`", FeatureLines: "an order with several lines",
-	FeatureSwap: "changing an order's `variant`", FeatureAnyOf: "`any_of`", FeatureBatch: "an order in a batch",
+	FeatureSwap: "changing an order's `variant`", FeatureAnyOf: "`any_of`",
 	FeatureEntry: "an order that could become an entry", FeatureSeveralSKUs: "an order with several SKUs",
 	FeatureRise: "raising an order's `qty`", FeatureEntrants: "a SKU that is ranked or has entries",
 	FeatureShadow: "a shadow key", FeatureRecovery: "a recovery", FeatureShadowTTL: "`shadow_ttl_ms`",

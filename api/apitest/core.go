@@ -59,6 +59,12 @@ func (c *Core) DoAll(ctx context.Context, rs []ledger.Request) []stock.Outcome {
 	return c.carts.DoAll(ctx, rs)
 }
 
+// DoBatch implements api.Core.
+func (c *Core) DoBatch(ctx context.Context, items []cart.Item) []stock.Outcome {
+	defer c.awaitDeliveries()
+	return c.carts.DoBatch(ctx, items)
+}
+
 // Place implements api.Core.
 func (c *Core) Place(ctx context.Context, p *cart.Placement) stock.Outcome {
 	defer c.awaitDeliveries()
@@ -125,6 +131,13 @@ func (l *ledgers) Do(ctx context.Context, r ledger.Request) stock.Outcome {
 		return c.apply(command)
 	}
 	return c.book.NotFound(r)
+}
+
+// DoEach implements cart.Forwarder.
+func (l *ledgers) DoEach(ctx context.Context, rs []ledger.Request, onOutcome func(int, stock.Outcome)) {
+	for i, out := range l.DoAll(ctx, rs) {
+		onOutcome(i, out)
+	}
 }
 
 // DoAll implements cart.Forwarder.
@@ -206,8 +219,8 @@ func (c *Core) SKUs(ctx context.Context, after string, limit int, filter stock.S
 // Shards implements api.Core.
 func (c *Core) Shards() []stock.Partition { return []stock.Partition{0} }
 
-// Locate returns shard 1 and node n1 for every SKU.
-func (c *Core) Locate(string) (shard uint32, leader string) { return 1, "n1" }
+// LocatePartition returns shard 1 and node n1 for every partition.
+func (c *Core) LocatePartition(stock.Partition) (shard uint32, leader string) { return 1, "n1" }
 
 // RunSteps does the work of a leader's timer for entries and waves, such as a draw or a win.
 func (c *Core) RunSteps() {

@@ -5,6 +5,7 @@ import (
 	"flag"
 	"net/http/httptest"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -20,14 +21,8 @@ import (
 var update = flag.Bool("update", false, "rewrite the client's sample responses")
 
 func TestClientHasTheServersRules(t *testing.T) {
-	got := []int{
-		client.Partitions, client.MaxNameBytes, client.MaxUserBytes, client.MaxKeyBytes, client.MaxClientRefBytes,
-		client.MaxWaveNameBytes, client.MaxDrawPage, client.MaxRefBytes, client.MaxAnyOf, client.MaxVariantsPerRequest,
-	}
-	want := []int{
-		stock.Partitions, stock.MaxNameBytes, stock.MaxUserBytes, stock.MaxKeyBytes, stock.MaxClientRefBytes,
-		stock.MaxWaveNameBytes, stock.MaxDrawPage, stock.MaxRefBytes, stock.MaxAnyOf, stock.MaxNewVariants,
-	}
+	got := []int{client.Partitions, client.MaxUserBytes, client.MaxKeyBytes, client.MaxDrawPage, client.MaxVariantsPerRequest}
+	want := []int{stock.Partitions, stock.MaxUserBytes, stock.MaxKeyBytes, stock.MaxDrawPage, stock.MaxNewVariants}
 	if !slices.Equal(got, want) {
 		t.Errorf("the client's limits are %v, the server's %v", got, want)
 	}
@@ -50,13 +45,14 @@ func TestClientHasTheServersRules(t *testing.T) {
 func TestClientHasTheServersBatchResponses(t *testing.T) {
 	const file = "../../client/testdata/batch_responses.jsonl"
 	const replayed = `{"key":"a","sku":"s","user":"ü","client_ref":"r","amount":0}`
-	responses := [][]byte{batchResponse(t, replayed+","+replayed+`,{"key":"a","sku":"v","variant":"42","ref":"r","user":"u","unit_price":5}`)}
+	responses := [][]byte{batchServer(t)(replayed + "," + replayed + `,{"key":"a","sku":"v","variant":"42","ref":"r","user":"u","unit_price":5}`)}
+	responses = append(responses, commandsResponse(t))
 	for _, user := range []string{`ann`, `\"}}\\`, `}},`, `<ü>`} {
 		var orders []string
 		for _, key := range []string{"a", "a", "b", "c", "d", ""} {
 			orders = append(orders, `{"key":"`+key+`","sku":"s","user":"`+user+`"}`)
 		}
-		responses = append(responses, batchResponse(t, strings.Join(orders, ",")))
+		responses = append(responses, batchServer(t)(strings.Join(orders, ",")))
 	}
 	want := append(bytes.Join(responses, []byte("\n")), '\n')
 	if *update {
@@ -73,9 +69,34 @@ func TestClientHasTheServersBatchResponses(t *testing.T) {
 	}
 }
 
-// batchResponse returns the server's response to a batch for the SKU s with two units, and the SKU
-// v with one variant.
-func batchResponse(t testing.TB, orders string) []byte {
+// commandsResponse joins the responses to a cart and to each op. They need separate batches,
+// because the items of a batch run in any order.
+func commandsResponse(t testing.TB) []byte {
+	const first, second = `"id":"h0xk7m2q111"`, `"id":"h0xk7m2q112"`
+	send := batchServer(t)
+	var results []string
+	for _, item := range []string{
+		`{"key":"a","user":"u","lines":[{"sku":"s","amount":1},{"sku":"v","variant":"42","amount":2}]}`,
+		`{"op":"cancel",` + first + `}`,
+		`{"op":"pay",` + first + `,"payment_id":"p","amount":3}`,
+		`{"key":"b","user":"u","sku":"s"}`,
+		`{"op":"change",` + second + `,"amount":5}`,
+		`{"op":"pay",` + second + `,"payment_id":"q","amount":5,"revision":2}`,
+		`{"op":"confirm",` + second + `,"payment_id":"q","amount":5,"revision":2}`,
+		`{"op":"return",` + second + `,"key":"c"}`,
+		`{"op":"return",` + second + `,"key":"c"}`,
+	} {
+		result := strings.TrimPrefix(string(send(item)), `{"results":[`)
+		// The log index depends on how many steps of the cart have run in the background.
+		result = regexp.MustCompile(`"as_of_index":\d+`).ReplaceAllString(result, `"as_of_index":9`)
+		results = append(results, strings.TrimSuffix(result, "]}"))
+	}
+	return []byte(`{"results":[` + strings.Join(results, ",") + "]}")
+}
+
+// batchServer returns a function that sends a batch to a new server. That has the SKU s with two
+// units, and the SKU v with one variant.
+func batchServer(t testing.TB) func(orders string) []byte {
 	core := apitest.NewCore(func() stock.Time { return 1_800_000_000_123 })
 	cluster := apitest.NewCluster(func() meta.Timestamp { return meta.Timestamp{} })
 	server, err := api.New(api.Config{Core: core, Cluster: cluster, Ready: func() []api.Check { return nil }})
@@ -84,9 +105,11 @@ func batchResponse(t testing.TB, orders string) []byte {
 	}
 	core.Do(t.Context(), &ledger.Create{Spec: stock.Spec{SKU: "s", Stock: 2, Mode: stock.ModeHold, HoldTTLMS: 600_000, MaxQty: 1}})
 	core.Do(t.Context(), &ledger.Create{Spec: stock.DefaultSpec("v"), Variants: []stock.VariantSpec{{Name: "42", Stock: 1}}})
-	w, r := httptest.NewRecorder(), httptest.NewRequest("POST", "http://localhost/v1/orders:batch", strings.NewReader(`{"orders":[`+orders+`]}`))
-	r.Header.Set("Content-Type", "application/json")
-	r.Header.Set("X-Request-Id", "sample") // Problems contain it, and the default is random.
-	server.Public().ServeHTTP(w, r)
-	return w.Body.Bytes()
+	return func(orders string) []byte {
+		w, r := httptest.NewRecorder(), httptest.NewRequest("POST", "http://localhost/v1/orders:batch", strings.NewReader(`{"orders":[`+orders+`]}`))
+		r.Header.Set("Content-Type", "application/json")
+		r.Header.Set("X-Request-Id", "sample") // Problems contain it, and the default is random.
+		server.Public().ServeHTTP(w, r)
+		return w.Body.Bytes()
+	}
 }

@@ -24,7 +24,7 @@ const (
 
 // call is the state of one request across its attempts.
 type call struct {
-	*EntryNode
+	runner
 	meta ledger.Meta
 	goal goal
 	// change and payment are nil for a placement.
@@ -52,10 +52,10 @@ type call struct {
 	mayHaveCommitted bool
 }
 
-func (e *EntryNode) newCall(m ledger.Meta, lines []Line, verify Verifier) *call {
+func (r runner) newCall(m ledger.Meta, lines []Line, verify Verifier) *call {
 	m.Deadline = 0 // The forwarder derives it from the context.
 	return &call{
-		EntryNode: e, meta: m, lines: lines, verify: verify, tickets: make(map[string]*stock.Ticket),
+		runner: r, meta: m, lines: lines, verify: verify, tickets: make(map[string]*stock.Ticket),
 	}
 }
 
@@ -88,6 +88,7 @@ func (c *call) repeat(ctx context.Context, attempt func(ctx context.Context, rep
 		case n == maxAttempts:
 			return c.conclude(ctx, overloaded(BoundAttempts))
 		case out.Code == stock.Aborted:
+			c.member.leave()
 			select {
 			case <-time.After(minPause + c.cfg.Random(maxPause-minPause)):
 			case <-ctx.Done():
@@ -140,8 +141,8 @@ func (c *call) attempt(ctx context.Context, repeated bool) stock.Outcome {
 }
 
 // readOrder loads the order that a change or a quote is based on.
-func (e *EntryNode) readOrder(ctx context.Context, id stock.OrderID, caller string, admin bool) stock.Outcome {
-	out := e.cfg.Forwarder.Do(ctx, &ledger.GetOrder{Order: id, Caller: caller})
+func (r runner) readOrder(ctx context.Context, id stock.OrderID, caller string, admin bool) stock.Outcome {
+	out := r.send(ctx, &ledger.GetOrder{Order: id, Caller: caller})
 	switch {
 	case out.Code != stock.OK:
 		return failedQuery(out)
@@ -181,7 +182,7 @@ func (c *call) checkLines(ctx context.Context, repeated bool) *planner {
 			check.Retry = repeated || c.meta.Retry
 			requests[i] = check
 		}
-		for i, out := range c.cfg.Forwarder.DoAll(ctx, requests) {
+		for i, out := range c.sendAll(ctx, requests) {
 			p.record(checks[i], out)
 		}
 	}
@@ -214,7 +215,7 @@ func (c *call) ticket(sku string) *stock.Ticket {
 func (c *call) begin(ctx context.Context, plan *ledger.Plan) stock.Outcome {
 	m := c.meta
 	m.Retry = m.Retry || c.copyInFlight
-	out := c.cfg.Forwarder.Do(ctx, c.newBegin(m, plan))
+	out := c.send(ctx, c.newBegin(m, plan))
 	switch {
 	case len(plan.Parts) == 0:
 		if out.Code == stock.OutcomeUnknown && !m.Retry {
@@ -240,12 +241,10 @@ func (c *call) finishLostBegin() {
 		return
 	}
 	c.hasSlot = false
-	rest := &call{EntryNode: c.EntryNode, goal: c.goal, tickets: c.tickets}
+	rest := &call{runner: c.alone(), goal: c.goal, tickets: c.tickets}
 	lookup := c.newBegin(c.meta, &ledger.Plan{})
 	c.start(c.party(), func() {
-		ctx, cancel := context.WithTimeout(rest.ctx, voteTimeout)
-		defer cancel()
-		if t := rest.cfg.Forwarder.Do(ctx, lookup).Transaction; t != nil {
+		if t := rest.sendDetached(voteTimeout, lookup)[0].Transaction; t != nil {
 			d := rest.decide(t, rest.prepares(t))
 			rest.deliver(d.Decision, make(chan struct{}))
 		}
@@ -310,10 +309,8 @@ type decision struct {
 }
 
 // decide runs steps 3 and 4, regardless of the request's deadline.
-func (e *EntryNode) decide(t *stock.Transaction, prepares []ledger.Request) (d decision) {
-	voting, cancel := context.WithTimeout(e.ctx, voteTimeout)
-	votes := e.cfg.Forwarder.DoAll(voting, prepares)
-	cancel()
+func (r runner) decide(t *stock.Transaction, prepares []ledger.Request) (d decision) {
+	votes := r.sendDetached(voteTimeout, prepares...)
 	for i, vote := range votes {
 		switch gifts := giftsOf(t, &t.Voters[i]); {
 		case vote.Code != stock.OK && len(gifts) > 0:
@@ -325,10 +322,8 @@ func (e *EntryNode) decide(t *stock.Transaction, prepares []ledger.Request) (d d
 			d.obstacle = listRefusal(vote, t.Voters[i].SKU)
 		}
 	}
-	deciding, cancel := context.WithTimeout(e.ctx, decideTimeout)
-	defer cancel()
-	d.Outcome = e.cfg.Forwarder.Do(deciding, ledger.NewDecide(t, votes))
-	metrics := e.metricsOf(t.Order.Shadow())
+	d.Outcome = r.sendDetached(decideTimeout, ledger.NewDecide(t, votes))[0]
+	metrics := r.metricsOf(t.Order.Shadow())
 	switch {
 	case d.Code == stock.Aborted, d.Refund != nil:
 		metrics.aborted.Inc()
@@ -374,12 +369,8 @@ func (c *call) takeSlot() stock.Outcome {
 	}
 	code := c.acquire(c.party())
 	c.hasSlot = code == 0
-	if code == stock.Overloaded && c.shadow() {
-		return overloaded(ledger.BoundShadowPending)
-	}
 	if code == stock.Overloaded {
-		c.metrics.overloaded.Inc()
-		return overloaded(BoundCarts)
+		return c.tooManyCarts(c.party())
 	}
 	return stock.Outcome{Code: code}
 }

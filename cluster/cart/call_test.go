@@ -326,7 +326,7 @@ func (w *ledgers) begin(c *call) (ledger.Command, stock.Outcome) {
 
 func (w *ledgers) placing(key, text string) *call {
 	lines, _ := normalize(parseLines(text))
-	return w.newPlacement(placement(key, text), lines)
+	return w.alone().newPlacement(placement(key, text), lines)
 }
 
 func TestDuplicateJoinsWithTheStoredLines(t *testing.T) {

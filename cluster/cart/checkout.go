@@ -15,17 +15,12 @@ import (
 	"holdfast/stock/ledger"
 )
 
-// Command returns the only command of a priced order with one SKU, the expected total, and no
-// coupon or gift to look up. For any other order, it returns nil. If the command's outcome has a
-// Transaction or is PriceChanged, a duplicate had another price, and EntryNode.Place must follow.
-func (p *Placement) Command(ctx context.Context) *ledger.Place {
-	return p.commandOf(ctx, p.newPricer())
-}
-
 func (p *Placement) newPricer() *pricer {
 	return &pricer{Pricing: p.Pricing, goods: p.Lines, mayEnter: p.options() != 0, recovery: p.Recovery}
 }
 
+// commandOf returns the only command of a priced order with one SKU, the expected total, and no
+// coupon or gift to look up. For any other order, it returns nil.
 func (p *Placement) commandOf(ctx context.Context, k *pricer) *ledger.Place {
 	if !ofOneSKU(p.Lines) {
 		return nil
@@ -45,17 +40,28 @@ func (p *Placement) commandOf(ctx context.Context, k *pricer) *ledger.Place {
 	return p.newPlace(p.Meta, lines)
 }
 
-func (e *EntryNode) placePriced(ctx context.Context, p *Placement) stock.Outcome {
+func (r runner) placePriced(ctx context.Context, p *Placement) stock.Outcome {
 	k := p.newPricer()
 	resent := false
 	if order := p.commandOf(ctx, k); order != nil {
-		out := e.cfg.Forwarder.Do(ctx, order)
-		if out.Transaction == nil && out.Code != stock.PriceChanged {
-			return e.settle(ctx, ledger.Party(p.Caller), listRefusal(out, order.SKU))
+		out := r.send(ctx, order)
+		if !p.hadOtherPrice(&out) {
+			return r.settle(ctx, ledger.Party(p.Caller), p.explain(out))
 		}
 		resent = out.Resent
 	}
-	c := e.newPlacement(p, nil)
+	return r.placeInSteps(ctx, p, k, resent)
+}
+
+// hadOtherPrice reports whether the outcome of an order's only command stems from a duplicate with
+// another price. The order then needs all steps.
+func (p *Placement) hadOtherPrice(out *stock.Outcome) bool {
+	return p.Pricing != nil && (out.Transaction != nil || out.Code == stock.PriceChanged)
+}
+
+// placeInSteps places a priced order. resent is set if a copy of its command may still arrive.
+func (r runner) placeInSteps(ctx context.Context, p *Placement, k *pricer, resent bool) stock.Outcome {
+	c := r.newPlacement(p, nil)
 	c.copyInFlight = resent
 	return c.runPriced(ctx, k)
 }

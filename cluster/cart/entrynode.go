@@ -5,6 +5,7 @@
 // request for one SKU, so actors never wait for each other, and the forwarder handles leader
 // changes (R18). Start reading at [EntryNode.Place] and [call.run]. plan.go has the rules of
 // step 1, checkout.go adds prices to it, and resolver.go delivers what entry nodes leave undone.
+// batch.go and group.go let the carts of a batch send their steps together.
 // R31 to R36 and R44 to R47 are the rules.
 //
 // Invariants:
@@ -26,7 +27,6 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
-	"golang.org/x/sync/errgroup"
 
 	"holdfast/internal/share"
 	"holdfast/stock"
@@ -36,14 +36,17 @@ import (
 const (
 	// DefaultMaxCarts is the default of Config.MaxCarts.
 	DefaultMaxCarts = 8192
+	// DoneDelay is a node's Config.DoneDelay. It is far below the second after which the resolver
+	// repeats a delivery.
+	DoneDelay = 50 * time.Millisecond
 	// BoundCarts and BoundAttempts are Detail.Bound for Config.MaxCarts and for maxAttempts.
 	BoundCarts    = "max-carts"
 	BoundAttempts = "cart-attempts"
 
 	// deliveryTimeout limits step 5, and then step 6. After it, the resolver repeats them anyway.
 	deliveryTimeout = time.Second
-	// maxBatchCarts bounds the decisions that one batch delivers at once.
-	maxBatchCarts = 64
+	// quietSlots is the most transactions and deliveries with which a node counts as quiet.
+	quietSlots = 4
 	// The pause after an abort is random, so that one of two competing carts gets ahead.
 	minPause = 10 * time.Millisecond
 	maxPause = 200 * time.Millisecond
@@ -54,14 +57,17 @@ const (
 type Forwarder interface {
 	Do(ctx context.Context, r ledger.Request) stock.Outcome
 	DoAll(ctx context.Context, rs []ledger.Request) []stock.Outcome
+	DoEach(ctx context.Context, rs []ledger.Request, onOutcome func(int, stock.Outcome))
 }
 
 // Config configures an EntryNode. Only Forwarder is required.
 type Config struct {
 	Forwarder Forwarder
 	// MaxCarts bounds the transactions and deliveries in progress. They can outlast their requests,
-	// so the bounds on requests do not cover them.
+	// so the bounds on requests do not cover them. Separately, it bounds the carts of all batches.
 	MaxCarts int
+	// DoneDelay is how long step 6 waits to share a call with that of other orders.
+	DoneDelay time.Duration
 	// Random returns a duration from 0 to below its argument.
 	Random     func(time.Duration) time.Duration
 	Logger     *slog.Logger
@@ -76,6 +82,8 @@ type EntryNode struct {
 	// discarded counts shadow carts, and is not registered.
 	discarded cartMetrics
 	withCodes codeSKUs
+	// batched counts the carts of the batches in progress.
+	batched share.Pool
 
 	ctx    context.Context // of the steps that outlast their request; cancelled by Close
 	cancel context.CancelFunc
@@ -86,6 +94,8 @@ type EntryNode struct {
 	slots    int64
 	slotsBy  map[ledger.Party]int64
 	draining bool
+	// dones is the list that a Done can still join, or nil.
+	dones *[]ledger.Request
 }
 
 // New returns an EntryNode, which the caller must close.
@@ -134,12 +144,13 @@ func (e *EntryNode) Close() {
 func (e *EntryNode) Do(ctx context.Context, r ledger.Request) stock.Outcome {
 	out := e.cfg.Forwarder.Do(ctx, r)
 	if unfinished(&out) {
-		return e.finish(ctx, r, out)
+		return e.alone().finish(ctx, r, out)
 	}
 	return out
 }
 
 // DoAll is like Do for independent requests. It returns their outcomes in the same order.
+// Unlike DoBatch, it allocates nothing, but delivers decisions only after all shards have replied.
 func (e *EntryNode) DoAll(ctx context.Context, rs []ledger.Request) []stock.Outcome {
 	outs := e.cfg.Forwarder.DoAll(ctx, rs)
 	for i := range outs {
@@ -155,34 +166,20 @@ func unfinished(out *stock.Outcome) bool {
 	return out.Decision != nil || out.Transaction != nil || out.Page != nil || out.Code == stock.Busy
 }
 
-func (e *EntryNode) finishAll(ctx context.Context, rs []ledger.Request, outs []stock.Outcome) {
-	var carts errgroup.Group
-	carts.SetLimit(maxBatchCarts)
-	for i := range outs {
-		if unfinished(&outs[i]) {
-			carts.Go(func() error {
-				outs[i] = e.finish(ctx, rs[i], outs[i])
-				return nil
-			})
-		}
+func (r runner) finish(ctx context.Context, request ledger.Request, out stock.Outcome) stock.Outcome {
+	if pay, ok := request.(*ledger.Pay); ok && out.Transaction != nil {
+		return r.payLate(ctx, pay, out)
 	}
-	_ = carts.Wait() // No function returns an error.
-}
-
-func (e *EntryNode) finish(ctx context.Context, r ledger.Request, out stock.Outcome) stock.Outcome {
-	if pay, ok := r.(*ledger.Pay); ok && out.Transaction != nil {
-		return e.payLate(ctx, pay, out)
-	}
-	caller, _ := ledger.CallerOf(r)
+	caller, _ := ledger.CallerOf(request)
 	if out.Page != nil {
-		return e.completePage(ctx, caller, out)
+		return r.completePage(ctx, caller, out)
 	}
-	return e.settle(ctx, ledger.Party(caller), out)
+	return r.settle(ctx, ledger.Party(caller), out)
 }
 
 // settle delivers the outcome's decision, and waits for step 5, so that a buyer who cancels can
 // order again at once. Without a free slot, it leaves the delivery to the resolver.
-func (e *EntryNode) settle(ctx context.Context, party ledger.Party, out stock.Outcome) stock.Outcome {
+func (r runner) settle(ctx context.Context, party ledger.Party, out stock.Outcome) stock.Outcome {
 	d := out.Decision
 	out.Decision = nil
 	if out.Code == stock.Busy { // The time ended while the forwarder was repeating the request.
@@ -191,11 +188,11 @@ func (e *EntryNode) settle(ctx context.Context, party ledger.Party, out stock.Ou
 	if d != nil && d.Order.Shadow() {
 		party = share.Shadow
 	}
-	if d == nil || e.acquire(party) != 0 {
+	if d == nil || r.acquire(party) != 0 {
 		return out
 	}
 	resolved := make(chan struct{})
-	if e.start(party, func() { e.deliver(d, resolved) }) {
+	if r.start(party, func() { r.deliver(d, resolved) }) {
 		select {
 		case <-resolved:
 		case <-ctx.Done():
@@ -205,27 +202,55 @@ func (e *EntryNode) settle(ctx context.Context, party ledger.Party, out stock.Ou
 }
 
 // deliver runs steps 5 and 6 once, and closes resolved between them. d may be nil.
-func (e *EntryNode) deliver(d *stock.Decision, resolved chan<- struct{}) {
-	complete := d != nil && e.resolve(d)
+func (r runner) deliver(d *stock.Decision, resolved chan<- struct{}) {
+	complete := d != nil && r.resolve(d)
 	close(resolved)
 	if complete {
-		ctx, cancel := context.WithTimeout(e.ctx, deliveryTimeout)
-		defer cancel()
-		e.cfg.Forwarder.Do(ctx, ledger.NewDone(d)) // The resolver repeats a Done that fails.
+		r.sendDone(d)
 	}
 }
 
+// sendDone runs step 6, for which no client waits. The first Done of a list waits for others, and
+// sends them all with its slot. The resolver repeats a Done that fails.
+func (e *EntryNode) sendDone(d *stock.Decision) {
+	done := ledger.NewDone(d)
+	// A SKU cannot be deleted before the Done of its last order, and a quiet node saves nothing.
+	if d.State != stock.StateHeld && e.Pending() <= quietSlots {
+		e.alone().sendDetached(deliveryTimeout, done)
+		return
+	}
+	e.mu.Lock()
+	first := e.dones == nil || len(*e.dones) == maxResolves
+	if first {
+		e.dones = new([]ledger.Request)
+	}
+	list := e.dones
+	*list = append(*list, done)
+	e.mu.Unlock()
+	if !first {
+		return
+	}
+	select {
+	case <-time.After(e.cfg.DoneDelay):
+	case <-e.ctx.Done():
+	}
+	e.mu.Lock()
+	if e.dones == list {
+		e.dones = nil
+	}
+	e.mu.Unlock()
+	e.alone().sendDetached(deliveryTimeout, *list...)
+}
+
 // resolve runs step 5, and reports whether every participant has acknowledged it.
-func (e *EntryNode) resolve(d *stock.Decision) bool {
-	ctx, cancel := context.WithTimeout(e.ctx, deliveryTimeout)
-	defer cancel()
+func (r runner) resolve(d *stock.Decision) bool {
 	steps := make([]ledger.Request, len(d.To))
 	for i, to := range d.To {
 		steps[i] = ledger.NewDelivery(d, to)
 	}
 	all := true
-	for i, out := range e.cfg.Forwarder.DoAll(ctx, steps) {
-		all = acknowledged(e.cfg.Logger, steps[i], out) && all
+	for i, out := range r.sendDetached(deliveryTimeout, steps...) {
+		all = acknowledged(r.cfg.Logger, steps[i], out) && all
 	}
 	return all
 }
@@ -260,19 +285,34 @@ func (e *EntryNode) release(party ledger.Party) {
 // start passes the party's slot to a goroutine that Close waits for. After Close, it releases the
 // slot and returns false.
 func (e *EntryNode) start(party ledger.Party, run func()) bool {
-	e.mu.Lock()
-	open := e.ctx.Err() == nil
-	if open {
-		e.wg.Go(func() {
-			defer e.release(party)
-			run()
-		})
-	}
-	e.mu.Unlock()
-	if !open {
+	started := e.spawn(func() {
+		defer e.release(party)
+		run()
+	})
+	if !started {
 		e.release(party)
 	}
-	return open
+	return started
+}
+
+// spawn runs a goroutine that Close waits for. It returns false after Close.
+func (e *EntryNode) spawn(run func()) bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.ctx.Err() != nil {
+		return false
+	}
+	e.wg.Go(run)
+	return true
+}
+
+// tooManyCarts counts a cart that has reached Config.MaxCarts, and returns its outcome.
+func (e *EntryNode) tooManyCarts(party ledger.Party) stock.Outcome {
+	if party == share.Shadow {
+		return overloaded(ledger.BoundShadowPending)
+	}
+	e.metrics.overloaded.Inc()
+	return overloaded(BoundCarts)
 }
 
 type cartMetrics struct {

@@ -67,13 +67,13 @@ func TestBatchDeliversItsDecisions(t *testing.T) {
 	t.Parallel()
 	withLedgers(t, "a=999 b=999", func(_ *testing.T, w *ledgers) {
 		var batch []ledger.Request
-		for i := range 2*maxBatchCarts + 1 {
+		for i := range 129 {
 			o := w.place(strconv.Itoa(i), "a b").Order
 			batch = append(batch, &ledger.Cancel{Meta: ledger.Meta{Caller: shop}, Order: o.ID})
 		}
 		w.on("Resolve b", w.slow(time.Millisecond))
 		var outs []stock.Outcome
-		w.takes(3*time.Millisecond, func() { outs = w.DoAll(w.request(), batch) })
+		w.takes(time.Millisecond, func() { outs = w.DoAll(w.request(), batch) })
 		for _, out := range outs {
 			w.want(out, "ok a=1 b=1")
 		}
@@ -133,6 +133,12 @@ type fixedOutcomes []stock.Outcome
 
 func (f fixedOutcomes) Do(context.Context, ledger.Request) stock.Outcome        { return f[0] }
 func (f fixedOutcomes) DoAll(context.Context, []ledger.Request) []stock.Outcome { return f }
+
+func (f fixedOutcomes) DoEach(ctx context.Context, rs []ledger.Request, onOutcome func(int, stock.Outcome)) {
+	for i, out := range f.DoAll(ctx, rs) {
+		onOutcome(i, out)
+	}
+}
 
 func TestSingleOrdersAllocateNothing(t *testing.T) {
 	e := New(Config{Forwarder: fixedOutcomes{{Code: stock.OK}}})

@@ -12,15 +12,15 @@ import (
 
 // payLate runs the transaction that a payment has opened or joined (R45). After an abort that
 // leaves the payment undecided, it reports the payment again.
-func (e *EntryNode) payLate(ctx context.Context, pay *ledger.Pay, begun stock.Outcome) stock.Outcome {
-	c := e.newCall(pay.Meta, nil, nil)
+func (r runner) payLate(ctx context.Context, pay *ledger.Pay, begun stock.Outcome) stock.Outcome {
+	c := r.newCall(pay.Meta, nil, nil)
 	c.recovery = pay.Recovery
 	c.payment = pay
 	return c.repeat(ctx, func(ctx context.Context, repeated bool) stock.Outcome {
 		if repeated {
 			again := *pay
 			again.Meta = c.meta
-			begun = e.cfg.Forwarder.Do(ctx, &again)
+			begun = r.send(ctx, &again)
 		}
 		if begun.Transaction == nil {
 			return begun
@@ -32,7 +32,7 @@ func (e *EntryNode) payLate(ctx context.Context, pay *ledger.Pay, begun stock.Ou
 
 // completePage reads the orders of which the page's SKU has only a reservation. The page fails if a
 // coordinator is unreachable, or a shop would conclude that the order was never placed.
-func (e *EntryNode) completePage(ctx context.Context, caller string, out stock.Outcome) stock.Outcome {
+func (r runner) completePage(ctx context.Context, caller string, out stock.Outcome) stock.Outcome {
 	page := out.Page
 	var missing []*stock.Order
 	var reads []ledger.Request
@@ -46,7 +46,7 @@ func (e *EntryNode) completePage(ctx context.Context, caller string, out stock.O
 		return out
 	}
 	ofPage := func(line stock.Line) bool { return line.SKU == page.SKU }
-	for i, read := range e.cfg.Forwarder.DoAll(ctx, reads) {
+	for i, read := range r.sendAll(ctx, reads) {
 		// A reservation can be behind its order, which may be evicted or may have removed the SKU.
 		switch {
 		case read.Code == stock.OrderNotFound:

@@ -41,6 +41,8 @@ type ledgers struct {
 	// sent has all requests to the Forwarder, and logged counts their log entries.
 	sent   []ledger.Request
 	logged int
+	// calls has the size and the first kind of each DoAll and DoEach.
+	calls []string
 }
 
 // withLedgers runs a test in virtual time and audits the ledgers afterwards. skus is like
@@ -94,12 +96,21 @@ func (n faultyNetwork) Do(ctx context.Context, r ledger.Request) stock.Outcome {
 
 func (n faultyNetwork) DoAll(ctx context.Context, rs []ledger.Request) []stock.Outcome {
 	outs := make([]stock.Outcome, len(rs))
+	n.DoEach(ctx, rs, func(i int, out stock.Outcome) { outs[i] = out })
+	return outs
+}
+
+func (n faultyNetwork) DoEach(ctx context.Context, rs []ledger.Request, onOutcome func(int, stock.Outcome)) {
+	if len(rs) > 0 {
+		n.mu.Lock()
+		n.calls = append(n.calls, fmt.Sprint(len(rs), " ", rs[0].Kind()))
+		n.mu.Unlock()
+	}
 	var all sync.WaitGroup
 	for i, r := range rs {
-		all.Go(func() { outs[i] = n.Do(ctx, r) })
+		all.Go(func() { onOutcome(i, n.Do(ctx, r)) })
 	}
 	all.Wait()
-	return outs
 }
 
 // on replaces the execution of each request whose description starts with the prefix.
@@ -244,7 +255,7 @@ func (w *ledgers) recover() {
 		}
 	})
 	for _, d := range decisions {
-		w.deliver(d, make(chan struct{}))
+		w.alone().deliver(d, make(chan struct{}))
 	}
 }
 

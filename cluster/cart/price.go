@@ -33,11 +33,11 @@ type Pricing struct {
 }
 
 // compute returns a zero outcome if the function ran and has accepted its input.
-func (p *Pricing) compute(ctx context.Context, run func() error) stock.Outcome {
+func (k *pricer) compute(ctx context.Context, run func() error) stock.Outcome {
 	var err error
-	if p.InTurn == nil {
+	if k.InTurn == nil || k.hasTurn {
 		err = run()
-	} else if out := p.InTurn(ctx, func() { err = run() }); out.Code != 0 {
+	} else if out := k.InTurn(ctx, func() { err = run() }); out.Code != 0 {
 		return out
 	}
 	if bad, ok := errors.AsType[*pricing.InvalidError](err); ok { // Pricing has no other error.
@@ -68,7 +68,7 @@ type Inquiry struct {
 func (e *EntryNode) Quote(ctx context.Context, q *Inquiry) stock.Outcome {
 	g := &goal{coordinator: (&Placement{Lines: q.Lines}).Coordinator(), owner: q.Caller, user: q.User}
 	if q.Order != (stock.OrderID{}) {
-		switch out := e.readOrder(ctx, q.Order, q.Caller, q.Admin); {
+		switch out := e.alone().readOrder(ctx, q.Order, q.Caller, q.Admin); {
 		case out.Code != stock.OK:
 			return out
 		case out.Order.User != q.User:
@@ -77,18 +77,18 @@ func (e *EntryNode) Quote(ctx context.Context, q *Inquiry) stock.Outcome {
 			g.baseOn(out.Order)
 		}
 	}
-	if out := e.quote(ctx, &pricer{Pricing: q.Pricing, goods: q.Lines, explains: true}, g); out.Code != 0 {
+	if out := e.alone().quote(ctx, &pricer{Pricing: q.Pricing, goods: q.Lines, explains: true}, g); out.Code != 0 {
 		return out
 	}
 	return stock.Outcome{Code: stock.OK}
 }
 
 // quote sets k.Quote from the current supply, or returns the reason why it cannot.
-func (e *EntryNode) quote(ctx context.Context, k *pricer, g *goal) stock.Outcome {
+func (r runner) quote(ctx context.Context, k *pricer, g *goal) stock.Outcome {
 	if out := k.matchPromotions(ctx, g.user); out.Code != 0 {
 		return out
 	}
-	e.lookUpSupply(ctx, k, g)
+	r.lookUpSupply(ctx, k, g)
 	return k.price(ctx, g)
 }
 
@@ -102,6 +102,8 @@ type pricer struct {
 	explains bool
 	// recovery is as in Placement.
 	recovery bool
+	// hasTurn is set if the caller runs within InTurn already.
+	hasTurn bool
 
 	match *pricing.Match
 	// supply and unreachable have public names. The supply of an unreachable SKU is unlimited.

@@ -34,7 +34,7 @@ type Line struct {
 }
 
 // Verifier returns the content of a ticket if it is signed for the SKU and the user, and otherwise
-// nil. It is called only by the goroutine of the request, and may be nil if no line has a ticket.
+// nil. It is called only by the goroutine of its order, and may be nil if no line has a ticket.
 type Verifier func(ticket, sku, user string) *stock.Ticket
 
 // Placement is a new order. The caller has validated its names and texts.
@@ -98,22 +98,39 @@ func normalize(requested []Line) (lines []ledger.Line, problem string) {
 // Place holds all required lines or none. If lines refuse the order, Detail.Refused lists them, and
 // the outcome is that of Detail.SKU.
 func (e *EntryNode) Place(ctx context.Context, p *Placement) stock.Outcome {
+	return e.alone().place(ctx, p)
+}
+
+func (r runner) place(ctx context.Context, p *Placement) stock.Outcome {
+	lines, failure := p.validate()
+	switch {
+	case failure.Code != 0:
+		return failure
+	case p.Pricing != nil:
+		return r.placePriced(ctx, p)
+	case ofOneSKU(p.Lines): // It needs no transaction, however many lines it has.
+		out := r.send(ctx, p.newPlace(p.Meta, lines))
+		return r.settle(ctx, ledger.Party(p.Caller), p.explain(out))
+	}
+	return r.newPlacement(p, lines).run(ctx)
+}
+
+// validate returns the normalized lines or a failure. A priced order gets its lines later.
+func (p *Placement) validate() (lines []ledger.Line, failure stock.Outcome) {
 	if excluded := (stock.FeatureHold | p.options()).Conflict(stock.FeatureSeveralSKUs.If(!ofOneSKU(p.Lines))); excluded != nil {
-		return excluded.Refusal()
+		return nil, excluded.Refusal()
 	}
 	if p.Pricing != nil {
-		return e.placePriced(ctx, p)
+		return nil, stock.Outcome{}
 	}
 	lines, problem := normalize(p.Lines)
 	switch {
 	case problem != "":
-		return invalidLines(problem)
+		return nil, invalidLines(problem)
 	case p.Coordinator() == "":
-		return invalidLines("must have a line that is not optional")
-	case ofOneSKU(p.Lines):
-		return e.placeAtOneSKU(ctx, p, lines)
+		return nil, invalidLines("must have a line that is not optional")
 	}
-	return e.newPlacement(p, lines).run(ctx)
+	return lines, stock.Outcome{}
 }
 
 func (p *Placement) options() stock.Features {
@@ -122,10 +139,7 @@ func (p *Placement) options() stock.Features {
 
 // newPlace returns the command for normalized goods of one SKU.
 func (p *Placement) newPlace(m ledger.Meta, lines []ledger.Line) *ledger.Place {
-	order := &ledger.Place{
-		Meta: m, User: p.User, ClientRef: p.ClientRef, HoldTTLMS: p.HoldTTLMS,
-		Ticket: findTicket(p.Lines, p.Verify, p.User, lines[0].SKU),
-	}
+	order := new(ledger.Place)
 	if p.options() != 0 || p.Pricing != nil {
 		order.Options = &ledger.PlaceOptions{Score: p.Score, Wave: p.Wave, Waitlist: p.Waitlist}
 	}
@@ -133,10 +147,20 @@ func (p *Placement) newPlace(m ledger.Meta, lines []ledger.Line) *ledger.Place {
 		order.Options.Request = p.digest(lines)
 	}
 	order.SetLines(lines)
+	p.setBuyer(order, m)
+	return order
+}
+
+// setBuyer sets the fields in which orders of the same goods differ.
+func (p *Placement) setBuyer(order *ledger.Place, m ledger.Meta) {
+	order.Meta = m
+	order.User = p.User
+	order.ClientRef = p.ClientRef
+	order.HoldTTLMS = p.HoldTTLMS
+	order.Ticket = findTicket(p.Lines, p.Verify, p.User, order.SKU)
 	if p.Recovery {
 		order.Ticket = stock.RecoveryTicket()
 	}
-	return order
 }
 
 // digest returns what the key covers of the lines. For a priced order, it ignores its argument.
@@ -147,11 +171,9 @@ func (p *Placement) digest(lines []ledger.Line) uint64 {
 	return ledger.DigestLines(lines)
 }
 
-// placeAtOneSKU needs no transaction, however many lines the order has.
-func (e *EntryNode) placeAtOneSKU(ctx context.Context, p *Placement, lines []ledger.Line) stock.Outcome {
-	order := p.newPlace(p.Meta, lines)
-	out := e.cfg.Forwarder.Do(ctx, order)
-	if out.Code == stock.IdempotencyKeyReused {
+// explain gives the refusal of an order's only command the details that a cart would have.
+func (p *Placement) explain(out stock.Outcome) stock.Outcome {
+	if out.Code == stock.IdempotencyKeyReused && p.Pricing == nil {
 		differs := slices.Clone(out.Detail.Differs)
 		for i, field := range differs {
 			if field == "qty" || field == fieldAmount || field == "variant" || field == "any_of" {
@@ -160,11 +182,11 @@ func (e *EntryNode) placeAtOneSKU(ctx context.Context, p *Placement, lines []led
 		}
 		out.Detail = &stock.Detail{Differs: slices.Compact(differs)}
 	}
-	return e.settle(ctx, ledger.Party(p.Caller), listRefusal(out, order.SKU))
+	return listRefusal(out, p.Lines[0].SKU)
 }
 
-func (e *EntryNode) newPlacement(p *Placement, lines []ledger.Line) *call {
-	c := e.newCall(p.Meta, p.Lines, p.Verify)
+func (r runner) newPlacement(p *Placement, lines []ledger.Line) *call {
+	c := r.newCall(p.Meta, p.Lines, p.Verify)
 	c.recovery = p.Recovery
 	if c.meta.Key == "" { // All attempts need the same key.
 		c.meta.Key = "cart-" + strconv.FormatUint(rand.Uint64(), 36)
@@ -186,6 +208,10 @@ func (e *EntryNode) newPlacement(p *Placement, lines []ledger.Line) *call {
 // Change gives an order all its new required lines, or leaves it unchanged. Its refusals are like
 // those of Place.
 func (e *EntryNode) Change(ctx context.Context, change *Change) stock.Outcome {
+	return e.alone().changeOrder(ctx, change)
+}
+
+func (r runner) changeOrder(ctx context.Context, change *Change) stock.Outcome {
 	switch {
 	case change.Qty < 0:
 		return invalid("qty", "must be at least 1")
@@ -196,19 +222,19 @@ func (e *EntryNode) Change(ctx context.Context, change *Change) stock.Outcome {
 	case change.Variant != "" && len(change.Lines) > 0:
 		return invalidLines("cannot be combined with variant; give each line its variant")
 	case change.Qty > 0, change.Amount.Present(), change.Variant != "":
-		return e.newChange(change, nil).run(ctx)
+		return r.newChange(change, nil).run(ctx)
 	case change.Pricing != nil:
-		return e.newChange(change, nil).runPriced(ctx, &pricer{Pricing: change.Pricing, goods: change.Lines, recovery: change.Recovery})
+		return r.newChange(change, nil).runPriced(ctx, &pricer{Pricing: change.Pricing, goods: change.Lines, recovery: change.Recovery})
 	}
 	lines, problem := normalize(change.Lines)
 	if problem != "" {
 		return invalidLines(problem)
 	}
-	return e.newChange(change, lines).run(ctx)
+	return r.newChange(change, lines).run(ctx)
 }
 
-func (e *EntryNode) newChange(change *Change, lines []ledger.Line) *call {
-	c := e.newCall(change.Meta, change.Lines, change.Verify)
+func (r runner) newChange(change *Change, lines []ledger.Line) *call {
+	c := r.newCall(change.Meta, change.Lines, change.Verify)
 	c.recovery = change.Recovery
 	c.change = change
 	c.meta.Key = change.key(lines)

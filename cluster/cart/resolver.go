@@ -4,7 +4,6 @@
 package cart
 
 import (
-	"cmp"
 	"context"
 	"log/slog"
 	"slices"
@@ -205,8 +204,6 @@ func (r *Resolver) serve(shard uint32, f Forwarder) {
 			}
 			continue
 		}
-		// The forwarder needs an attempt for each run of requests with one caller.
-		slices.SortStableFunc(batch, func(a, b message) int { return cmp.Compare(a.of.Owner, b.of.Owner) })
 		requests := make([]ledger.Request, len(batch))
 		for i, m := range batch {
 			requests[i] = m.command

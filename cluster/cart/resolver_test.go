@@ -72,6 +72,12 @@ func (r *recipients) DoAll(ctx context.Context, requests []ledger.Request) (outs
 	return outs
 }
 
+func (r *recipients) DoEach(ctx context.Context, rs []ledger.Request, onOutcome func(int, stock.Outcome)) {
+	for i, out := range r.DoAll(ctx, rs) {
+		onOutcome(i, out)
+	}
+}
+
 func (r *recipients) answerLocked(req ledger.Request) stock.Code {
 	if c, ok := req.(*ledger.Resolve); ok {
 		r.received[fmt.Sprintf("resolve %d/%d %s", c.Order.Counter, c.Seq, c.Part.SKU)]++

@@ -45,7 +45,7 @@ func (k *pricer) needs() (needs []pricing.Need) {
 }
 
 // lookUpSupply sets k.supply and k.unreachable.
-func (e *EntryNode) lookUpSupply(ctx context.Context, k *pricer, g *goal) {
+func (r runner) lookUpSupply(ctx context.Context, k *pricer, g *goal) {
 	k.supply = make(map[string]stock.Supply)
 	k.unreachable = make(map[string]stock.Outcome)
 	var queries []ledger.Request
@@ -55,7 +55,7 @@ func (e *EntryNode) lookUpSupply(ctx context.Context, k *pricer, g *goal) {
 		if need.Coupon {
 			query.Codes = k.match.Codes()
 		}
-		if len(query.Codes) == 0 && e.withCodes.seenWithin(query.SKU, codesTTL) {
+		if len(query.Codes) == 0 && r.withCodes.seenWithin(query.SKU, codesTTL) {
 			k.supply[need.SKU] = stock.Supply{Codes: true}
 			continue
 		}
@@ -70,9 +70,9 @@ func (e *EntryNode) lookUpSupply(ctx context.Context, k *pricer, g *goal) {
 	}
 	ctx, cancel := leaveTime(ctx)
 	defer cancel()
-	for i, out := range e.cfg.Forwarder.DoAll(ctx, queries) {
+	for i, out := range r.sendAll(ctx, queries) {
 		if i < derived {
-			e.recordSupply(k, queries[i].(*ledger.GetSupply), out)
+			r.recordSupply(k, queries[i].(*ledger.GetSupply), out)
 		} else if out.Supply != nil && out.Supply.NotInCarts {
 			k.clearSupply()
 		}

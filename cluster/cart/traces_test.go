@@ -46,7 +46,7 @@ func (tr trace) open(lines string) *stock.Transaction {
 // openChange begins a change, and returns its Begin too.
 func (tr trace) openChange(o *stock.Order, text string) (ledger.Command, *stock.Transaction) {
 	lines, _ := normalize(parseLines(text))
-	c := tr.newChange(changeOf(o, text), lines)
+	c := tr.alone().newChange(changeOf(o, text), lines)
 	c.goal.baseOn(c.readOrder(tr.request(), o.ID, shop, false).Order)
 	begin, out := tr.begin(c)
 	return begin, out.Transaction
@@ -179,7 +179,7 @@ var modelTraces = map[string]struct {
 	"R35 prepared units delay another cart": {func(tr trace) {
 		t := tr.open("a c d")
 		tr.vote(t, "c", stock.OK)
-		time.AfterFunc(100*time.Millisecond, func() { tr.ledgers.deliver(tr.admit(ledger.NewDecide(t, nil)).Decision, make(chan struct{})) })
+		time.AfterFunc(100*time.Millisecond, func() { tr.alone().deliver(tr.admit(ledger.NewDecide(t, nil)).Decision, make(chan struct{})) })
 		tr.want(tr.place("other", "b c d"), "ok b=1 c=1 d=1")
 	}, [4]int64{0, 1, 1, 1}},
 	"R35 a duplicate is not refused by its own order": {func(tr trace) {

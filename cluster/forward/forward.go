@@ -6,7 +6,8 @@
 //
 // Start reading at [Forwarder.Do]. If this node is the leader, that is one call of the gateway with
 // no extra goroutine or allocation. Otherwise [shardCall.run] retries, and [shardCall.complete]
-// interprets each result. refusals.go first lets a follower refuse a hopeless order.
+// interprets each result. refusals.go first lets a follower refuse a hopeless order, and split.go
+// divides a batch by shard.
 //
 // Invariants:
 //   - An acceptance of any attempt is final. A refusal is final only from the newest attempt.
@@ -199,43 +200,51 @@ func (f *Forwarder) Do(ctx context.Context, r ledger.Request) stock.Outcome {
 		return timedOut(out)
 	}
 	outs := []stock.Outcome{out}
-	f.forward(ctx, began, []request{newRequest(r, &outs[0])})
+	splitCall{f: f, ctx: ctx, began: began, rs: []ledger.Request{r}, outs: outs, triedLocally: true}.run()
 	return outs[0]
 }
 
-// DoAll executes independent requests and returns their outcomes in the same order. Requests of
-// the class ledger.Completion must not share a call with other classes.
-func (f *Forwarder) DoAll(ctx context.Context, rs []ledger.Request) (outs []stock.Outcome) {
-	if f.draining.Load() && (len(rs) == 0 || ledger.TraitsOf(rs[0]).Class != ledger.Completion) {
-		return slices.Repeat([]stock.Outcome{{Code: stock.Draining}}, len(rs))
-	}
-	if reason := f.cfg.Routes.Forming(); reason != "" {
-		outs = make([]stock.Outcome, len(rs))
-		for i := range outs {
-			outs[i] = unavailable(reason, "")
-		}
-		return outs
-	}
+// DoAll executes independent requests and returns their outcomes in the same order. They may differ
+// in shard, class and caller.
+func (f *Forwarder) DoAll(ctx context.Context, rs []ledger.Request) []stock.Outcome {
+	return f.doAll(ctx, rs, nil)
+}
+
+// DoEach is like DoAll, but passes on each outcome with its index as soon as it is final. So the
+// caller can continue while other requests wait for their shard, or for prepared units (R35).
+// onOutcome is called concurrently, once for each request, before DoEach returns.
+func (f *Forwarder) DoEach(ctx context.Context, rs []ledger.Request, onOutcome func(int, stock.Outcome)) {
+	f.doAll(ctx, rs, onOutcome)
+}
+
+func (f *Forwarder) doAll(ctx context.Context, rs []ledger.Request, onOutcome func(int, stock.Outcome)) []stock.Outcome {
 	ctx, cancel := withDeadline(ctx)
 	defer cancel()
-	began := f.now()
-	if slices.ContainsFunc(rs, f.isRemote) {
-		outs = f.refuse(ctx, rs)
-	} else {
-		outs = f.cfg.Gateway.DoAll(ctx, rs)
+	c := splitCall{f: f, ctx: ctx, began: f.now(), rs: rs, onOutcome: onOutcome}
+	forming := f.cfg.Routes.Forming()
+	switch {
+	case forming != "" || f.draining.Load():
+		c.outs = f.rejectNew(rs, forming)
+	case onOutcome == nil && !slices.ContainsFunc(rs, f.isRemote) && admittedAlike(rs):
+		c.outs = f.cfg.Gateway.DoAll(ctx, rs)
+		c.triedLocally = true
+	default:
+		c.outs = f.refuse(ctx, rs)
 	}
-	var open []request
-	timeLeft := ctx.Err() == nil
-	for i := range outs {
-		if timeLeft && (outs[i].Code == 0 || outs[i].Code.NextLeaderMayDecide()) {
-			open = append(slices.Grow(open, len(rs)-i), newRequest(rs[i], &outs[i]))
-		} else if outs[i].Code == 0 || outs[i].Code == stock.Busy {
-			outs[i] = stock.Outcome{Code: stock.DeadlineExceeded}
+	c.run()
+	return c.outs
+}
+
+// rejectNew returns the outcomes at a node that drains or forms, or zero if a request passes.
+func (f *Forwarder) rejectNew(rs []ledger.Request, forming string) []stock.Outcome {
+	outs := make([]stock.Outcome, len(rs))
+	for i, r := range rs {
+		switch {
+		case f.draining.Load() && ledger.TraitsOf(r).Class != ledger.Completion:
+			outs[i].Code = stock.Draining
+		case forming != "":
+			outs[i] = unavailable(forming, "")
 		}
-	}
-	if len(open) > 0 {
-		f.forward(ctx, began, open)
-		f.noteRefusals(open)
 	}
 	return outs
 }
@@ -247,7 +256,7 @@ func unavailable(reason, bound string) stock.Outcome {
 
 // timedOut returns the outcome of a request that has no time for a retry. Callers never see Busy.
 func timedOut(out stock.Outcome) stock.Outcome {
-	if out.Code == stock.Busy {
+	if out.Code == 0 || out.Code == stock.Busy {
 		return stock.Outcome{Code: stock.DeadlineExceeded}
 	}
 	return out
@@ -262,28 +271,6 @@ func withDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
 		return ctx, func() {}
 	}
 	return context.WithTimeout(ctx, defaultTimeout)
-}
-
-// forward runs one shardCall for each shard, in parallel.
-func (f *Forwarder) forward(ctx context.Context, began stock.Time, open []request) {
-	first := f.cfg.Gateway.ShardOf(open[0].req.Target().Partition())
-	if len(open) == 1 {
-		f.newShardCall(ctx, began, first, []*request{&open[0]}).run()
-		return
-	}
-	byShard := make(map[uint32][]*request)
-	for i := range open {
-		shard := f.cfg.Gateway.ShardOf(open[i].req.Target().Partition())
-		byShard[shard] = append(byShard[shard], &open[i])
-	}
-	var others sync.WaitGroup
-	for shard, list := range byShard {
-		if shard != first {
-			others.Go(f.newShardCall(ctx, began, shard, list).run)
-		}
-	}
-	f.newShardCall(ctx, began, first, byShard[first]).run()
-	others.Wait()
 }
 
 // route returns a shard's leader according to the membership manager.

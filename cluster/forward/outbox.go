@@ -24,6 +24,8 @@ const (
 	// operatorRequests is the extra room for changes of a SKU and for queue state, which must pass
 	// even under overload. ledger.Class.Reserved divides it.
 	operatorRequests = 64
+	// maxSkipped bounds the search for batches with a similar deadline, which holds the lock.
+	maxSkipped = 256
 	// maxReplyTime limits the part of a deadline that is reserved for the response. With that
 	// reserve, the leader's "not executed" can arrive before the caller gives up with "unknown".
 	maxReplyTime = 100 * time.Millisecond
@@ -234,14 +236,17 @@ func (o *outbox) sendLoop(l *lane) {
 
 // gather builds the next frame, or retires the sender and returns nil. A frame has the earliest
 // deadline of its batches, so it only combines deadlines within an eighth of the remaining time.
+// It skips other batches, because the steps of carts alternate and have different timeouts.
 func (o *outbox) gather(l *lane) (ctx context.Context, fr *frame, body []byte, attempt uint16) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	var earliest time.Time
 	var tolerance time.Duration
 	var bytes, pageBytes int
-	for ; len(l.batches) > 0; l.batches[0], l.batches = nil, l.batches[1:] {
-		b := l.batches[0]
+	var skipped []*batch
+	next := 0
+	for ; next < len(l.batches) && len(skipped) < maxSkipped; next++ {
+		b := l.batches[next]
 		if b.done {
 			continue
 		}
@@ -250,8 +255,11 @@ func (o *outbox) gather(l *lane) (ctx context.Context, fr *frame, body []byte, a
 			earliest = b.deadline
 			tolerance = time.Until(b.deadline) / 8
 		} else if fr.requests+b.count > o.f.cfg.maxFrameRequests || bytes+len(b.body) > maxFrameBytes ||
-			pageBytes+b.pageBytes > maxPageBytes || b.deadline.Sub(fr.batches[0].deadline).Abs() > tolerance {
+			pageBytes+b.pageBytes > maxPageBytes {
 			break
+		} else if b.deadline.Sub(fr.batches[0].deadline).Abs() > tolerance {
+			skipped = append(skipped, b)
+			continue
 		}
 		if b.deadline.Before(earliest) {
 			earliest = b.deadline
@@ -263,6 +271,9 @@ func (o *outbox) gather(l *lane) (ctx context.Context, fr *frame, body []byte, a
 		bytes += len(b.body)
 		attempt = max(attempt, b.attempt)
 	}
+	clear(l.batches[:next])
+	l.batches = l.batches[next-len(skipped):]
+	copy(l.batches, skipped)
 	if fr == nil {
 		l.senders--
 		if l.senders == 0 {

@@ -31,7 +31,11 @@ const (
 // Locate returns a SKU's shard and its leader, or "" for none. This node counts as the leader only
 // after it has applied all earlier entries and opened admission (R14).
 func (f *Forwarder) Locate(sku string) (shard uint32, leader string) {
-	p := stock.PartitionOf(sku)
+	return f.LocatePartition(stock.PartitionOf(sku))
+}
+
+// LocatePartition is like Locate, for all SKUs and orders of a partition.
+func (f *Forwarder) LocatePartition(p stock.Partition) (shard uint32, leader string) {
 	shard = f.cfg.Gateway.ShardOf(p)
 	leader = f.route(shard).node
 	if leader == f.cfg.NodeID && !f.cfg.Gateway.Leads(p) {

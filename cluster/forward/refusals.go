@@ -215,7 +215,7 @@ func (f *Forwarder) refuseAt(ctx context.Context, to laneKey, rs []ledger.Reques
 		switch {
 		case d.status != responded && patience == refusalTimeout && ctx.Err() == nil:
 			f.spread.avoid(crowdOf(rs[i]), to.node)
-		case k < len(d.outcomes) && d.outcomes[k].Code != stock.NoLeader:
+		case k < len(d.outcomes) && !d.outcomes[k].Code.NextLeaderMayDecide():
 			outs[i] = d.outcomes[k]
 		}
 	}

@@ -23,9 +23,10 @@ import (
 
 // request tracks the attempts of one forwarded request.
 type request struct {
-	req  ledger.Request
-	out  *stock.Outcome
-	done bool
+	req   ledger.Request
+	out   *stock.Outcome
+	index int // in the splitCall
+	done  bool
 
 	query       bool
 	callerRetry bool // the caller may have sent a copy itself
@@ -42,8 +43,8 @@ type request struct {
 }
 
 // newRequest tracks req. If out has a code, it is the undecided outcome of a local attempt.
-func newRequest(req ledger.Request, out *stock.Outcome) request {
-	r := request{req: req, out: out, query: true, lastCode: stock.DeadlineExceeded}
+func newRequest(req ledger.Request, index int, out *stock.Outcome) request {
+	r := request{req: req, index: index, out: out, query: true, lastCode: stock.DeadlineExceeded}
 	if c, ok := req.(ledger.Command); ok {
 		m := c.Head()
 		r.query = false
@@ -71,7 +72,7 @@ type attempt struct {
 	result   delivery
 }
 
-// shardCall retries the requests of one call for one shard until all are decided or the deadline
+// shardCall retries the requests of one part of a call until all are decided or the deadline
 // passes. Attempts overlap: it does not wait for a stalled leader once a higher term has a leader.
 type shardCall struct {
 	f        *Forwarder
@@ -82,6 +83,8 @@ type shardCall struct {
 	requests []*request
 	open     int             // requests that are not done
 	waiting  [endOfWaits]int // this call's share of Forwarder.waiting
+	// onOutcome is as in splitCall.
+	onOutcome func(int, stock.Outcome)
 
 	inFlight  []*attempt // Invariant: len(inFlight) <= cap(completed), so report never blocks.
 	completed chan *attempt
@@ -96,10 +99,14 @@ type shardCall struct {
 // connection.
 const maxAttemptsInFlight = 64
 
-func (f *Forwarder) newShardCall(ctx context.Context, began stock.Time, shard uint32, rs []*request) *shardCall {
-	until, _ := ctx.Deadline()
+func (c splitCall) newShardCall(shard uint32, open []request) *shardCall {
+	rs := make([]*request, len(open))
+	for i := range open {
+		rs[i] = &open[i]
+	}
+	until, _ := c.ctx.Deadline()
 	return &shardCall{
-		f: f, ctx: ctx, until: until, began: began, shard: shard, requests: rs, open: len(rs),
+		f: c.f, ctx: c.ctx, until: until, began: c.began, shard: shard, requests: rs, open: len(rs), onOutcome: c.onOutcome,
 		completed: make(chan *attempt, maxAttemptsInFlight),
 	}
 }
@@ -138,7 +145,7 @@ func (c *shardCall) run() {
 	}
 }
 
-// sendReady starts attempts for all requests that may go to this leader. An attempt has one caller.
+// sendReady starts attempts for all requests that may go to this leader.
 func (c *shardCall) sendReady(to route) {
 	if to != c.tried {
 		c.tried = to
@@ -153,11 +160,7 @@ func (c *shardCall) sendReady(to route) {
 		}
 	}
 	for len(ready) > 0 && len(c.inFlight) < maxAttemptsInFlight {
-		n := 1
-		by := callerOf(ready[0].req)
-		for n < min(len(ready), c.f.cfg.maxFrameRequests) && callerOf(ready[n].req) == by {
-			n++
-		}
+		n := min(len(ready), c.f.cfg.maxFrameRequests)
 		a := &attempt{requests: ready[:n], term: to.term}
 		c.send(to, a)
 		ready = ready[len(a.requests):]
@@ -425,6 +428,9 @@ func (c *shardCall) finish(r *request, out stock.Outcome) {
 	*r.out = out
 	r.done = true
 	c.open--
+	if c.onOutcome != nil {
+		c.onOutcome(r.index, out)
+	}
 }
 
 // caller is the authenticated sender of a request. It is zero if the request names none.

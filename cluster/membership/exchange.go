@@ -232,7 +232,7 @@ func (m *Manager) serveStatus(_ context.Context, from string, status statusMessa
 }
 
 func (m *Manager) ownStatus() statusMessage {
-	loaded := m.tableLoaded.Load() // before the version that it vouches for
+	loaded := m.tableLoaded.Load() // first, because an earlier TableVersion could be too old
 	return statusMessage{
 		Version: statusVersion, Node: m.cfg.NodeID, Incarnation: m.cfg.Incarnation, Process: m.cfg.Process,
 		Addresses: m.cfg.Addresses, Binary: m.cfg.Binary, WallNS: m.cfg.Now().UnixNano(),

@@ -40,7 +40,7 @@ type language struct {
 	// driver prepares the program. If the mutation is not nil, the program's client has that bug.
 	driver func(t *testing.T, m *mutation) *exec.Cmd
 	// Each mutation removes one rule from the client.
-	retryMark, replayCheck, paidAmount mutation
+	retryMark, replayCheck, paidAmount, groupKey mutation
 }
 
 var languages = []language{
@@ -49,12 +49,14 @@ var languages = []language{
 		retryMark:   mutation{"client/client.go", `req.Header.Set("Idempotency-Retry", "true")`, ""},
 		replayCheck: mutation{"client/order.go", "o.State = state", ""},
 		paidAmount:  mutation{"client/payment.go", "Amount: e.Amount, ", ""},
+		groupKey:    mutation{"client/group.go", `"key", k.key)`, `"key", k.key+k.key)`},
 	},
 	{
 		name: "typescript", driver: typeScriptDriver,
 		retryMark:   mutation{"sdk/typescript/src/transport.ts", "headers['Idempotency-Retry'] = 'true';", ";"},
 		replayCheck: mutation{"sdk/typescript/src/orders.ts", "order.state = currentState;", ";"},
 		paidAmount:  mutation{"sdk/typescript/src/payments.ts", "payment_id, amount,", "payment_id,"},
+		groupKey:    mutation{"sdk/typescript/src/group.ts", "...command, key }", "...command, key: key?.repeat(2) }"},
 	},
 	python("sync", "cancellation", "grouping"),
 	python("asyncio"),
@@ -105,6 +107,7 @@ func python(mode string, lacks ...string) language {
 		retryMark:   mutation{"sdk/python/src/holdfast/_sender.py", `headers["Idempotency-Retry"] = "true"`, "pass"},
 		replayCheck: mutation{"sdk/python/src/holdfast/_orders.py", `order["state"] = current_state`, "pass"},
 		paidAmount:  mutation{"sdk/python/src/holdfast/_payments.py", `, "amount": amount}`, "}"},
+		groupKey:    mutation{"sdk/python/src/holdfast/_group.py", `"key": request.key}`, `"key": (request.key or "") * 2}`},
 	}
 }
 

@@ -33,7 +33,7 @@ func (m *mutation) apply(t *testing.T, input, output string) {
 // TestBrokenClientsFail is long, so this test reports an outdated mutation early.
 func TestMutationsApply(t *testing.T) {
 	for _, l := range languages {
-		for _, m := range []mutation{l.retryMark, l.replayCheck, l.paidAmount} {
+		for _, m := range []mutation{l.retryMark, l.replayCheck, l.paidAmount, l.groupKey} {
 			m.apply(t, filepath.Join(root, m.file), filepath.Join(t.TempDir(), "mutated"))
 		}
 	}
@@ -42,24 +42,29 @@ func TestMutationsApply(t *testing.T) {
 // A mutant must fail because of the harm that it does, and not because it has crashed.
 // TestConformance shows that the same scenarios pass without the mutation.
 func TestBrokenClientsFail(t *testing.T) {
-	longtest.Skip(t, "builds three mutants of each client")
+	longtest.Skip(t, "builds four mutants of each client")
 	scenarios, cluster := loadScenarios(t), startCluster(t)
 	for _, l := range languages {
 		for _, c := range []struct {
-			name, scenario string
+			name, scenario string // the name of a run may follow a slash
 			mutation       mutation
 			want           []string
 		}{
-			{"retry-mark", "delayed-attempt", l.retryMark, []string{
+			{"retry-mark", "delayed-attempt/single", l.retryMark, []string{
 				"lacks Idempotency-Retry", "result.status is 201, want 409", "the sale checker found", "duplicated 1",
 			}},
-			{"replay-check", "replay-cancelled", l.replayCheck, []string{`step 4: result.outcome is "accepted", want "refused"`}},
+			{"replay-check", "replay-cancelled/single", l.replayCheck, []string{`step 4: result.outcome is "accepted", want "refused"`}},
 			{"paid-amount", "payment-amount", l.paidAmount, []string{`result.value.result is "confirmed", want "refunded"`}},
+			{"group-key", "group-commands/dropped-response", l.groupKey, []string{"result.value.returned_qty is 2, want 1"}},
 		} {
+			name, run, _ := strings.Cut(c.scenario, "/")
+			s := scenarios[slices.IndexFunc(scenarios, func(s *scenario) bool { return s.name == name })]
+			if slices.Contains(l.lacks, s.Needs) {
+				continue
+			}
 			t.Run(l.name+"/"+c.name, func(t *testing.T) {
-				s := scenarios[slices.IndexFunc(scenarios, func(s *scenario) bool { return s.name == c.scenario })]
 				d := startDriver(t, l.driver(t, &c.mutation))
-				findings, transcript := play(t, cluster, d, s, s.Runs["single"])
+				findings, transcript := play(t, cluster, d, s, s.Runs[run])
 				for _, want := range c.want {
 					if !strings.Contains(findings, want) {
 						t.Fatalf("the findings lack %q:\n%s\n\n%s", want, findings, transcript)

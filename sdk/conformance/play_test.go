@@ -231,7 +231,7 @@ func (p *player) checkRequests(s *step) error {
 	plan, sent := p.proxy.progress()
 	switch {
 	case len(plan.faults) > 0 && plan.onlyGroups:
-		return errors.New("the client did not group concurrent orders")
+		return errors.New("the client did not group concurrent calls")
 	case len(plan.faults) > 0:
 		return fmt.Errorf("the client stopped after %d requests, before the fault %s", len(sent), plan.faults[0])
 	case s.Requests != nil && len(sent) != *s.Requests:
@@ -289,8 +289,11 @@ func (p *player) together(s *step) error {
 	defer resume()
 	var steps []*step
 	var calls []*pendingCall
+	var subjects []any
 	for i := range s.Together {
-		for range max(1, s.Together[i].Times) {
+		for _, it := range p.repetitions(&s.Together[i]) {
+			p.variables["it"] = it
+			subjects = append(subjects, it)
 			p.variables["i"] = float64(len(calls))
 			call, err := p.start(&s.Together[i], callTimeout)
 			if err != nil {
@@ -306,10 +309,24 @@ func (p *player) together(s *step) error {
 	}
 	resume()
 	var first error
+	stored := make(object)
 	for i, call := range calls { // All results are needed for the ledger.
+		p.variables["it"] = subjects[i]
 		first = cmp.Or(first, p.finish(steps[i], call))
+		if name := steps[i].As; name != "" && steps[i].Times > 0 {
+			stored[name] = append(list(stored, name), p.variables[name])
+		}
 	}
+	maps.Copy(p.variables, stored)
 	return first
+}
+
+// repetitions returns the value of $it for each call of a step within together.
+func (p *player) repetitions(s *step) []any {
+	if s.Each != "" {
+		return list(p.variables, s.Each)
+	}
+	return make([]any, max(1, s.Times))
 }
 
 // start sends the call of a step to the driver.

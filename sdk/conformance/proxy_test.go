@@ -56,7 +56,7 @@ type proxy struct {
 type plan struct {
 	faults     []string // for the next requests, one each
 	then       string   // for all further requests
-	onlyGroups bool     // requests with a single order pass
+	onlyGroups bool     // requests with a single call pass
 	started    time.Time
 	timeout    time.Duration // of the step's calls
 	unfinished int           // faults that were not yet used, or whose request is still at a node
@@ -78,7 +78,8 @@ type exchange struct {
 	target, method, uri string
 	header              http.Header
 	body                []byte
-	keys                []string // of all its orders
+	keys                []string // of all its orders and returns
+	items               int      // of a batch
 	marked, replayed    bool
 	timeout             time.Duration
 	// The client sent the request at some time between these two.
@@ -151,8 +152,11 @@ func readExchange(r *http.Request) (x *exchange, err error) {
 	x.body, err = io.ReadAll(r.Body)
 	var batch object
 	if r.URL.Path == "/v1/orders:batch" && json.Unmarshal(x.body, &batch) == nil {
-		for _, order := range list(batch, "orders") {
-			x.keys = append(x.keys, text(order, "key"))
+		for _, item := range list(batch, "orders") {
+			x.items++
+			if at(item, "key") != nil {
+				x.keys = append(x.keys, text(item, "key"))
+			}
 		}
 	}
 	return x, err
@@ -165,7 +169,7 @@ func (p *proxy) admit(x *exchange) (name string, finish func()) {
 	p.check(x)
 	x.earliest, p.seen = p.plan.started, append(p.seen, x)
 	name, finish = cmp.Or(p.plan.then, "pass"), func() {}
-	if len(p.plan.faults) > 0 && (!p.plan.onlyGroups || len(x.keys) > 1) {
+	if len(p.plan.faults) > 0 && (!p.plan.onlyGroups || x.items > 1) {
 		name, p.plan.faults = p.plan.faults[0], p.plan.faults[1:]
 		finish = func() { p.locked(func() { p.plan.unfinished-- }) }
 	}
@@ -196,11 +200,11 @@ func (p *proxy) key(key string) *keyState {
 
 // check applies the rules that hold for every request. It requires p.mu.
 func (p *proxy) check(x *exchange) {
-	if len(x.keys) > 0 && !x.marked && x.timeout > p.plan.timeout {
+	if len(x.keys)+x.items > 0 && !x.marked && x.timeout > p.plan.timeout {
 		p.report.failf("Request-Timeout-Ms is %v, but the caller waits only %v", x.timeout, p.plan.timeout)
 	}
 	for _, key := range x.keys {
-		if x.marked && len(x.keys) > 1 && p.keys[key] == nil {
+		if x.marked && x.items > 1 && p.keys[key] == nil {
 			p.report.failf("the first attempt with key %s is in a group of marked retries", key)
 		}
 		k := p.key(key)

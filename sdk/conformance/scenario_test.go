@@ -46,6 +46,7 @@ type step struct {
 	With                        object
 	Sign                        *signature
 	Times                       int
+	Each                        string
 	Background, Repeat, Resolve bool
 
 	Faults     []string

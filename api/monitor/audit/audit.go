@@ -96,7 +96,7 @@ type Record struct {
 	// Route replaces Call in the node's log, which must not contain client data.
 	Route string `json:"-"`
 	SKU   string `json:"sku,omitempty"`
-	// Change is the request body.
+	// Change is the request body, or one item of a batch of orders.
 	Change json.RawMessage `json:"change,omitempty"`
 	Status int             `json:"status,omitempty"`
 	Code   string          `json:"code,omitempty"`
@@ -212,11 +212,17 @@ func terminateLine(f *os.File) (size int64, err error) {
 	return size + int64(n), err
 }
 
-// Write appends and syncs r. Errors wrap ErrWrite or ErrClosed; the record may still be on disk.
-func (l *Log) Write(r Record) error {
+// Write appends the records and syncs them together. Errors wrap ErrWrite or ErrClosed; the records
+// may still be on disk.
+func (l *Log) Write(records ...Record) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.writeLocked(r, true)
+	for i, r := range records {
+		if err := l.writeLocked(r, i == len(records)-1); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // Refuse records a denied request, subject to its sender's rate limit. It does not sync, and it
@@ -308,6 +314,9 @@ func (l *Log) Close() error {
 
 // rotateLocked shifts all files by one and drops the oldest.
 func (l *Log) rotateLocked() error {
+	if err := l.file.Sync(); err != nil { // It may have the first records of the running Write.
+		return err
+	}
 	if err := l.closeFileLocked(); err != nil {
 		return err
 	}

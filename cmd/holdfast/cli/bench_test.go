@@ -14,7 +14,7 @@ import (
 func TestBenchRejectsInvalidFlags(t *testing.T) {
 	none := filepath.Join(t.TempDir(), "none")
 	for args, want := range map[string]string{
-		"--scenario hott":               "--scenario must be one of hot, soldout, zipf, lifecycle, flash, failover, queue, carts, raffle, dispatch, not \"hott\"",
+		"--scenario hott":               "--scenario must be one of hot, soldout, zipf, drop, lifecycle, flash, failover, queue, carts, raffle, dispatch, not \"hott\"",
 		"--target nowhere":              "--target must be processes or http://A[,http://B...], not \"nowhere\"",
 		"--target http://10.0.0.1:8080": "--admin-addr is missing",
 		"--rate -5":                     "--rate",

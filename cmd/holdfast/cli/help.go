@@ -133,7 +133,7 @@ var flagChoices = map[string][]string{
 	"log-level":    {"debug", "info", "warn", "error"},
 	"log-format":   {"text", "json"},
 	"log-requests": {"off", "errors", "all"},
-	"scenario":     {"hot", "soldout", "zipf", "lifecycle", "flash", "failover"},
+	"scenario":     {"hot", "soldout", "zipf", "drop", "lifecycle", "flash", "failover"},
 	"mode":         {"hold", "on_order", "on_payment"},
 	"allocation":   {"first_come", "raffle", "score"},
 	"decimal":      {"comma", "point"},

@@ -145,6 +145,8 @@ type World struct {
 	PeakChanges float64
 	// Entries returns a hook that observes or corrupts the committed entries of one replica.
 	Entries func(shard uint32, number uint64) func(raftgroup.LogEntry) raftgroup.LogEntry
+	// ShareLoneAppends is that of raftgroup.Config.
+	ShareLoneAppends bool
 	// PresenceTimeout limits each call of the check for duplicate processes.
 	PresenceTimeout time.Duration
 	// BreakerDelay makes the circuit breakers open later.

@@ -6,6 +6,7 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
+	"sync"
 	"testing"
 	"time"
 
@@ -84,11 +85,10 @@ func TestHistoriesAreLinearizable(t *testing.T) {
 	defer cancel()
 	trading, stopTrading := context.WithCancel(t.Context())
 	defer stopTrading()
-	over := make(chan struct{})
-	go func() {
-		defer close(over)
-		traders.Run(trading)
-	}()
+	batches := &batchTrader{t: t, recorder: r, nodes: nodes, specs: specs, dice: rand.New(rand.NewPCG(seed, 10))}
+	var running sync.WaitGroup
+	running.Go(func() { traders.Run(trading) })
+	running.Go(func() { batches.run(trading) })
 	tick := time.NewTicker(350 * time.Millisecond)
 	defer tick.Stop()
 	for i := 0; ctx.Err() == nil; i++ {
@@ -104,12 +104,12 @@ func TestHistoriesAreLinearizable(t *testing.T) {
 		}
 		return u.transfers+u.faults > 0
 	})
-	waittest.Until(t, "the history has 100 calls", func() bool {
+	waittest.Until(t, "the history has 100 calls, and 10 ops of mixed batches", func() bool {
 		calls, _ := traders.Refused()
-		return calls >= 100
+		return calls >= 100 && batches.settled.Load() >= 10
 	})
 	stopTrading()
-	<-over
+	running.Wait()
 	settled(t, nodes[0])
 	r.Resolve(waittest.Context(t), t, r.Client(nodes[0].client(t).Retrying(client.RetryPolicy{})), specs...)
 	r.Check(t, waittest.Patience, specs...)

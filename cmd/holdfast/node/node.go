@@ -256,7 +256,8 @@ func (n *Node) openShards() (err error) {
 	n.groups, err = raftgroup.Open(raftgroup.Config{
 		Shards: n.id.Shards, Replicas: n.manifest.all(), Bootstrap: n.id.Founder, NewMachine: n.newMachine,
 		Port: n.port, AddressOf: n.members.AddressOf, Entries: c.World.Entries, Logger: c.Logger, Registerer: n.registry,
-		Dir: snapshotDir(c.DataDir), FS: c.World.SnapshotFS, SnapshotAge: c.SnapshotAge, SnapshotBytes: c.SnapshotBytes,
+		ShareLoneAppends: c.World.ShareLoneAppends,
+		Dir:              snapshotDir(c.DataDir), FS: c.World.SnapshotFS, SnapshotAge: c.SnapshotAge, SnapshotBytes: c.SnapshotBytes,
 		Log:      func(id uint32) raftgroup.Log { return n.log.Group(id) },
 		OnLeader: func(uint32) { n.members.LeaderMoved() },
 		OnFault:  func(id uint32, err error) { c.Logger.Error("replica left its Raft group", "shard", id, "error", err) },
@@ -315,7 +316,7 @@ func (n *Node) startCluster() error {
 		MaxForwarded: c.MaxForwarded, MaxForwardedBytes: c.MaxForwardedBytes, MaxLeaderless: c.MaxLeaderless,
 		MaxClockSkew: c.MaxClockSkew, Now: c.World.Now, Logger: c.Logger, Registerer: n.registry,
 	})
-	n.carts = cart.New(cart.Config{Forwarder: n.forwarder, MaxCarts: c.MaxCarts, Logger: c.Logger, Registerer: n.registry})
+	n.carts = cart.New(cart.Config{Forwarder: n.forwarder, MaxCarts: c.MaxCarts, DoneDelay: cart.DoneDelay, Logger: c.Logger, Registerer: n.registry})
 	n.resolver.Start(n.forwarder)
 	n.backups = backup.New(backup.Config{
 		NodeID: c.NodeID, Version: c.Build.Version, Ancestors: n.id.Origin.Ancestors,

@@ -5,7 +5,7 @@ var amounts = []mutant{
 	{"each-refund-rounds", "the refunds of a line add up to less than was paid",
 		"stock", "a.share(after, qty) - a.share(before, qty)", "a.share(after-before, qty)", "stock/ledger", "TestRefundsAddUp"},
 	{"a-cent-short-buys", "a payment below the total buys its order",
-		"stock/ledger", "c.amount.Value() < r.amountDue()", "c.amount.Value() < r.amountDue()-1", "stock/ledger", "TestPaymentMustMatchItsOrder"},
+		"stock/ledger", "c.amount.Value() < l.amountDue(r)", "c.amount.Value() < l.amountDue(r)-1", "stock/ledger", "TestPaymentMustMatchItsOrder"},
 	{"no-revision-means-any", "a payment for one unit buys an order that was raised to five",
 		"stock/ledger", "c.revision == 0 && r.revision() > 1", "c.revision == 0 && r.revision() > 2", "stock/ledger", "TestPaymentMustMatchItsOrder"},
 	{"unpaid-return-refunds", "the return of an unpaid order refunds money that never arrived",

@@ -15,6 +15,7 @@ from holdfast import (
     OutcomeUnknownError,
     RefusedError,
 )
+from holdfast._partitions import partition_of_sku
 
 PLACED = ok(order(), 201)
 OVERLOADED = problem(503, "overloaded", retry_after="1")
@@ -149,12 +150,18 @@ class RouteTest(unittest.TestCase):
             script.client.orders.place(LAMP)
         self.assertEqual(script.hosts(), "acaac")
 
-    def test_remembered_shards_are_bounded(self):
-        script = Script(ok(order(), 201, Holdfast_Shard="2", Holdfast_Leader="c:1"))
-        with mock.patch("holdfast._routes.MAX_SKUS", 2):
-            for sku in "xyxzx":
-                script.client.orders.place({"sku": sku, "user": "ada"})
-        self.assertEqual(script.hosts(), "aacaa")
+    def test_partitions_are_those_of_the_server(self):
+        name = "ü" + "abcdefghijklmnopqrstuvwxyz" * 5
+        partitions = [partition_of_sku(name[:length]) for length in (1, 3, 7, 14, 30, 31, 46, 127)]
+        self.assertEqual(partitions, [317, 879, 674, 1005, 632, 967, 315, 900])
+
+    def test_calls_by_id_go_to_the_leader(self):
+        hints = {"Holdfast_Shard": "2", "Holdfast_Leader": "c:1"}
+        script = Script(ok(order(), 201, Holdfast_Partitions="4" + "0" * 254 + "1", **hints))
+        script.client.orders.place({"sku": "sneaker", "user": "ada"})
+        for prefix in "hmm", "HMM", "h01", "hzz", "h00", "h02", "h//":
+            script.client.orders.cancel(prefix + "k7m2q111")
+        self.assertEqual(script.hosts(), "accccaaa")
 
     def test_addresses(self):
         client = Holdfast("Shop:8080, https://[::1]/holdfast/")

@@ -8,6 +8,10 @@ from support import LOST, PATIENCE, Switchboard, body_of, is_marked, ok, order, 
 
 from holdfast import AsyncOutcomeUnknownError, NotExecutedError
 
+# A node has issued this ID for an order of the SKU sneaker.
+ID = order()["id"]
+PAYMENT = {"result": "confirmed", "order": order()}
+
 
 def users_of(request):
     body = body_of(request)
@@ -105,6 +109,44 @@ class GroupTest(unittest.IsolatedAsyncioTestCase):
         ]
         self.assertEqual(sorted(await self.accept_next(7)), ["ah", *"bcdefg"])
         await self.assert_accepted("abcdefgh", tasks)
+
+    async def test_payments_and_each_set_of_shards_have_separate_groups(self):
+        orders, payments = self.client.orders, self.client.payments
+
+        def cart(key, sku):
+            return orders.place({"user": "u", "lines": [{"sku": "sneaker"}, {"sku": sku}]}, key=key)
+
+        calls = asyncio.gather(
+            payments.report(ID, {"payment_id": "p"}),
+            payments.confirm(ID, {"payment_id": "p"}),
+            orders.cancel(ID),
+            orders.update(ID, {"qty": 2}),
+            orders.return_(ID),
+            *map(cart, "bcde", ("sneaker", "x", "x", "y")),
+            orders.cancel(ID, {"id": "another"}),
+            orders.cancel(ID, {"reason": "r" * 5000}),
+        )
+        groups = []
+        for request, response in [await self.network.next() for _ in range(6)]:
+            names = [item.get("op") or item["key"] for item in body_of(request).get("orders", ())]
+            results = [{"payment": PAYMENT} if n == "pay" else {"order": order()} for n in names]
+            response.set_result(ok({"results": results} if names else order()))
+            groups.append(" ".join(names))
+        self.assertEqual(sorted(groups)[3:], ["c d", "cancel change return b", "pay confirm"])
+        self.assertEqual((await calls)[:5], [PAYMENT] + [order()] * 4)
+
+    async def test_payments_of_a_failed_group_are_sent_alone(self):
+        limit = problem(503, "overloaded", retry_after="3600", bound="max-batch-wait")
+        for failure, marked in (limit, False), (ok({"results": [{"order": order()}] * 2}), True):
+            reports = [self.client.payments.report(ID, {"payment_id": p}) for p in "pq"]
+            calls = asyncio.gather(*reports)
+            _, response = await self.network.next()
+            response.set_result(failure)
+            for _ in reports:
+                request, response = await self.network.next()
+                self.assertEqual(is_marked(request), marked)
+                response.set_result(ok(PAYMENT))
+            self.assertEqual(await calls, [PAYMENT] * 2)
 
     async def test_the_server_times_out_before_every_caller(self):
         tasks = [self.start("a"), self.start("b", timeout=PATIENCE - 1)]

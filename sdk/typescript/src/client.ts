@@ -1,6 +1,7 @@
 import { Draws } from './draws.js';
 import { invalidArgument, NotExecutedError } from './errors.js';
 import { Feed } from './feed.js';
+import { Grouper } from './group.js';
 import { checkOptions, secretText, VISIBLE_ASCII } from './input.js';
 import { Orders } from './orders.js';
 import { Payments } from './payments.js';
@@ -33,7 +34,8 @@ export interface HoldfastOptions {
    */
   attemptTimeoutMs?: number | undefined;
   /**
-   * `false` sends each order in a separate request. By default, concurrent orders share requests.
+   * `false` sends each call in a separate request. By default, concurrent orders, payments,
+   * cancellations, changes and returns share requests.
    */
   grouping?: boolean | undefined;
   /** Repeats orders, changes and payments that a restore has lost. Never set it for the requests of buyers. */
@@ -83,9 +85,10 @@ export class Holdfast {
     }
     const transport = new Transport(listeners, admin, attemptTimeoutMs, parseCa(options.ca));
     this.#retrier = new Retrier(transport, timeoutMs, attemptTimeoutMs);
-    this.orders = new Orders(this.#retrier, grouping);
+    const grouper = new Grouper(transport, grouping);
+    this.orders = new Orders(this.#retrier, grouper);
     this.quotes = new Quotes(this.#retrier);
-    this.payments = new Payments(this.#retrier);
+    this.payments = new Payments(this.#retrier, grouper);
     this.skus = new Skus(this.#retrier);
     this.draws = new Draws(this.#retrier);
     this.queues = new Queues(this.#retrier);

@@ -1,34 +1,45 @@
-// Sends concurrent orders as batches. An order that finds no request in flight for its shard leaves
-// at the end of the current turn of the event loop. Later orders wait in a lane, and leave together
-// when that request ends. Groups therefore grow with the load, and a single order is not delayed.
+// Sends concurrent orders, payments, cancellations, changes and returns as batches. A call that
+// finds no request in flight for its lane leaves at the end of the current turn of the event loop.
+// Later calls wait in the lane, and leave together when that request ends. Groups therefore grow
+// with the load, and a single call is not delayed.
 //
 // Invariants:
 //
-//   - A group has one shard, so an election delays only the orders of that shard.
+//   - The calls of a lane name the same shards, so an election delays no call for other shards.
+//   - Payments have separate lanes, so they never wait for orders.
 //   - A group has no marked retries, because Idempotency-Retry applies to a whole request.
-//   - The server's timeout ends before the deadline of every order in the group.
+//   - The server's timeout ends before the deadline of every call in the group.
 //   - A group's request is withdrawn when its last caller has left, and not earlier.
-//   - If the server rejects a group as malformed, each of its orders is sent alone.
+//   - If the server rejects a group as malformed, each of its calls is sent alone.
 
 import { isText } from './input.js';
+import { partitionOfSku } from './partitions.js';
 import { itemFailure, type Reply } from './reply.js';
+import type { Call } from './retry.js';
 import type { Attempt, Done, Request, Transport, Withdraw } from './transport.js';
-import type { Order, OrderState } from './types.js';
+import type { OrderState } from './types.js';
 
 /** A full lane leaves at once. A group is answered as a whole, so a larger one would be slower. */
 const MAX_GROUP = 256;
-/** Orders wait at most this long for the request in flight, which may be stalled. */
+/** Calls wait at most this long for the request in flight, which may be stalled. */
 const MAX_WAIT_MS = 100;
-/** Exceeds every valid text, and keeps a full group far below the size limit of a batch. */
+/** A longer body is sent alone, so a full group stays far below the size limit of a batch. */
+const MAX_BODY_LENGTH = 4096;
+/** Exceeds every valid text. */
 const MAX_TEXT_LENGTH = 512;
 const MAX_LIST_LENGTH = 16;
+
+/** A single route rejects these fields, but they would change the meaning of an item. */
+const ITEM_FIELDS = ['op', 'id', 'key'];
+/** Only batches reach these bounds. New orders accept them, because they limit a flood. */
+const BATCH_BOUNDS: unknown[] = ['max-batch-wait', 'max-body-memory'];
 
 const TEXT_FIELDS = ['sku', 'variant', 'ref', 'user', 'client_ref', 'ticket', 'wave', 'shop'];
 const NUMBER_FIELDS = ['qty', 'amount', 'unit_price', 'expected_total', 'hold_ttl_ms', 'score'];
 const LIST_FIELDS = ['any_of', 'tags', 'codes', 'exclude'];
 
 /** Reports whether an order is well-formed and not a cart, so that it cannot fail a whole batch. */
-export function fitsGroup(order: Record<string, unknown>): boolean {
+export function isPlainOrder(order: Record<string, unknown>): boolean {
   for (const name in order) {
     const value = order[name];
     if (value !== undefined && !fitsField(name, value)) return false;
@@ -45,21 +56,26 @@ function fitsField(name: string, value: unknown): boolean {
 
 const isShortText = (value: unknown) => isText(value) && value.length <= MAX_TEXT_LENGTH;
 
-/** The request that would place an order alone. */
-export type OrderRequest = Request & { sku: string; key: string; body: string };
+/** What distinguishes a call for an existing order in a batch. */
+interface Command {
+  op: 'pay' | 'confirm' | 'cancel' | 'change' | 'return';
+  id: string;
+}
 
 interface Member {
-  request: OrderRequest;
+  /** Would send the call alone. */
+  request: Request;
+  /** Is absent for a new order. */
+  command: Command | undefined;
   attempt: Attempt;
   done: Done;
-  /** Changes when the order is sent. */
+  /** Changes when the call is sent. */
   withdraw: Withdraw;
 }
 
-/** Exists while orders wait, or while the orders that left last are in flight. */
+/** Exists while calls wait, or while the calls that left last are in flight. */
 interface Lane {
-  /** A shard, or a SKU whose shard is still unknown. */
-  name: number | string;
+  name: string;
   waiting: Set<Member>;
   /** Counts the departures. Only the latest departure may trigger the next one. */
   departures: number;
@@ -67,7 +83,8 @@ interface Lane {
 }
 
 interface ItemResult {
-  order?: Order;
+  order?: Record<string, unknown>;
+  payment?: Record<string, unknown>;
   replayed?: boolean;
   current_state?: OrderState;
   problem?: unknown;
@@ -76,27 +93,56 @@ interface ItemResult {
 export class Grouper {
   readonly #transport: Transport;
   readonly #lanes = new Map<Lane['name'], Lane>();
+  /** Is false if only `placeBatch` groups. */
+  readonly enabled: boolean;
 
-  constructor(transport: Transport) {
+  constructor(transport: Transport, enabled: boolean) {
     this.#transport = transport;
+    this.enabled = enabled;
   }
 
-  /** Is like Transport.send, for an order that fits a group. */
-  send(request: OrderRequest, attempt: Attempt, done: Done): Withdraw {
-    if (attempt.inDoubt || attempt.avoid) return this.#transport.send(request, attempt, done);
-    const lane = this.#laneOf(request.sku);
+  /** Returns the `send` of a call for an existing order. */
+  forCommand(op: Command['op'], id: string, params: object): Call['send'] {
+    return this.enabled ? this.sender(params, { op, id }) : undefined;
+  }
+
+  /**
+   * Returns the `send` of a plain order, a cart or a command. The last two need no check of their
+   * fields, because the server rejects only their item.
+   */
+  sender(params: object, command?: Command): Call['send'] {
+    const fields = (params ?? {}) as Record<string, unknown>;
+    if (ITEM_FIELDS.some((name) => fields[name] !== undefined)) return undefined;
+    const lines = Array.isArray(fields['lines']) ? fields['lines'].flatMap((line) => partitionOfSku(line?.sku) ?? []) : [];
+    return (attempt, done, request) => {
+      const { partition, body = '' } = request;
+      const fits = partition !== undefined && body.startsWith('{') && body.length <= MAX_BODY_LENGTH;
+      if (!fits || attempt.inDoubt || attempt.avoid) return this.#transport.send(request, attempt, done);
+      return this.#join(this.#laneOf(this.#laneName(partition, lines, command)), request, command, attempt, done);
+    };
+  }
+
+  /** Names the order's shard, and then those of its lines. A partition replaces an unknown one. */
+  #laneName(partition: number, lines: number[], command: Command | undefined): string {
+    const routes = this.#transport.routes(false);
+    const shardName = (p: number) => String(routes.shardOf(p) || `p${p}`);
+    const home = shardName(partition);
+    if (command?.op === 'pay' || command?.op === 'confirm') return `${home} payments`;
+    return lines.length === 0 ? home : [...new Set([home, ...lines.map(shardName).sort()])].join(' ');
+  }
+
+  #join(lane: Lane, request: Request, command: Command | undefined, attempt: Attempt, done: Done): Withdraw {
     const leaveLane = () => {
       lane.waiting.delete(member);
       return false;
     };
-    const member: Member = { request, attempt, done, withdraw: leaveLane };
+    const member: Member = { request, command, attempt, done, withdraw: leaveLane };
     lane.waiting.add(member);
     if (lane.waiting.size >= MAX_GROUP) this.#depart(lane, lane.departures);
     return () => member.withdraw();
   }
 
-  #laneOf(sku: string): Lane {
-    const name = this.#transport.routes(false).shardOf(sku) ?? sku;
+  #laneOf(name: string): Lane {
     const known = this.#lanes.get(name);
     if (known) return known;
     const lane: Lane = { name, waiting: new Set(), departures: 0 };
@@ -105,7 +151,7 @@ export class Grouper {
     return lane;
   }
 
-  /** Sends all waiting orders, unless another departure has followed the given one. */
+  /** Sends all waiting calls, unless another departure has followed the given one. */
   #depart(lane: Lane, after: number): void {
     if (lane.departures !== after) return;
     lane.departures++;
@@ -126,13 +172,12 @@ export class Grouper {
     const first = group[0]!;
     if (group.length === 1) return this.#sendAlone(first, answered);
 
-    const items = group.map(({ request }) => `{"key":${JSON.stringify(request.key)},${request.body.slice(1)}`);
-    const body = `{"orders":[${items.join(',')}]}`;
+    const body = `{"orders":[${group.map(batchItem).join(',')}]}`;
     const batch: Request = {
       method: 'POST',
       path: '/v1/orders:batch',
       body,
-      sku: first.request.sku,
+      partition: first.request.partition,
       expect: 'results',
     };
     const deadline = Math.min(...group.map((member) => member.attempt.deadline));
@@ -142,8 +187,10 @@ export class Grouper {
       const malformed = !reply.ok && (reply.problem?.status === 400 || reply.problem?.status === 413);
       group.forEach((member, i) => {
         if (!callers.has(member)) return;
-        if (malformed) this.#sendAlone(member, () => {});
-        else member.done(itemReply(reply, i, group.length));
+        const own = itemReply(reply, member, i, group.length);
+        const metBatchBound = member.command && !own.ok && BATCH_BOUNDS.includes(own.problem?.bound);
+        if (malformed || metBatchBound) this.#sendAlone(member, () => {});
+        else member.done(own);
       });
       answered();
     });
@@ -165,8 +212,8 @@ export class Grouper {
 }
 
 /**
- * A batch has one timeout, so only orders with similar deadlines share a group: each keeps at least
- * three quarters of its time. Orders whose deadline has passed are left to their timers.
+ * A batch has one timeout, so only calls with similar deadlines share a group: each keeps at least
+ * three quarters of its time. Calls whose deadline has passed are left to their timers.
  */
 function splitByDeadline(members: Member[]): Member[][] {
   const now = performance.now();
@@ -181,11 +228,17 @@ function splitByDeadline(members: Member[]): Member[][] {
   return groups;
 }
 
-/** Returns the reply that one order of a batch would have got alone. */
-function itemReply(batch: Reply, index: number, size: number): Reply {
+function batchItem({ request: { key, body = '{}' }, command }: Member): string {
+  const head = command ? JSON.stringify({ ...command, key }).slice(0, -1) : `{"key":${JSON.stringify(key)}`;
+  return body === '{}' ? `${head}}` : `${head},${body.slice(1)}`;
+}
+
+/** Returns the reply that one call of a batch would have got alone. */
+function itemReply(batch: Reply, { request, command }: Member, index: number, size: number): Reply {
   if (!batch.ok) return batch;
   const results = batch.body['results'] as (ItemResult | null)[] | null;
   const item = results?.length === size ? results[index] : undefined;
-  if (!item?.order) return itemFailure(item?.problem);
-  return { ok: true, body: item.order, replayed: item.replayed === true, currentState: item.current_state };
+  const body = command?.op === 'pay' ? item?.payment : item?.order;
+  if (!item || !body?.[request.expect!]) return itemFailure(item?.problem);
+  return { ok: true, body, replayed: item.replayed === true, currentState: item.current_state };
 }

@@ -4,7 +4,7 @@
 //
 //   orders.ts     turns a call into a request, and its last reply into one of three results
 //   retry.ts      repeats the request until its outcome is known or its deadline has passed
-//   group.ts      sends the first attempts of concurrent orders as one batch
+//   group.ts      sends the first attempts of concurrent calls as one batch
 //   transport.ts  sends one HTTP request to the node that routes.ts selects
 //
 // The invariant of the package: once an attempt may have been executed, the call reports either a

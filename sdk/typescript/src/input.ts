@@ -3,6 +3,7 @@
 
 import { randomUUID } from 'node:crypto';
 import { invalidArgument } from './errors.js';
+import { partitionOfOrder } from './partitions.js';
 import type { KeyOptions } from './types.js';
 
 export const CALL_OPTIONS = ['timeoutMs', 'signal'];
@@ -54,7 +55,11 @@ export function segment(name: string, value: unknown): string {
   return encodeURIComponent(value);
 }
 
-export const orderPath = (id: string) => `/v1/orders/${segment('order ID', id)}`;
+/** Returns the path of a call for an order, and the partition whose leader should get it. */
+export function orderRoute(id: string, suffix = ''): { path: string; partition: number | undefined } {
+  return { path: `/v1/orders/${segment('order ID', id)}${suffix}`, partition: partitionOfOrder(id) };
+}
+
 export const skuPath = (sku: string) => `/v1/skus/${segment('SKU', sku)}`;
 
 /** Encodes a query. URLSearchParams would turn two different broken names into the same name. */

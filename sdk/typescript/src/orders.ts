@@ -1,5 +1,5 @@
 import { invalidArgument, NotExecutedError, OutcomeUnknownError, RefusedError } from './errors.js';
-import { fitsGroup, Grouper, type OrderRequest } from './group.js';
+import { isPlainOrder, type Grouper } from './group.js';
 import {
   CALL_OPTIONS,
   checkKey,
@@ -7,11 +7,12 @@ import {
   json,
   KEY_OPTIONS,
   keyOf,
-  orderPath,
+  orderRoute,
   segment,
   skuPath,
   WRITE_OPTIONS,
 } from './input.js';
+import { partitionOfSku } from './partitions.js';
 import { describe, isRefusal, notExecuted } from './reply.js';
 import type { Call, Retrier } from './retry.js';
 import type {
@@ -47,6 +48,9 @@ export type BatchOutcome =
 /** The part of an order that determines the SKU which scopes its key. */
 type Scope = PlaceOrder | { sku: string } | { lines: readonly NewLine[] };
 
+/** Places an order. `sku` is its coordinator. */
+type OrderCall = Call & { sku: string; key: string };
+
 /** The body of an outcome or a fence. */
 type WireOutcome = { order?: Order; current_state?: OrderState };
 
@@ -56,13 +60,11 @@ const PLACE_OPTIONS = [...KEY_OPTIONS, 'priority'];
 export class Orders {
   readonly #retrier: Retrier;
   readonly #grouper: Grouper;
-  readonly #grouping: boolean;
 
   /** @internal */
-  constructor(retrier: Retrier, grouping: boolean) {
+  constructor(retrier: Retrier, grouper: Grouper) {
     this.#retrier = retrier;
-    this.#grouper = new Grouper(retrier.transport);
-    this.#grouping = grouping;
+    this.#grouper = grouper;
   }
 
   /**
@@ -74,7 +76,7 @@ export class Orders {
    */
   async place(params: PlaceOrder, options: PlaceOptions = {}): Promise<PlaceResult> {
     checkOptions(options, PLACE_OPTIONS);
-    return this.#decide(this.#newCall(params, options, this.#grouping), options);
+    return this.#decide(this.#newCall(params, options, this.#grouper.enabled), options);
   }
 
   /**
@@ -117,7 +119,7 @@ export class Orders {
 
   /** Returns the current state of an order. */
   async get(id: string, options: CallOptions = {}): Promise<Order> {
-    return this.#retrier.read({ method: 'GET', path: orderPath(id), expect: 'state' }, options);
+    return this.#retrier.read({ method: 'GET', ...orderRoute(id), expect: 'state' }, options);
   }
 
   /** Iterates over a user's orders of a SKU, newest first. `limit` is the size of a page. */
@@ -136,8 +138,9 @@ export class Orders {
     // If the order is two revisions ahead, an earlier attempt may have made the first of them.
     const covers = (refusal: Problem) => (refusal.revision ?? 0) <= (params.revision ?? 1) + 1;
     const nextStep = 'Read the order, or repeat the call with retry: true.';
+    const send = this.#grouper.forCommand('change', id, params);
     return this.#retrier.write(
-      { method: 'PATCH', path: orderPath(id), expect: 'state', covers, nextStep },
+      { method: 'PATCH', ...orderRoute(id), expect: 'state', covers, nextStep, send },
       params,
       options,
     );
@@ -145,7 +148,8 @@ export class Orders {
 
   /** Cancels an entry, or an unpaid order, which frees its units. It is safe to repeat. */
   async cancel(id: string, params: CancelOrder = {}, options: WriteOptions = {}): Promise<Order> {
-    return this.#retrier.write({ method: 'POST', path: `${orderPath(id)}/cancel`, expect: 'state' }, params, options);
+    const send = this.#grouper.forCommand('cancel', id, params);
+    return this.#retrier.write({ method: 'POST', ...orderRoute(id, '/cancel'), expect: 'state', send }, params, options);
   }
 
   /**
@@ -153,7 +157,8 @@ export class Orders {
    * amounts, the result's `refund_amount` is what to pay back.
    */
   async return(id: string, params: ReturnOrder = {}, options: KeyOptions = {}): Promise<Order> {
-    const call: Call = { method: 'POST', path: `${orderPath(id)}/return`, key: keyOf(options), expect: 'state' };
+    const call: Call = { method: 'POST', ...orderRoute(id, '/return'), key: keyOf(options), expect: 'state' };
+    call.send = this.#grouper.forCommand('return', id, params);
     const reply = await this.#retrier.writeForReply(call, params, options);
     return inCurrentState(reply.body as Order, reply.currentState);
   }
@@ -163,7 +168,7 @@ export class Orders {
    * After the error `outcome_not_seen`, a delayed attempt can still place the order.
    */
   async outcome(sku: string, key: string, options: CallOptions = {}): Promise<Outcome> {
-    const call: Call = { method: 'GET', path: outcomePath(sku, key), sku, expect: 'outcome' };
+    const call: Call = { method: 'GET', path: outcomePath(sku, key), partition: partitionOfSku(sku), expect: 'outcome' };
     return toOutcome(await this.#retrier.read(call, options));
   }
 
@@ -171,28 +176,31 @@ export class Orders {
    * Returns the order with this key, or blocks the key if there is none. `abandon` also cancels.
    */
   async fence(sku: string, key: string, options: WriteOptions = {}): Promise<Outcome> {
-    const call: Call = { method: 'POST', path: `${outcomePath(sku, key)}/fence`, sku, expect: 'outcome' };
+    const call: Call = { method: 'POST', path: `${outcomePath(sku, key)}/fence`, partition: partitionOfSku(sku), expect: 'outcome' };
     return toOutcome(await this.#retrier.write(call, {}, options));
   }
 
   /** Encodes the order at once, so that a later change of `params` cannot alter a retry. */
-  #newCall(params: PlaceOrder, options: PlaceOptions, grouping: boolean): Call & OrderRequest {
+  #newCall(params: PlaceOrder, options: PlaceOptions, grouping: boolean): OrderCall {
     const order = { ...params };
-    const fits = fitsGroup(order);
-    const call: Call & OrderRequest = {
+    const plain = isPlainOrder(order);
+    const fits = plain || ('lines' in order && Array.isArray(order.lines));
+    const sku = coordinatorOf(order);
+    const call: OrderCall = {
       method: 'POST',
       path: '/v1/orders',
-      body: fits ? JSON.stringify(order) : json(params),
+      body: plain ? JSON.stringify(order) : json(params),
       key: keyOf(options),
-      sku: coordinatorOf(order),
+      sku,
+      partition: partitionOfSku(sku),
       expect: 'state',
     };
     if (options.priority) call.headers = { 'Order-Priority': 'high' };
-    else if (grouping && fits) call.send = (attempt, done) => this.#grouper.send(call, attempt, done);
+    else if (grouping && fits) call.send = this.#grouper.sender(order);
     return call;
   }
 
-  async #decide(call: Call & OrderRequest, options: WriteOptions): Promise<PlaceResult> {
+  async #decide(call: OrderCall, options: WriteOptions): Promise<PlaceResult> {
     const { key } = call;
     const { reply, inDoubt } = await this.#retrier.attemptUntilKnown(call, options);
     if (inDoubt) throw this.#unknown(call.sku, key, call, describe(reply), reply.cause);
@@ -202,7 +210,7 @@ export class Orders {
   }
 
   /** `call` is absent if the caller has only the key, so that the order cannot be sent again. */
-  #unknown(sku: string, key: string, call: (Call & OrderRequest) | undefined, why: string, cause: unknown) {
+  #unknown(sku: string, key: string, call: OrderCall | undefined, why: string, cause: unknown) {
     const abandon = async (options: CallOptions = {}) => {
       checkOptions(options, CALL_OPTIONS);
       return this.#abandon(sku, key, options, call);
@@ -221,7 +229,7 @@ export class Orders {
     sku: string,
     key: string,
     options: CallOptions,
-    call: (Call & OrderRequest) | undefined,
+    call: OrderCall | undefined,
   ): Promise<PlaceResult> {
     const deadline = performance.now() + (options.timeoutMs ?? this.#retrier.timeoutMs);
     let order: Order | undefined;

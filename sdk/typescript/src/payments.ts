@@ -1,5 +1,6 @@
 import { HoldfastError, invalidArgument, NotExecutedError, type ErrorCode } from './errors.js';
-import { CALL_OPTIONS, checkOptions, orderPath } from './input.js';
+import type { Grouper } from './group.js';
+import { CALL_OPTIONS, checkOptions, orderRoute } from './input.js';
 import type { Retrier } from './retry.js';
 import type {
   CallOptions,
@@ -83,10 +84,12 @@ const covers = (refusal: Problem) => refusal.code !== 'frozen';
 /** Records payments and refunds. All calls are safe to repeat. */
 export class Payments {
   readonly #retrier: Retrier;
+  readonly #grouper: Grouper;
 
   /** @internal */
-  constructor(retrier: Retrier) {
+  constructor(retrier: Retrier, grouper: Grouper) {
     this.#retrier = retrier;
+    this.#grouper = grouper;
   }
 
   /**
@@ -94,22 +97,24 @@ export class Payments {
    * Pass `amount`, so that less than the order's `total` does not buy, and `revision`.
    */
   async report(orderId: string, params: ConfirmOrder, options: WriteOptions = {}): Promise<Payment> {
-    const path = `${orderPath(orderId)}/payments`;
-    return this.#retrier.write({ method: 'POST', path, expect: 'order', covers }, params, options);
+    const route = orderRoute(orderId, '/payments');
+    const send = this.#grouper.forCommand('pay', orderId, params);
+    return this.#retrier.write({ method: 'POST', ...route, expect: 'order', covers, send }, params, options);
   }
 
   /**
    * Records a payment that you can still void. If it cannot buy the order, it is refused for good.
    */
   async confirm(orderId: string, params: ConfirmOrder, options: WriteOptions = {}): Promise<Order> {
-    const path = `${orderPath(orderId)}/confirm`;
-    return this.#retrier.write({ method: 'POST', path, expect: 'state', covers }, params, options);
+    const route = orderRoute(orderId, '/confirm');
+    const send = this.#grouper.forCommand('confirm', orderId, params);
+    return this.#retrier.write({ method: 'POST', ...route, expect: 'state', covers, send }, params, options);
   }
 
   /** Records that you have paid a payment back. */
   async markRefunded(orderId: string, params: MarkRefunded, options: WriteOptions = {}): Promise<Refund> {
-    const path = `${orderPath(orderId)}/refunds`;
-    return this.#retrier.write({ method: 'POST', path, expect: 'refunded_at', covers }, params, options);
+    const route = orderRoute(orderId, '/refunds');
+    return this.#retrier.write({ method: 'POST', ...route, expect: 'refunded_at', covers }, params, options);
   }
 
   /** Iterates over the refunds that you still owe. `limit` is the size of a page. */

@@ -18,7 +18,7 @@ export interface Call extends Request {
   /** The request has no effect, so its outcome is never unknown. */
   readOnly?: boolean;
   /** Replaces Transport.send. */
-  send?: (attempt: Attempt, done: Done) => Withdraw;
+  send?: ((attempt: Attempt, done: Done, request: Request) => Withdraw) | undefined;
   /**
    * Reports whether a refusal also applies to the earlier attempts. By default, every refusal does.
    */
@@ -125,7 +125,7 @@ export class Retrier {
       const now = performance.now();
       const attemptMs = Math.min(deadline - now, this.#attemptTimeoutMs + waitMs);
       const attempt: Attempt = { inDoubt, deadline: now + attemptMs, avoid, tried: outage?.tried };
-      const reply = await this.#wait(attemptMs, signal, (done) => send(attempt, done));
+      const reply = await this.#wait(attemptMs, signal, (done) => send(attempt, done, call));
       if (reply.ok) return { reply, inDoubt: false };
       if (isRefusal(reply.problem) && call.covers?.(reply.problem) !== false) return { reply, inDoubt: false };
 

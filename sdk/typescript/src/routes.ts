@@ -5,6 +5,7 @@
 // only to addresses that the caller has configured, with the configured scheme.
 
 import { invalidArgument } from './errors.js';
+import { PARTITIONS } from './partitions.js';
 
 /**
  * A hint for a failed node is ignored for this long. The time doubles with each further failure.
@@ -20,9 +21,6 @@ const SILENCE_MS = 1000;
  * machine without power does not even refuse connections.
  */
 const PROBE_INTERVAL_MS = 10_000;
-
-/** The number of SKUs whose shard is remembered. A forgotten SKU costs one forwarding hop. */
-const MAX_SKUS = 65_536;
 
 /** One listener of one node. */
 export class Node {
@@ -89,7 +87,10 @@ export class Node {
 export class Routes {
   readonly #nodes: Node[];
   readonly #byHint: Map<string, Node>;
-  readonly #shards = new Map<string, number>();
+  /** By partition. 0 means unknown. */
+  readonly #shards = new Uint16Array(PARTITIONS);
+  /** The latest Holdfast-Partitions of each shard. */
+  readonly #owned = new Map<number, string>();
   readonly #leaders = new Map<number, Node | undefined>();
   #outageUntil = 0;
 
@@ -106,8 +107,9 @@ export class Routes {
     return this.#nodes.length === 0;
   }
 
-  shardOf(sku: string): number | undefined {
-    return this.#shards.get(sku);
+  /** Returns 0 if the shard is unknown. */
+  shardOf(partition: number | undefined): number {
+    return partition === undefined ? 0 : this.#shards[partition]!;
   }
 
   noteOpenBreaker(): void {
@@ -121,31 +123,37 @@ export class Routes {
     return this.#nodes.filter((node) => now >= node.probeAt && !tried.includes(node));
   }
 
-  pick(sku: string | undefined, avoid: Node | undefined, tried: readonly Node[] = []): Node {
+  pick(partition: number | undefined, avoid: Node | undefined, tried: readonly Node[] = []): Node {
     const candidates = this.candidates(tried);
-    const node = this.#best(sku, avoid, candidates.length > 0 ? candidates : this.#nodes);
+    const node = this.#best(partition, avoid, candidates.length > 0 ? candidates : this.#nodes);
     if (node.probeAt > 0) node.probeAt = performance.now() + PROBE_INTERVAL_MS;
     return node;
   }
 
   /**
-   * Prefers the SKU's leader, and then the node whose last failure is oldest. It returns `avoid`
+   * Prefers the shard's leader, and then the node whose last failure is oldest. It returns `avoid`
    * only if there is no other node. The list must not be empty.
    */
-  #best(sku: string | undefined, avoid: Node | undefined, nodes: readonly Node[]): Node {
-    const leader = this.#leaders.get(this.#shards.get(sku ?? '') ?? 0);
+  #best(partition: number | undefined, avoid: Node | undefined, nodes: readonly Node[]): Node {
+    const leader = this.#leaders.get(this.shardOf(partition));
     if (leader?.available && leader !== avoid && nodes.includes(leader)) return leader;
     return nodes.reduce((best, node) =>
       best === avoid || (node !== avoid && node.failedAt < best.failedAt) ? node : best,
     );
   }
 
-  /** Records the headers Holdfast-Shard and Holdfast-Leader of the response to an order. */
-  learn(sku: string, shardHeader: unknown, leaderHeader: unknown): void {
-    const shard = Number(shardHeader);
+  /** Records the hints in the response to a request for the partition. */
+  learn(partition: number, headers: Record<string, unknown>): void {
+    const shard = Number(headers['holdfast-shard']);
     if (!Number.isInteger(shard) || shard < 1 || shard > 0xffff) return;
-    if (this.#shards.size >= MAX_SKUS && !this.#shards.has(sku)) this.#shards.clear();
-    this.#shards.set(sku, shard);
-    this.#leaders.set(shard, this.#byHint.get(String(leaderHeader).toLowerCase()));
+    this.#shards[partition] = shard;
+    this.#leaders.set(shard, this.#byHint.get(String(headers['holdfast-leader']).toLowerCase()));
+
+    const owned = headers['holdfast-partitions'];
+    if (typeof owned !== 'string' || owned.length !== PARTITIONS / 4 || owned === this.#owned.get(shard)) return;
+    this.#owned.set(shard, owned);
+    for (let p = 0; p < PARTITIONS; p++) {
+      if (parseInt(owned.charAt(p >> 2), 16) & (8 >> p % 4)) this.#shards[p] = shard;
+    }
   }
 }

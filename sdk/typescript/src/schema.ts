@@ -50,7 +50,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Place many independent orders */
+        /** Place, pay, confirm, cancel, change or return many orders */
         post: operations["placeBatch"];
         delete?: never;
         options?: never;
@@ -1604,7 +1604,10 @@ export interface components {
             /** @description If the line is refused, the order succeeds and lists it in dropped. Not with unit_price. The default is false. */
             optional?: boolean;
         };
-        BatchItem: {
+        /** @description A new order, or with op a command for an existing one. op is fastest as the first field. */
+        BatchItem: components["schemas"]["OrderItem"] | components["schemas"]["CartItem"] | components["schemas"]["PayItem"] | components["schemas"]["ConfirmItem"] | components["schemas"]["CancelItem"] | components["schemas"]["ChangeItem"] | components["schemas"]["ReturnItem"];
+        /** @description An order of one SKU. */
+        OrderItem: {
             key: components["schemas"]["IdempotencyKey"];
             sku: components["schemas"]["SkuName"];
             /** @description A SKU with variants needs this or any_of. */
@@ -1635,6 +1638,76 @@ export interface components {
             wave?: components["schemas"]["WaveName"];
             /** @description A refusal for stock becomes an entry. The SKU needs closes_at. Idempotency does not compare this field. The default is false. */
             waitlist?: boolean;
+        };
+        /** @description An order with lines. See PlaceCart. */
+        CartItem: {
+            key: components["schemas"]["IdempotencyKey"];
+            lines: components["schemas"]["NewLine"][];
+            codes?: components["schemas"]["Codes"];
+            exclude?: components["schemas"]["ExcludedPromotions"];
+            expected_total?: components["schemas"]["Amount"];
+            user: components["schemas"]["Name"];
+            client_ref?: components["schemas"]["ClientRef"];
+            hold_ttl_ms?: components["schemas"]["HoldTtl"];
+            score?: components["schemas"]["Score"];
+            wave?: components["schemas"]["WaveName"];
+            waitlist?: boolean;
+        };
+        /** @description A call of reportPayment. See ConfirmOrder. */
+        PayItem: {
+            /** @constant */
+            op: "pay";
+            id: components["schemas"]["OrderIdInput"];
+            payment_id: components["schemas"]["Name"];
+            revision?: components["schemas"]["Revision"];
+            amount?: components["schemas"]["Amount"];
+        };
+        /** @description A call of confirmOrder. See ConfirmOrder. */
+        ConfirmItem: {
+            /** @constant */
+            op: "confirm";
+            id: components["schemas"]["OrderIdInput"];
+            payment_id: components["schemas"]["Name"];
+            revision?: components["schemas"]["Revision"];
+            amount?: components["schemas"]["Amount"];
+        };
+        /** @description A call of cancelOrder. See CancelOrder. */
+        CancelItem: {
+            /** @constant */
+            op: "cancel";
+            id: components["schemas"]["OrderIdInput"];
+            reason?: components["schemas"]["Reason"];
+        };
+        /** @description A call of updateOrder. See UpdateOrder. */
+        ChangeItem: {
+            /** @constant */
+            op: "change";
+            id: components["schemas"]["OrderIdInput"];
+            expires_at?: components["schemas"]["TimeInput"];
+            /** Format: int64 */
+            revision?: number | null;
+            lines?: components["schemas"]["NewLine"][] | null;
+            codes?: components["schemas"]["Codes"];
+            exclude?: components["schemas"]["ExcludedPromotions"];
+            expected_total?: components["schemas"]["Amount"];
+            variant?: components["schemas"]["NullableVariantName"];
+            /** Format: int64 */
+            qty?: number | null;
+            /** Format: int64 */
+            amount?: number | null;
+        };
+        /** @description A call of returnOrder. See ReturnOrder. */
+        ReturnItem: {
+            /** @constant */
+            op: "return";
+            id: components["schemas"]["OrderIdInput"];
+            key: components["schemas"]["IdempotencyKey"];
+            sku?: components["schemas"]["SkuName"];
+            variant?: components["schemas"]["VariantName"];
+            ref?: components["schemas"]["LineRef"];
+            /** Format: int64 */
+            qty?: number;
+            restock?: boolean;
         };
         PlaceBatch: {
             orders: components["schemas"]["BatchItem"][];
@@ -2442,7 +2515,7 @@ export interface components {
         BatchResults: {
             results: components["schemas"]["BatchResult"][];
         };
-        BatchResult: components["schemas"]["PlacedItem"] | components["schemas"]["FailedItem"];
+        BatchResult: components["schemas"]["PlacedItem"] | components["schemas"]["ChangedItem"] | components["schemas"]["PaidItem"] | components["schemas"]["FailedItem"];
         PlacedItem: {
             /** @constant */
             status: 201;
@@ -2451,6 +2524,22 @@ export interface components {
             /** @description Present if order repeats an earlier response, and so may be outdated. */
             current_state?: components["schemas"]["OrderState"];
             order: components["schemas"]["Order"];
+        };
+        /** @description The result of confirm, cancel, change or return. Only a return is marked as a replay. */
+        ChangedItem: {
+            /** @constant */
+            status: 200;
+            /** @enum {boolean} */
+            replayed?: true;
+            /** @description Present if order repeats an earlier response, and so may be outdated. */
+            current_state?: components["schemas"]["OrderState"];
+            order: components["schemas"]["Order"];
+        };
+        /** @description The result of pay. */
+        PaidItem: {
+            /** @constant */
+            status: 200;
+            payment: components["schemas"]["Payment"];
         };
         /** @description An item of a batch that failed. With status 500 or 504, its outcome is unknown. */
         FailedItem: {
@@ -3852,8 +3941,10 @@ export interface components {
         ETag: string;
         /** @description Identifies the set, also across restores. Validator for If-Match and If-None-Match. */
         PromotionsETag: string;
-        /** @description Shard of the order's SKU. For a batch, the shard of its first order. */
+        /** @description Shard of the order. For a batch, the shard of its first item. */
         "Holdfast-Shard": number;
+        /** @description The partitions of that shard, as 1,024 bits in hex. Partition 0 is the highest bit of the first digit. The partition of a SKU is the xxhash64 of its name modulo 1,024. That of an order is the second and third character of its ID, in Crockford's base 32. Only a hint. */
+        "Holdfast-Partitions": string;
         /** @description Advertised host and port of that shard's leader, if known. Only a hint. */
         "Holdfast-Leader": string;
         /** @description Advertised hosts and ports of that shard's voters, separated by commas. Sent if an order got sold_out, sold_out_pending, not_started, ended or frozen. Send the next orders for that order's SKU to these nodes in turn, until one is accepted. Marked retries still go to the leader. Only a hint. */
@@ -4030,7 +4121,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description One result per order, in request order. Items fail like placeOrder. */
+            /** @description One result per item, in request order. Items are independent, run in any order, and succeed or fail like their single operations. */
             200: {
                 headers: {
                     "X-Request-Id": components["headers"]["X-Request-Id"];
@@ -4038,6 +4129,7 @@ export interface operations {
                     "Holdfast-Shard": components["headers"]["Holdfast-Shard"];
                     "Holdfast-Leader": components["headers"]["Holdfast-Leader"];
                     "Holdfast-Voters": components["headers"]["Holdfast-Voters"];
+                    "Holdfast-Partitions": components["headers"]["Holdfast-Partitions"];
                     "Server-Timing": components["headers"]["Server-Timing"];
                     [name: string]: unknown;
                 };
@@ -4114,6 +4206,8 @@ export interface operations {
                 headers: {
                     "X-Request-Id": components["headers"]["X-Request-Id"];
                     "Holdfast-Shadow": components["headers"]["Holdfast-Shadow"];
+                    "Holdfast-Shard": components["headers"]["Holdfast-Shard"];
+                    "Holdfast-Leader": components["headers"]["Holdfast-Leader"];
                     "Server-Timing": components["headers"]["Server-Timing"];
                     [name: string]: unknown;
                 };
@@ -4186,6 +4280,8 @@ export interface operations {
                 headers: {
                     "X-Request-Id": components["headers"]["X-Request-Id"];
                     "Holdfast-Shadow": components["headers"]["Holdfast-Shadow"];
+                    "Holdfast-Shard": components["headers"]["Holdfast-Shard"];
+                    "Holdfast-Leader": components["headers"]["Holdfast-Leader"];
                     "Server-Timing": components["headers"]["Server-Timing"];
                     [name: string]: unknown;
                 };
@@ -4251,6 +4347,8 @@ export interface operations {
                 headers: {
                     "X-Request-Id": components["headers"]["X-Request-Id"];
                     "Holdfast-Shadow": components["headers"]["Holdfast-Shadow"];
+                    "Holdfast-Shard": components["headers"]["Holdfast-Shard"];
+                    "Holdfast-Leader": components["headers"]["Holdfast-Leader"];
                     "Server-Timing": components["headers"]["Server-Timing"];
                     [name: string]: unknown;
                 };
@@ -4320,6 +4418,8 @@ export interface operations {
                 headers: {
                     "X-Request-Id": components["headers"]["X-Request-Id"];
                     "Holdfast-Shadow": components["headers"]["Holdfast-Shadow"];
+                    "Holdfast-Shard": components["headers"]["Holdfast-Shard"];
+                    "Holdfast-Leader": components["headers"]["Holdfast-Leader"];
                     "Server-Timing": components["headers"]["Server-Timing"];
                     [name: string]: unknown;
                 };
@@ -4390,6 +4490,8 @@ export interface operations {
                 headers: {
                     "X-Request-Id": components["headers"]["X-Request-Id"];
                     "Holdfast-Shadow": components["headers"]["Holdfast-Shadow"];
+                    "Holdfast-Shard": components["headers"]["Holdfast-Shard"];
+                    "Holdfast-Leader": components["headers"]["Holdfast-Leader"];
                     "Server-Timing": components["headers"]["Server-Timing"];
                     [name: string]: unknown;
                 };
@@ -4440,6 +4542,8 @@ export interface operations {
                 headers: {
                     "X-Request-Id": components["headers"]["X-Request-Id"];
                     "Holdfast-Shadow": components["headers"]["Holdfast-Shadow"];
+                    "Holdfast-Shard": components["headers"]["Holdfast-Shard"];
+                    "Holdfast-Leader": components["headers"]["Holdfast-Leader"];
                     "Server-Timing": components["headers"]["Server-Timing"];
                     [name: string]: unknown;
                 };
@@ -4509,6 +4613,8 @@ export interface operations {
                 headers: {
                     "X-Request-Id": components["headers"]["X-Request-Id"];
                     "Holdfast-Shadow": components["headers"]["Holdfast-Shadow"];
+                    "Holdfast-Shard": components["headers"]["Holdfast-Shard"];
+                    "Holdfast-Leader": components["headers"]["Holdfast-Leader"];
                     "Server-Timing": components["headers"]["Server-Timing"];
                     "Idempotent-Replayed": components["headers"]["Idempotent-Replayed"];
                     "Holdfast-Order-State": components["headers"]["Holdfast-Order-State"];

@@ -20,8 +20,8 @@ export interface Request {
   body?: string;
   key?: string;
   headers?: Record<string, string>;
-  /** The request goes to this SKU's leader. */
-  sku?: string;
+  /** The request goes to this partition's leader. */
+  partition?: number | undefined;
   /** A field of every successful response. Without it, the response is a proxy's. */
   expect?: string;
   /** The time for which the server may hold a long poll. No timeout counts it. */
@@ -83,7 +83,7 @@ export class Transport {
   /** Starts an attempt. It calls `done` at most once, and not after the attempt was withdrawn. */
   send(request: Request, attempt: Attempt, done: Done): Withdraw {
     const routes = this.routes(request.admin);
-    const node = routes.pick(request.sku, attempt.avoid, attempt.tried);
+    const node = routes.pick(request.partition, attempt.avoid, attempt.tried);
     attempt.node = node;
     const due = performance.now() + (request.waitMs ?? 0);
     const outgoing = this.#open(node, request, attempt);
@@ -113,8 +113,7 @@ export class Transport {
     outgoing.on('response', (response) => {
       response.on('error', fail);
       readText(response, (text) => {
-        if (request.sku)
-          routes.learn(request.sku, response.headers['holdfast-shard'], response.headers['holdfast-leader']);
+        if (request.partition !== undefined) routes.learn(request.partition, response.headers);
         end(interpret(node, request, response, text));
       });
     });

@@ -146,8 +146,8 @@ test('hints match configured nodes with default ports and IPv6, and never a pref
     'other:1': 'first:1',
   };
   for (const [hint, host] of Object.entries(leaders)) {
-    routes.learn('lamp', '1', hint);
-    assert.equal(routes.pick('lamp').url.host, host);
+    routes.learn(0, { 'holdfast-shard': '1', 'holdfast-leader': hint });
+    assert.equal(routes.pick(0).url.host, host);
   }
 });
 

@@ -108,7 +108,7 @@ test('groups are bounded, and each caller gets its order', async (t) => {
   assert.deepEqual(node.requests.map((request) => request.body.orders.length).sort(), [256, 256, 88]);
 });
 
-test('malformed orders, carts, priority orders and retries leave alone', async (t) => {
+test('malformed orders, priority orders and retries leave alone', async (t) => {
   const node = await fakeNode(t, accept);
   const { orders } = clientOf(t, node);
   const odd = [{ qty: '2' }, { qty: 1.5 }, { user: '\ud800' }, { user: undefined }, { colour: 'red' }, { lines: [] }];

@@ -4,7 +4,7 @@ An order travels through these modules, which is also the order in which to read
 
     _orders    turns a call into a request, and its last reply into one of three results
     _retry     repeats the request until its outcome is known or its deadline has passed
-    _group     sends the first attempts of concurrent orders as one batch (asyncio only)
+    _group     sends the first attempts of concurrent calls as one batch (asyncio only)
     _sender    sends one attempt to the node that _routes selects, and interprets the response
     _network   moves the bytes
 

@@ -72,9 +72,10 @@ class Holdfast:
         self._network = BlockingNetwork(_tls(ca, listeners), _check_connections(max_connections))
         retrier = _retrier(self._network, listeners, timeout, attempt_timeout)
         self._addresses = _describe(listeners)
-        self.orders = Orders(AsyncOrders(retrier, None))
+        grouper = Grouper(retrier.sender, enabled=False)
+        self.orders = Orders(AsyncOrders(retrier, grouper))
         self.quotes = Quotes(AsyncQuotes(retrier))
-        self.payments = Payments(AsyncPayments(retrier))
+        self.payments = Payments(AsyncPayments(retrier, grouper))
         self.skus = Skus(AsyncSkus(retrier))
         self.draws = Draws(AsyncDraws(retrier))
         self.queues = Queues(AsyncQueues(retrier))
@@ -106,7 +107,8 @@ class Holdfast:
 class AsyncHoldfast:
     """A client of one cluster for asyncio. Create it once, and share it among all tasks.
 
-    It has the options of Holdfast. Concurrent orders share requests, unless `grouping` is False.
+    It has the options of Holdfast. Concurrent orders, payments, cancellations, changes and returns
+    share requests, unless `grouping` is False.
     """
 
     def __init__(
@@ -127,9 +129,10 @@ class AsyncHoldfast:
         self._network = AsyncNetwork(_tls(ca, listeners), _check_connections(max_connections))
         retrier = _retrier(self._network, listeners, timeout, attempt_timeout)
         self._addresses = _describe(listeners)
-        self.orders = AsyncOrders(retrier, Grouper(retrier.sender) if grouping else None)
+        grouper = Grouper(retrier.sender, grouping)
+        self.orders = AsyncOrders(retrier, grouper)
         self.quotes = AsyncQuotes(retrier)
-        self.payments = AsyncPayments(retrier)
+        self.payments = AsyncPayments(retrier, grouper)
         self.skus = AsyncSkus(retrier)
         self.draws = AsyncDraws(retrier)
         self.queues = AsyncQueues(retrier)

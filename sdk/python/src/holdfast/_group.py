@@ -1,42 +1,53 @@
-"""Sends the concurrent orders of an event loop as batches.
+"""Sends the concurrent orders, payments, cancellations, changes and returns of a loop as batches.
 
-An order that finds no request in flight for its shard leaves in the next turn of the loop. Later
-orders wait in a lane, and leave together when that request ends. Groups therefore grow with the
-load, and a single order is not delayed.
+A call that finds no request in flight for its lane leaves in the next turn of the event loop. Later
+calls wait in the lane, and leave together when that request ends. Groups therefore grow with the
+load, and a single call is not delayed.
 
 Invariants:
 
-- A group has one shard, so an election delays only the orders of that shard.
+- The calls of a lane name the same shards, so an election delays no call for other shards.
+- Payments have separate lanes, so they never wait for orders.
 - A group has no marked retries, because Idempotency-Retry applies to a whole request.
-- The server's timeout ends before the deadline of every order in the group.
+- The server's timeout ends before the deadline of every call in the group.
 - A group's request is withdrawn when its last caller has left, and not earlier.
-- If the server rejects a group as malformed, each of its orders is sent alone.
+- If the server rejects a group as malformed, each of its calls is sent alone.
 """
 
 import asyncio
+import functools
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TypeAlias
 
 from ._input import encode
 from ._network import Attempt
-from ._reply import Failure, Reply, item_replies, timed_out
-from ._retry import join_items
+from ._partitions import partition_of_sku
+from ._reply import Failure, Reply, expecting, item_replies, timed_out
+from ._retry import Send, join_items
 from ._sender import Request, Sender
 
 # A full lane leaves at once. A group is answered as a whole, so a larger one would be slower.
 MAX_GROUP = 256
-# Orders wait at most this many seconds for the request in flight, which may be stalled.
+# Calls wait at most this many seconds for the request in flight, which may be stalled.
 MAX_WAIT = 0.1
-# Exceeds every valid text, and keeps a full group far below the size limit of a batch.
+# A longer body is sent alone, so a full group stays far below the size limit of a batch.
+_MAX_BODY = 4096
+# Exceeds every valid text.
 _MAX_TEXT = 512
 _MAX_LIST = 16
+# A single route rejects these fields, but they would change the meaning of an item.
+_ITEM_FIELDS = frozenset(("op", "id", "key"))
+# Only batches reach these bounds. New orders accept them, because they limit a flood.
+_BATCH_BOUNDS = ("max-batch-wait", "max-body-memory")
 
 BATCH_REQUEST = Request("POST", "/v1/orders:batch", ("results",))
 
 
 def fits_batch(order: Mapping[str, object]) -> bool:
-    """Reports whether an order is well-formed and not a cart, so it cannot fail a whole batch."""
+    """Reports whether an order cannot fail a whole batch. An error in a cart fails only that."""
+    if isinstance(order.get("lines"), (list, tuple)):
+        return _ITEM_FIELDS.isdisjoint(order)
     for name, value in order.items():
         if name in ("sku", "variant", "ref", "user", "client_ref", "ticket", "wave", "shop"):
             fits = _is_short_text(value)
@@ -53,12 +64,6 @@ def fits_batch(order: Mapping[str, object]) -> bool:
     return "sku" in order and "user" in order
 
 
-def fits_group(order: Mapping[str, object]) -> bool:
-    """Also keeps long lists, such as what a buyer has typed, out of the batch of other callers."""
-    lists = (value for value in order.values() if isinstance(value, (list, tuple)))
-    return fits_batch(order) and all(map(_is_short_list, lists))
-
-
 def _is_short_list(values: Sequence[object]) -> bool:
     return len(values) <= _MAX_LIST and all(map(_is_short_text, values))
 
@@ -67,18 +72,21 @@ def _is_short_text(value: object) -> bool:
     return isinstance(value, str) and len(value) <= _MAX_TEXT
 
 
-def batch_item(order: Request) -> bytes:
-    """Returns the body of an order, with its key as a further field."""
-    assert order.body is not None
-    return encode({"key": order.key})[:-1] + b"," + order.body[1:]
+def batch_item(request: Request, op: str = "") -> bytes:
+    """Returns the body of a request, with the contents of its path and key as further fields."""
+    assert request.body is not None
+    fields = {"op": op, "id": request.order_id, "key": request.key}
+    head = encode({name: value for name, value in fields.items() if value})
+    return head if request.body == b"{}" else head[:-1] + b"," + request.body[1:]
 
 
 @dataclass(eq=False)
 class _Member:
     request: Request
+    op: str
     deadline: float
     reply: "asyncio.Future[Reply | None]"
-    """None means that the order was not executed, and must be sent alone."""
+    """None means that the call was not executed, and must be sent alone."""
     group: "_Group | None" = None
 
     def answer(self, reply: Reply | None) -> None:
@@ -95,28 +103,47 @@ class _Group:
 
 @dataclass
 class _Lane:
-    """Exists while orders wait, or while the orders that left last are in flight."""
+    """Exists while calls wait, or while the calls that left last are in flight."""
 
     waiting: list[_Member]
     task: "asyncio.Task[None]"
 
 
-# A shard, or a SKU whose shard is still unknown.
-_LaneName: TypeAlias = tuple[asyncio.AbstractEventLoop, int | str]
+# Whether the lane has payments, the shard of its orders, and the further shards of their lines.
+_LaneName: TypeAlias = tuple[asyncio.AbstractEventLoop, bool, int | str, frozenset[int | str]]
 
 
 class Grouper:
-    def __init__(self, sender: Sender) -> None:
+    def __init__(self, sender: Sender, enabled: bool) -> None:
         self._sender = sender
+        self._enabled = enabled
         self._lanes: dict[_LaneName, _Lane] = {}
 
-    async def send(self, request: Request, attempt: Attempt) -> Reply:
-        """Is like Sender.send, for an order that fits a batch."""
-        if attempt.in_doubt or attempt.avoid:
+    def sender(self, params: Mapping[str, object], op: str = "") -> Send | None:
+        """Returns Call.send for a new order, or for an op on an existing one."""
+        if not self._enabled:
+            return None
+        fits = _ITEM_FIELDS.isdisjoint(params) if op else fits_batch(params)
+        listed = params.get("lines")
+        lines = listed if isinstance(listed, (list, tuple)) else ()
+        partitions = [partition_of_sku(ln.get("sku")) for ln in lines if isinstance(ln, Mapping)]
+        return functools.partial(self._send, op, partitions) if fits else None
+
+    def _shard_name(self, partition: int | None) -> int | str:
+        return self._sender.public.routes.shard_of(partition) or f"partition {partition}"
+
+    async def _send(
+        self, op: str, lines: Sequence[int | None], request: Request, attempt: Attempt
+    ) -> Reply:
+        partition = request.partition
+        fits = partition is not None and len(request.body or b"") <= _MAX_BODY
+        if not fits or attempt.in_doubt or attempt.avoid:
             return await self._sender.send(request, attempt)
         loop = asyncio.get_running_loop()
-        member = _Member(request, attempt.deadline, loop.create_future())
-        self._join(loop, member)
+        member = _Member(request, op, attempt.deadline, loop.create_future())
+        home = self._shard_name(partition)
+        others = frozenset(map(self._shard_name, lines)) - {home}
+        self._join((loop, op in ("pay", "confirm"), home, others), member)
         expired = timed_out(False)
         timer = loop.call_later(
             attempt.deadline - self._sender.network.now(), member.answer, expired
@@ -131,13 +158,11 @@ class Grouper:
             return await self._sender.send(request, attempt)
         return timed_out(attempt.sent) if reply is expired else reply
 
-    def _join(self, loop: asyncio.AbstractEventLoop, member: _Member) -> None:
-        sku = member.request.sku
-        name = (loop, self._sender.public.routes.shard_of(sku) or sku)
+    def _join(self, name: _LaneName, member: _Member) -> None:
         lane = self._lanes.get(name)
         if lane is None or lane.task.done():
             waiting = [member]
-            self._lanes[name] = _Lane(waiting, loop.create_task(self._drain(name, waiting)))
+            self._lanes[name] = _Lane(waiting, asyncio.create_task(self._drain(name, waiting)))
             return
         lane.waiting.append(member)
         if len(lane.waiting) >= MAX_GROUP:
@@ -156,8 +181,8 @@ class Grouper:
     def _depart(self, waiting: list[_Member]) -> "list[asyncio.Task[None]]":
         """Empties a lane.
 
-        A batch has one timeout, so only orders with similar deadlines share a group: each keeps at
-        least three quarters of its time. Orders whose deadline has passed are left to their timers.
+        A batch has one timeout, so only calls with similar deadlines share a group: each keeps at
+        least three quarters of its time. Calls whose deadline has passed are left to their timers.
         """
         now, tasks = self._sender.network.now(), []
         rest = [member for member in waiting if not member.reply.done() and member.deadline > now]
@@ -180,17 +205,25 @@ class Grouper:
         if len(members) == 1:
             first.answer(await self._sender.send(first.request, attempt))
             return
-        body = join_items("orders", [batch_item(member.request) for member in members])
-        request = replace(BATCH_REQUEST, body=body, sku=first.request.sku)
+        body = join_items("orders", [batch_item(member.request, member.op) for member in members])
+        request = replace(
+            BATCH_REQUEST, body=body, sku=first.request.sku, order_id=first.request.order_id
+        )
         reply = await self._sender.send(request, attempt)
         problem = reply.problem if isinstance(reply, Failure) else None
         malformed = problem is not None and problem["status"] in (400, 413)
         for member, item in zip(members, item_replies(reply, len(members)), strict=True):
-            member.answer(None if malformed else item)
+            alone = malformed or (member.op and _met_batch_bound(item))
+            member.answer(None if alone else expecting(member.request.expect, item))
+
+
+def _met_batch_bound(reply: Reply) -> bool:
+    problem = reply.problem if isinstance(reply, Failure) else None
+    return problem is not None and problem.get("bound") in _BATCH_BOUNDS
 
 
 def _leave(member: _Member, attempt: Attempt) -> None:
-    """Records in the caller's attempt whether its order may reach a node."""
+    """Records in the caller's attempt whether its call may reach a node."""
     group = member.group
     if group is None:
         return

@@ -7,16 +7,17 @@ from typing import Any, cast
 
 from ._blocking import Blocking, blocking, blocking_iterator
 from ._errors import HoldfastError, InvalidArgumentError, Recovery, RefusedError, attach
-from ._group import BATCH_REQUEST, Grouper, batch_item, fits_batch, fits_group
+from ._group import BATCH_REQUEST, Grouper, batch_item, fits_batch
 from ._input import check_key, check_list, encode, key_of, order_path, segment, sku_path
 from ._reply import Reply, Success
 from ._results import Accepted, BatchOutcome, NotExecuted, PlaceResult, Refused, Unknown
 from ._retry import Batch, Call, Retrier
 from ._sender import Request
 from .types import (
-    BatchItem,
     CancelOrder,
+    CartItem,
     Order,
+    OrderItem,
     OrderState,
     Outcome,
     PlaceOrder,
@@ -33,7 +34,7 @@ _MAX_BATCH = 8192
 class AsyncOrders:
     """Places, reads and changes orders."""
 
-    def __init__(self, retrier: Retrier, grouper: Grouper | None) -> None:
+    def __init__(self, retrier: Retrier, grouper: Grouper) -> None:
         self._retrier, self._grouper = retrier, grouper
 
     async def place(
@@ -61,12 +62,16 @@ class AsyncOrders:
         """
         request = _order_request(params, key_of(key, retry), priority)
         call = self._order_call(request, retry)
-        if self._grouper and not priority and fits_group(params):
-            call.send = self._grouper.send
+        if not priority:
+            call.send = self._grouper.sender(params)
         return await self._decide(call, timeout)
 
     async def place_batch(
-        self, orders: Sequence[BatchItem], *, retry: bool = False, timeout: float | None = None
+        self,
+        orders: Sequence[OrderItem | CartItem],
+        *,
+        retry: bool = False,
+        timeout: float | None = None,
     ) -> builtins.list[BatchOutcome]:
         """Places up to 8,192 independent orders, and returns their results in the same order.
 
@@ -102,7 +107,7 @@ class AsyncOrders:
 
     async def get(self, order_id: str, *, timeout: float | None = None) -> Order:
         """Returns the current state of an order."""
-        request = Request("GET", order_path(order_id), ORDER_FIELDS)
+        request = Request("GET", order_path(order_id), ORDER_FIELDS, order_id=order_id)
         return cast(Order, await self._retrier.read(request, timeout))
 
     def list(
@@ -128,7 +133,9 @@ class AsyncOrders:
         Raises:
             PriceChangedError: The new total differs from `expected_total`.
         """
-        call = Call(Request("PATCH", order_path(order_id), ORDER_FIELDS, encode(params)), retry)
+        path = order_path(order_id)
+        request = Request("PATCH", path, ORDER_FIELDS, encode(params), order_id=order_id)
+        call = Call(request, retry, send=self._grouper.sender(params, "change"))
         revision = params.get("revision") or 1
         # If the order is two revisions ahead, an earlier attempt may have made the first of them.
         call.covers = lambda refusal: refusal.get("revision", 0) <= revision + 1
@@ -145,8 +152,9 @@ class AsyncOrders:
     ) -> Order:
         """Cancels an entry, or an unpaid order, which frees its units. It is safe to repeat."""
         path = order_path(order_id) + "/cancel"
-        request = Request("POST", path, ORDER_FIELDS, encode(params or {}))
-        return cast(Order, await self._retrier.write(request, retry, timeout))
+        request = Request("POST", path, ORDER_FIELDS, encode(params or {}), order_id=order_id)
+        call = Call(request, retry, send=self._grouper.sender(params or {}, "cancel"))
+        return cast(Order, (await self._retrier.succeed(call, timeout)).body)
 
     async def return_(
         self,
@@ -163,8 +171,10 @@ class AsyncOrders:
         """
         # An argument such as 0 must not turn into "return everything".
         body, path = encode({} if params is None else params), order_path(order_id) + "/return"
-        request = Request("POST", path, ORDER_FIELDS, body, key=key_of(key, retry))
-        reply = await self._retrier.succeed(Call(request, retry), timeout)
+        key = key_of(key, retry)
+        request = Request("POST", path, ORDER_FIELDS, body, key=key, order_id=order_id)
+        call = Call(request, retry, send=self._grouper.sender(params or {}, "return"))
+        reply = await self._retrier.succeed(call, timeout)
         return _in_current_state(reply.body, reply.current_state)
 
     async def outcome(self, sku: str, key: str, *, timeout: float | None = None) -> Outcome:
@@ -284,7 +294,8 @@ def _item_request(index: int, item: Mapping[str, Any]) -> Request:
                 "An order of a batch has key, sku and user, and optionally variant, ref, "
                 "client_ref, ticket, wave and shop, as short strings. It may have qty, amount, "
                 "unit_price, expected_total, hold_ttl_ms and score as integers, any_of, tags, "
-                "codes and exclude as lists of strings, and waitlist as a bool."
+                "codes and exclude as lists of strings, and waitlist as a bool. A cart has a list "
+                "of lines instead of sku."
             )
         return _order_request(params, check_key(key))
     except InvalidArgumentError as error:

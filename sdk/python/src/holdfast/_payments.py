@@ -7,9 +7,10 @@ from typing import Any, Literal, cast
 
 from ._blocking import Blocking, blocking, blocking_iterator
 from ._errors import ErrorCode, HoldfastError, InvalidArgumentError, NotExecutedError
+from ._group import Grouper
 from ._input import encode, order_path
 from ._orders import ORDER_FIELDS
-from ._retry import Call, Retrier
+from ._retry import Call, Retrier, Send
 from ._sender import Request
 from .types import ConfirmOrder, DueRefund, MarkRefunded, Order, Payment, Refund, RefundReason
 
@@ -53,8 +54,9 @@ class Settlement:
 class AsyncPayments:
     """Records payments and refunds. All calls are safe to repeat."""
 
-    def __init__(self, retrier: Retrier) -> None:
+    def __init__(self, retrier: Retrier, grouper: Grouper) -> None:
         self._retrier = retrier
+        self._grouper = grouper
 
     async def report(
         self,
@@ -69,8 +71,9 @@ class AsyncPayments:
         Pass `amount`, so that less than the order's `total` does not buy, and `revision`.
         """
         path = order_path(order_id) + "/payments"
-        request = Request("POST", path, ("result", "order"), encode(params))
-        return cast(Payment, await self._write(request, retry, timeout))
+        request = Request("POST", path, ("result", "order"), encode(params), order_id=order_id)
+        send = self._grouper.sender(params, "pay")
+        return cast(Payment, await self._write(request, retry, timeout, send))
 
     async def confirm(
         self,
@@ -81,8 +84,10 @@ class AsyncPayments:
         timeout: float | None = None,
     ) -> Order:
         """Records a payment that you can still void. A refusal with the status 409 is final."""
-        request = Request("POST", order_path(order_id) + "/confirm", ORDER_FIELDS, encode(params))
-        return cast(Order, await self._write(request, retry, timeout))
+        path = order_path(order_id) + "/confirm"
+        request = Request("POST", path, ORDER_FIELDS, encode(params), order_id=order_id)
+        send = self._grouper.sender(params, "confirm")
+        return cast(Order, await self._write(request, retry, timeout, send))
 
     async def mark_refunded(
         self,
@@ -94,7 +99,7 @@ class AsyncPayments:
     ) -> Refund:
         """Records that you have paid a payment back."""
         path = order_path(order_id) + "/refunds"
-        request = Request("POST", path, ("refunded_at",), encode(params))
+        request = Request("POST", path, ("refunded_at",), encode(params), order_id=order_id)
         return cast(Refund, await self._write(request, retry, timeout))
 
     def list_refunds(
@@ -190,9 +195,11 @@ class AsyncPayments:
             raise InvalidArgumentError("Pass plain functions to settle, or use AsyncHoldfast.")
         return await result
 
-    async def _write(self, request: Request, retry: bool, timeout: float | None) -> Any:
+    async def _write(
+        self, request: Request, retry: bool, timeout: float | None, send: Send | None = None
+    ) -> Any:
         # A freeze leaves a payment undecided, so an earlier attempt can still succeed after it.
-        call = Call(request, retry, covers=lambda refusal: refusal["code"] != "frozen")
+        call = Call(request, retry, send=send, covers=lambda refusal: refusal["code"] != "frozen")
         return (await self._retrier.succeed(call, timeout)).body
 
 

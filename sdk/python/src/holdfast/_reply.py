@@ -109,13 +109,20 @@ def problem_failure(problem: Problem, retry_after: float) -> Failure:
 
 
 def item_replies(batch: Reply, count: int) -> list[Reply]:
-    """Returns the replies that the orders or SKUs of a batch would have got alone."""
+    """Returns the replies that the items of a batch would have got alone."""
     if isinstance(batch, Failure):
         return [batch] * count
     items = batch.body["results"]
     if not isinstance(items, list) or len(items) != count:
         items = [None] * count
     return [item_reply(item) for item in items]
+
+
+def expecting(fields: tuple[str, ...], item: Reply) -> Reply:
+    """Rejects the result of an item unless it has the fields of its single route."""
+    if isinstance(item, Success) and not all(name in item.body for name in fields):
+        return item_reply(None)
+    return item
 
 
 def item_reply(item: object) -> Reply:
@@ -126,6 +133,8 @@ def item_reply(item: object) -> Reply:
         return problem_failure(problem, {503: 1, 429: 2}.get(problem["status"], 0))
     if isinstance(order, dict) and "state" in order:
         return Success(order, fields.get("replayed") is True, fields.get("current_state"))
+    if isinstance(fields.get("payment"), dict):
+        return Success(fields["payment"])
     if "result" in fields:
         return Success(fields)
     return Failure("bad_response", "An item of the batch has no result and no problem.", True)

@@ -3,7 +3,7 @@
 import random
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any
+from typing import Any, TypeAlias
 
 from ._errors import (
     AsyncOutcomeUnknownError,
@@ -14,7 +14,7 @@ from ._errors import (
 )
 from ._input import check_seconds, query
 from ._network import Attempt
-from ._reply import Failure, Reply, Success, item_replies, timed_out
+from ._reply import Failure, Reply, Success, expecting, item_replies, timed_out
 from ._routes import Outage
 from ._sender import Request, Sender
 from .types import Problem
@@ -23,6 +23,8 @@ _MIN_BACKOFF, _MAX_BACKOFF = 0.02, 1.0
 # A retry with less time would probably time out, and so turn "not executed" into "unknown".
 _MIN_ATTEMPT = 0.1
 MAX_CALLS = 100_000
+
+Send: TypeAlias = Callable[[Request, Attempt], Awaitable[Reply]]
 
 
 @dataclass(eq=False)
@@ -34,7 +36,7 @@ class Call:
     """An attempt may have been executed, and no later reply has taken it into account."""
     read_only: bool = False
     """The request has no effect, so it is never in doubt."""
-    send: Callable[[Request, Attempt], Awaitable[Reply]] | None = None
+    send: Send | None = None
     """Replaces Sender.send."""
     covers: Callable[[Problem], bool] | None = None
     """Reports whether a refusal also applies to the earlier attempts. By default, all do."""
@@ -175,6 +177,8 @@ class Batch:
         reply = await self._sender.send(replace(request, body=body), attempt)
         failures, self._undecided = [], []
         for (call, text), item in zip(sent, item_replies(reply, len(sent)), strict=True):
+            if self._field == "orders":
+                item = expecting(call.request.expect, item)
             call.record(item)
             self.replies[call] = item
             if isinstance(item, Failure) and (item.transient or item is reply):

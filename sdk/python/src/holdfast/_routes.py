@@ -8,11 +8,13 @@ to addresses that the caller has configured, with the configured scheme.
 """
 
 import math
+import re
 from collections.abc import Sequence
 
 import httpx
 
 from ._errors import InvalidArgumentError
+from ._partitions import PARTITIONS
 from ._reply import Failure, Reply
 
 # A hint for a failed node is ignored for this many seconds. The time doubles with each failure.
@@ -22,8 +24,6 @@ _SILENCE = 1.0
 # During an outage, one call tries a silent node this often. The other calls skip it, because a
 # machine without power does not even refuse connections.
 _PROBE_INTERVAL = 10.0
-# The number of SKUs whose shard is remembered. A forgotten SKU costs one forwarding hop.
-MAX_SKUS = 65_536
 
 
 class Node:
@@ -93,13 +93,14 @@ class Routes:
             )
         self.nodes = [Node(option, address.strip()) for address in listed if address.strip()]
         self._by_hint = {node.hint: node for node in self.nodes}
-        self._shards: dict[str, int] = {}
+        self._shards = [0] * PARTITIONS
+        self._owned: dict[int, str] = {}  # the latest Holdfast-Partitions of each shard
         self._leaders: dict[int, Node | None] = {}
         self.outage_until = -math.inf
 
-    def shard_of(self, sku: str) -> int:
+    def shard_of(self, partition: int | None) -> int:
         """Returns 0 if the shard is unknown."""
-        return self._shards.get(sku, 0)
+        return 0 if partition is None else self._shards[partition]
 
     def candidates(self, tried: Sequence[Node], now: float) -> list[Node]:
         """Returns the nodes that a call can still try."""
@@ -107,12 +108,14 @@ class Routes:
             return self.nodes
         return [node for node in self.nodes if now >= node.probe_at and node not in tried]
 
-    def pick(self, sku: str, avoid: Node | None, now: float, tried: Sequence[Node] = ()) -> Node:
-        """Prefers the SKU's leader, and then the node whose last failure is oldest.
+    def pick(
+        self, partition: int | None, avoid: Node | None, now: float, tried: Sequence[Node] = ()
+    ) -> Node:
+        """Prefers the shard's leader, and then the node whose last failure is oldest.
 
         It returns `avoid` only if there is no other node.
         """
-        leader = self._leaders.get(self.shard_of(sku))
+        leader = self._leaders.get(self.shard_of(partition))
         nodes = self.candidates(tried, now) or self.nodes
         if leader and leader in nodes and leader is not avoid and leader.is_available(now):
             best = leader
@@ -122,16 +125,21 @@ class Routes:
             best.probe_at = now + _PROBE_INTERVAL
         return best
 
-    def learn(self, sku: str, headers: httpx.Headers) -> None:
-        """Records the hints in the response to an order."""
+    def learn(self, partition: int | None, headers: httpx.Headers) -> None:
+        """Records the hints in the response to a request for the partition."""
         text = headers.get("Holdfast-Shard", "")
         shard = int(text) if text.isdecimal() and len(text) <= 4 else 0
-        if not sku or not shard:
+        if partition is None or not shard:
             return
-        if len(self._shards) >= MAX_SKUS and sku not in self._shards:
-            self._shards.clear()
-        self._shards[sku] = shard
+        self._shards[partition] = shard
         self._leaders[shard] = self._by_hint.get(headers.get("Holdfast-Leader", "").lower())
+        owned = headers.get("Holdfast-Partitions", "")
+        if owned == self._owned.get(shard) or not re.fullmatch("[0-9a-f]{256}", owned):
+            return
+        self._owned[shard] = owned
+        for other, bit in enumerate(f"{int(owned, 16):0{PARTITIONS}b}"):
+            if bit == "1":
+                self._shards[other] = shard
 
 
 class Outage:

@@ -10,6 +10,7 @@ from email.utils import mktime_tz, parsedate_tz
 import httpx
 
 from ._network import Attempt, Network, Response
+from ._partitions import partition_of_order, partition_of_sku
 from ._reply import (
     Failure,
     Reply,
@@ -37,8 +38,14 @@ class Request:
     headers: Mapping[str, str] = field(default_factory=dict)
     sku: str = ""
     """The request goes to this SKU's leader."""
+    order_id: str = ""
+    """The request goes to this order's leader."""
     wait: float = 0
     """The seconds for which the server may hold a long poll. No timeout counts them."""
+
+    @property
+    def partition(self) -> int | None:
+        return partition_of_order(self.order_id) if self.order_id else partition_of_sku(self.sku)
 
 
 @dataclass(frozen=True)
@@ -63,7 +70,7 @@ class Sender:
         if self.network.is_closed:
             return closed(False)
         routes, began = self.listeners(request).routes, self.network.now()
-        node = attempt.node = routes.pick(request.sku, attempt.avoid, began, attempt.tried)
+        node = attempt.node = routes.pick(request.partition, attempt.avoid, began, attempt.tried)
         reply: Reply = timed_out(True)  # A withdrawn attempt counts against a silent node too.
         try:
             build = functools.partial(self._build, node, request, attempt)
@@ -71,7 +78,7 @@ class Sender:
             if isinstance(response, Failure):
                 reply = response
             else:
-                routes.learn(request.sku, response.headers)
+                routes.learn(request.partition, response.headers)
                 reply = _interpret(node, request, response)
             return reply
         finally:
@@ -141,5 +148,6 @@ def _parse_retry_after(header: str) -> float:
 
 def _first_item(request: Request, reply: Reply) -> Reply:
     """A batch of orders has the status 200 even if its node has no leader, so its item counts."""
-    items = reply.body.get("results") if request.sku and isinstance(reply, Success) else None
+    routed = request.sku or request.order_id
+    items = reply.body.get("results") if routed and isinstance(reply, Success) else None
     return item_reply(items[0]) if items and isinstance(items, list) else reply

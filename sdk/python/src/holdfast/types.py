@@ -387,7 +387,9 @@ class OrderPage(TypedDict):
     """Absent on the last page."""
 
 
-class BatchItem(TypedDict):
+class OrderItem(TypedDict):
+    """An order of one SKU."""
+
     key: str
     sku: str
     variant: NotRequired[str]
@@ -421,6 +423,85 @@ class BatchItem(TypedDict):
     this field. The default is false."""
 
 
+class CartItem(TypedDict):
+    """An order with lines. See PlaceCart."""
+
+    key: str
+    lines: list[NewLine]
+    codes: NotRequired[list[str]]
+    exclude: NotRequired[list[str]]
+    expected_total: NotRequired[int]
+    user: str
+    client_ref: NotRequired[str]
+    hold_ttl_ms: NotRequired[int]
+    score: NotRequired[int]
+    wave: NotRequired[str]
+    waitlist: NotRequired[bool]
+
+
+class PayItem(TypedDict):
+    """A call of reportPayment. See ConfirmOrder."""
+
+    op: Literal["pay"]
+    id: str
+    payment_id: str
+    revision: NotRequired[int]
+    amount: NotRequired[int]
+
+
+class ConfirmItem(TypedDict):
+    """A call of confirmOrder. See ConfirmOrder."""
+
+    op: Literal["confirm"]
+    id: str
+    payment_id: str
+    revision: NotRequired[int]
+    amount: NotRequired[int]
+
+
+class CancelItem(TypedDict):
+    """A call of cancelOrder. See CancelOrder."""
+
+    op: Literal["cancel"]
+    id: str
+    reason: NotRequired[str]
+
+
+class ChangeItem(TypedDict):
+    """A call of updateOrder. See UpdateOrder."""
+
+    op: Literal["change"]
+    id: str
+    expires_at: NotRequired[datetime | str | None]
+    revision: NotRequired[int | None]
+    lines: NotRequired[list[NewLine] | None]
+    codes: NotRequired[list[str]]
+    exclude: NotRequired[list[str]]
+    expected_total: NotRequired[int]
+    variant: NotRequired[str | None]
+    qty: NotRequired[int | None]
+    amount: NotRequired[int | None]
+
+
+class ReturnItem(TypedDict):
+    """A call of returnOrder. See ReturnOrder."""
+
+    op: Literal["return"]
+    id: str
+    key: str
+    sku: NotRequired[str]
+    variant: NotRequired[str]
+    ref: NotRequired[str]
+    qty: NotRequired[int]
+    restock: NotRequired[bool]
+
+
+BatchItem: TypeAlias = (
+    OrderItem | CartItem | PayItem | ConfirmItem | CancelItem | ChangeItem | ReturnItem
+)
+"""A new order, or with op a command for an existing one. op is fastest as the first field."""
+
+
 class PlaceBatch(TypedDict):
     orders: list[BatchItem]
 
@@ -431,6 +512,60 @@ class PlacedItem(TypedDict):
     current_state: NotRequired[OrderState]
     """Present if order repeats an earlier response, and so may be outdated."""
     order: Order
+
+
+class ChangedItem(TypedDict):
+    """The result of confirm, cancel, change or return. Only a return is marked as a replay."""
+
+    status: Literal[200]
+    replayed: NotRequired[Literal[True]]
+    current_state: NotRequired[OrderState]
+    """Present if order repeats an earlier response, and so may be outdated."""
+    order: Order
+
+
+class ConfirmedPayment(TypedDict):
+    """The payment bought the order."""
+
+    result: Literal["confirmed"]
+    late: NotRequired[Literal[True]]
+    """The payment bought an expired order."""
+    payment_id: str
+    order: Order
+
+
+RefundReason: TypeAlias = (
+    Literal["sold_out", "limit_exceeded", "duplicate", "returned", "cancelled", "too_late",
+    "unreported", "changed", "not_won", "underpaid"]
+)
+
+
+class EvictedOrder(TypedDict):
+    """An order that has left memory."""
+
+    id: str
+
+
+class RefundDuePayment(TypedDict):
+    """The payment bought nothing. Refund it, unless it has refunded_at."""
+
+    result: Literal["refund_due"]
+    amount: NotRequired[int]
+    """The amount that the payment has named."""
+    reason: RefundReason
+    refunded_at: NotRequired[str]
+    payment_id: str
+    order: Order | EvictedOrder
+
+
+Payment: TypeAlias = ConfirmedPayment | RefundDuePayment
+
+
+class PaidItem(TypedDict):
+    """The result of pay."""
+
+    status: Literal[200]
+    payment: Payment
 
 
 ProblemStatus: TypeAlias = (
@@ -446,7 +581,7 @@ class FailedItem(TypedDict):
     problem: Problem
 
 
-BatchResult: TypeAlias = PlacedItem | FailedItem
+BatchResult: TypeAlias = PlacedItem | ChangedItem | PaidItem | FailedItem
 
 
 class BatchResults(TypedDict):
@@ -485,43 +620,6 @@ class ConfirmOrder(TypedDict):
     amount: NotRequired[int]
     """Everything that was paid for this order, including gift cards. Less than the order's total
     does not buy it. Payments never add up."""
-
-
-class ConfirmedPayment(TypedDict):
-    """The payment bought the order."""
-
-    result: Literal["confirmed"]
-    late: NotRequired[Literal[True]]
-    """The payment bought an expired order."""
-    payment_id: str
-    order: Order
-
-
-RefundReason: TypeAlias = (
-    Literal["sold_out", "limit_exceeded", "duplicate", "returned", "cancelled", "too_late",
-    "unreported", "changed", "not_won", "underpaid"]
-)
-
-
-class EvictedOrder(TypedDict):
-    """An order that has left memory."""
-
-    id: str
-
-
-class RefundDuePayment(TypedDict):
-    """The payment bought nothing. Refund it, unless it has refunded_at."""
-
-    result: Literal["refund_due"]
-    amount: NotRequired[int]
-    """The amount that the payment has named."""
-    reason: RefundReason
-    refunded_at: NotRequired[str]
-    payment_id: str
-    order: Order | EvictedOrder
-
-
-Payment: TypeAlias = ConfirmedPayment | RefundDuePayment
 
 
 class MarkRefunded(TypedDict):
