@@ -217,6 +217,7 @@ func TestCartsUnderFaults(t *testing.T) {
 				hits := newStats()
 				r := simulateTwoShards(t, seed, func(s *twoShards) (healed time.Time) {
 					s.newClient(5).buyLate(s.nameOn(1, "left"+sizedMark), s.nameOn(2, "right"+sizedMark))
+					s.batches.enabled.Store(seed%2 == 0)
 					for i := range uint64(aimsPerSeed) {
 						a := aims[(seed*aimsPerSeed+i)%uint64(len(aims))]
 						healed = s.sellUnderFault(int(i), a, hits)

@@ -220,7 +220,7 @@ func TestChecksFindStaleReadsAndIdleRuns(t *testing.T) {
 	if found != 1 {
 		t.Errorf("a read of what was sold before: %d findings", found)
 	}
-	enough := map[string]int{"commands": 60, "leader_changes": 1, "sold_out": 1, "faults": 1, "feed_events": 1}
+	enough := map[string]int{"commands": 60, "leader_changes": 1, "sold_out": 1, "faults": 1, "feed_events": 1, mixedBatches: 1}
 	for _, name := range slices.Concat(cartSituations, allocationSituations) {
 		enough[name] = 1
 	}

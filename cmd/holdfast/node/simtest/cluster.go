@@ -39,6 +39,7 @@ type sim struct {
 	postponed atomic.Int64
 	configure func(*member) // optional
 	running   sync.WaitGroup
+	batches   batcher
 
 	raft       *raftObserver
 	products   syncList[product]
@@ -267,7 +268,7 @@ func (s *sim) addMember() *member {
 			return s.net.dial(ctx, m.id, address, timeout)
 		},
 		Database: &s.database, Now: m.clock.Now, LogCacheBytes: 128 << 10,
-		MemoryUsed: func() int64 { return 0 }, CPULoad: s.cpuLoad, PeakChanges: 1,
+		MemoryUsed: func() int64 { return 0 }, CPULoad: s.cpuLoad, PeakChanges: 1, ShareLoneAppends: s.seed%2 == 0,
 		Entries: func(_ uint32, replica uint64) func(raftgroup.LogEntry) raftgroup.LogEntry {
 			hook := s.raft.entryHook(m.id, replica)
 			m.gaps.applied.Store(0)

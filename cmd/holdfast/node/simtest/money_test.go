@@ -78,6 +78,7 @@ func (s *twoShards) sellForMoney() time.Time {
 	c := s.patientClient(0)
 	m := s.openMarket(c)
 	s.checkReplies = func(r *replay, calls []call) { r.checkMoney(m.deals.all(), calls) }
+	s.batches.enabled.Store(true)
 	m.promote(c)
 	ctx, cancel := context.WithCancel(context.Background())
 	var buyers sync.WaitGroup

@@ -70,6 +70,8 @@ func simulateRandom(t *testing.T, seed uint64, duration time.Duration, faults ..
 		if rng.IntN(3) > 0 {
 			background = append(background, s.replaceNodes)
 		}
+		s.batches.enabled.Store(true)
+		defer s.batches.enabled.Store(false)
 		stop := s.startSale(buyers, pause, background...)
 		s.injectFaults(duration, faults...)
 		stop()
@@ -227,7 +229,7 @@ func (s *sim) check(final *finalState) stats {
 	r.stats.add(stats{virtual: final.elapsed, counts: map[string]int{
 		"seeds": 1, "faults": len(r.faults), "crashes": int(s.crashes.Load()), "leader_changes": len(r.termStart) - 1,
 		"snapshots": int(s.snapshots.Load()), "installs": s.raft.installs, "postponed": int(s.postponed.Load()),
-		followerRefusals: int(s.followerRefusals.Load()),
+		followerRefusals: int(s.followerRefusals.Load()), mixedBatches: int(s.batches.mixed.Load()),
 	}})
 	for _, f := range r.faults {
 		r.stats.counts[f.kind]++
@@ -294,7 +296,7 @@ func (s *stats) add(other stats) {
 
 func (s stats) String() string {
 	text := fmt.Sprintf("seeds=%d virtual=%v", s.counts["seeds"], s.virtual.Round(time.Second))
-	for _, name := range []string{"faults", "crashes", "leader_changes", "snapshots", "carts", "entries", "accepted", "refused", followerRefusals, "unknown"} {
+	for _, name := range []string{"faults", "crashes", "leader_changes", "snapshots", "carts", "entries", mixedBatches, "accepted", "refused", followerRefusals, "unknown"} {
 		text += fmt.Sprintf(" %s=%d", name, s.counts[name])
 	}
 	return text
@@ -303,7 +305,7 @@ func (s stats) String() string {
 // missing lists the events without which the runs prove too little. Twenty or more runs must also
 // cover the rare events and every fault kind.
 func (s stats) missing() []string {
-	required := slices.Concat([]string{"leader_changes", "sold_out", "faults", "feed_events"}, cartSituations, allocationSituations)
+	required := slices.Concat([]string{"leader_changes", "sold_out", "faults", "feed_events", mixedBatches}, cartSituations, allocationSituations)
 	if s.counts["seeds"] >= 20 {
 		required = append(required, "unknown", "snapshots", "installs", "feed_gaps", "released", "refunds", "paid_late", membershipChange)
 		required = slices.Concat(required, catalogueSituations, rareCartSituations, rareAllocationSituations, []string{"postponed", followerRefusals})

@@ -141,7 +141,7 @@ func (c *client) doAt(m *member, n *node.Node, sku string, r any) stock.Outcome 
 	op.SKU = sku
 	op.Caller = c.id
 	op.Call = int64(c.sim.elapsed())
-	out := c.send(ctx, n.Inside().Carts, r)
+	out := c.sendOrGroup(ctx, m, n, r)
 	if m.node() != n { // a killed process cannot reply
 		out = stock.Outcome{Code: stock.OutcomeUnknown}
 	}
@@ -156,6 +156,14 @@ func (c *client) doAt(m *member, n *node.Node, sku string, r any) stock.Outcome 
 		sleep(ctx, time.Second) // Retry-After; an open circuit breaker takes no virtual time.
 	}
 	return out
+}
+
+func (c *client) sendOrGroup(ctx context.Context, m *member, n *node.Node, r any) stock.Outcome {
+	// A client with its own timeout follows a script, in which a batch would change the timing.
+	if item, ok := itemOf(r); ok && c.sim.batches.enabled.Load() && c.timeout == 0 && c.rng.IntN(2) == 0 {
+		return c.sim.batches.do(ctx, m, n, item)
+	}
+	return c.send(ctx, n.Inside().Carts, r)
 }
 
 func (c *client) send(ctx context.Context, entry *cart.EntryNode, r any) stock.Outcome {
