@@ -46,10 +46,15 @@ type Config struct {
 	MaxOutstanding   int     // limit of concurrent calls in an open loop
 	Batch            int     // orders per call
 	Warmup, Duration time.Duration
+	// Ramp has further rates that follow Rate, each with its own warm-up, until the target falls
+	// behind. Result.Ramp then has every step, and the other figures describe the last one.
+	Ramp []float64
 
 	Thresholds []Threshold
 	Progress   *Progress // optional
 	SkipProbes bool      // of the disk and the generator
+
+	beforeAudit func() // optional; see Series
 
 	// Tests shorten the scenarios queue and raffle.
 	holdTTL, queueThink time.Duration

@@ -52,6 +52,9 @@ func (r *Result) Summary() (rows [][]string) {
 		add("database", "caught up %.1f s after the load%s", r.CatchUpS,
 			format.When(r.Allocation == nil, "; "+format.Number(r.StoredPerS())+" orders/s including that time"))
 	}
+	if r.Cost != (Cost{}) {
+		add("per request", "%s", r.Cost.Text())
+	}
 	if r.FeedGaps != nil {
 		add("change feed", "%s", format.Plural(*r.FeedGaps, "gap"))
 	}

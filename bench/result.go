@@ -74,6 +74,9 @@ type Result struct {
 	// CatchUpS is the time from the end of the load until the sinks of all nodes had every change.
 	// It is measured only for separate processes with a sink.
 	CatchUpS float64 `json:"catch_up_s,omitempty"`
+	// Cost is measured only for separate processes that all run during the whole load.
+	Cost Cost       `json:"per_request,omitzero"`
+	Ramp []RampStep `json:"ramp,omitempty"`
 
 	Percentiles []Quantile        `json:"percentiles,omitempty"`
 	Intervals   []IntervalResult  `json:"intervals,omitempty"`
@@ -118,6 +121,16 @@ type IntervalResult struct {
 	Latency        load.Percentiles `json:"latency_ms"`
 	RefusedLatency load.Percentiles `json:"refused_latency_ms,omitzero"`
 }
+
+// RampStep is the result of one offered rate.
+type RampStep struct {
+	Rate         float64          `json:"rate"`
+	AcceptedPerS float64          `json:"accepted_per_s"`
+	Latency      load.Percentiles `json:"latency_ms"`
+}
+
+// KeptUp reports whether the target accepted at least nine tenths of the offered rate.
+func (s RampStep) KeptUp() bool { return s.AcceptedPerS >= 0.9*s.Rate }
 
 // Gap is the longest time without an accepted order between a leader kill and full recovery.
 type Gap struct {

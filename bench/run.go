@@ -42,7 +42,11 @@ const auditTimeout = 10 * time.Minute
 
 // Run measures one sale. If ctx ends during the load, Run still audits the sale and marks the
 // result as interrupted. Result.Err reports a failed audit or a missed threshold.
-func Run(ctx context.Context, cfg Config) (_ *Result, err error) {
+func Run(ctx context.Context, cfg Config) (*Result, error) {
+	return runOn(ctx, cfg, func() (adapter.Target, error) { return cfg.open(ctx) })
+}
+
+func runOn(ctx context.Context, cfg Config, open func() (adapter.Target, error)) (*Result, error) {
 	if err := cfg.Check(); err != nil {
 		return nil, err
 	}
@@ -62,7 +66,7 @@ func Run(ctx context.Context, cfg Config) (_ *Result, err error) {
 	}
 
 	cfg.Progress.Printf("opening %s", r.Target)
-	t, err := cfg.open(ctx)
+	t, err := open()
 	if err != nil { // An interruption kills the starting nodes, whose logs would hide that cause.
 		return nil, fmt.Errorf("open %s: %w", r.Target, cmp.Or(context.Cause(ctx), err))
 	}
@@ -90,6 +94,9 @@ func measure(ctx context.Context, cfg *Config, t adapter.Target, r *Result) erro
 			return fmt.Errorf("wait for the database: %w", err)
 		}
 		r.CatchUpS = seconds(took)
+	}
+	if cfg.beforeAudit != nil {
+		cfg.beforeAudit()
 	}
 	cfg.Progress.Printf("auditing")
 	if err := s.finish(ctx, r); err != nil {
@@ -137,13 +144,37 @@ func play(ctx context.Context, w *workload, r *Result) (s scenario, err error) {
 		}
 		w.cfg.Progress.Printf("running, %s", r.loopText())
 		s = w.scenario()
-		r.addLoad(load.Run(ctx, w.cfg.load(), s.call))
-		return s, nil
+		r.Cost, err = w.costOf(ctx, func() int64 { return runLoad(ctx, w.cfg, s, r) })
+		return s, err
 	}
 	if err != nil {
 		return nil, fmt.Errorf("run %s: %w", w.cfg.Scenario, err)
 	}
 	return w, nil
+}
+
+// runLoad returns the number of accepted and refused requests, including those of the warm-up.
+func runLoad(ctx context.Context, cfg *Config, s scenario, r *Result) (requests int64) {
+	var report *load.Report
+	l := cfg.load()
+	for _, rate := range append([]float64{cfg.Rate}, cfg.Ramp...) {
+		l.Rate = rate
+		report = load.Run(ctx, l, s.call)
+		for _, i := range report.Intervals {
+			requests += i.Accepted + i.Refused
+		}
+		if len(cfg.Ramp) == 0 || report.Interrupted {
+			break
+		}
+		step := RampStep{rate, float64(report.Within.Accepted) / report.Window.Seconds(), load.PercentilesOf(report.Latency)}
+		r.Ramp = append(r.Ramp, step)
+		if !step.KeptUp() {
+			break
+		}
+	}
+	r.Rate = l.Rate
+	r.addLoad(report)
+	return requests
 }
 
 // probeDisk returns the sorted durations of durable 4 KiB writes. Like the log, it writes into a

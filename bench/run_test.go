@@ -11,6 +11,7 @@ import (
 	"runtime/debug"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -103,6 +104,63 @@ func TestWarmupIsAuditedButNotMeasured(t *testing.T) {
 	if r.Loop != load.Closed || r.DurationS != 0.1 || len(r.Intervals) != 1 {
 		t.Errorf("%+v", r)
 	}
+}
+
+func TestRampEndsWhenTheTargetFallsBehind(t *testing.T) {
+	t.Parallel()
+	cfg := DefaultConfig()
+	cfg.Rate = 1e5 // One call at a time reaches at most 1,000 per second.
+	cfg.Ramp = []float64{2e5}
+	cfg.MaxOutstanding = 1
+	cfg.Warmup, cfg.Duration = 0, time.Millisecond
+	r := newResult(&cfg)
+	if err := measure(t.Context(), &cfg, new(fakeTarget), r); err != nil || len(r.Ramp) != 1 || r.Ramp[0].KeptUp() || r.Audited == 0 {
+		t.Errorf("%+v, %v", r, err)
+	}
+}
+
+// exclusiveTarget fails the test if another target is open while it gets orders.
+type exclusiveTarget struct {
+	fakeTarget
+	t    *testing.T
+	open *atomic.Int64
+}
+
+func (e *exclusiveTarget) Place(ctx context.Context, orders []sale.Order, replies []sale.Reply) {
+	if n := e.open.Load(); n != 1 {
+		e.t.Errorf("%d targets are open during a load", n)
+	}
+	e.fakeTarget.Place(ctx, orders, replies)
+}
+
+func (e *exclusiveTarget) Close() error {
+	e.open.Add(-1)
+	return nil
+}
+
+func TestSeriesOpensTheNextTargetOutsideTheLoad(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var open atomic.Int64
+		cfg := DefaultConfig()
+		cfg.Clients = 1
+		cfg.SkipProbes = true
+		cfg.Warmup, cfg.Duration = 0, 10*time.Millisecond
+		cfg.OpenRival = func(context.Context, int) (adapter.Target, error) {
+			open.Add(1)
+			return &exclusiveTarget{t: t, open: &open}, nil
+		}
+		var s Series
+		for range 2 {
+			r, err := s.Run(t.Context(), cfg, &cfg)
+			synctest.Wait()
+			if err != nil || r.Audited != 10 || open.Load() != 1 {
+				t.Errorf("%d open: %+v, %v", open.Load(), r, err)
+			}
+		}
+		if err := s.Close(); err != nil || open.Load() != 0 {
+			t.Errorf("%d open, %v", open.Load(), err)
+		}
+	})
 }
 
 func TestFailedAuditTakesPrecedenceOverThresholds(t *testing.T) {

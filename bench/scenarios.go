@@ -19,7 +19,7 @@ type updater interface {
 }
 
 // lifecycleScenario follows up on accepted orders. A call either places a batch of orders or sends
-// the same number of updates. Results count both alike.
+// the same number of updates. Results count both alike. In a drop, every order is paid.
 type lifecycleScenario struct {
 	*workload
 	updater updater
@@ -51,7 +51,7 @@ func (s *lifecycleScenario) call(ctx context.Context, client int, r *load.CallRe
 		}
 		u := plannedUpdate{Update: sale.Update{Order: c.orders[i], ID: reply.ID, Payment: c.orders[i].Key}}
 		switch percent := c.random.below(100); {
-		case percent < paid:
+		case percent < paid, s.cfg.Scenario == drop:
 			u.Step = sale.Pay
 		case percent < paid+cancelled:
 			u.Step = sale.Cancel
@@ -94,7 +94,9 @@ func (s *lifecycleScenario) sendUpdates(ctx context.Context, client int, r *load
 }
 
 func (s *lifecycleScenario) finish(ctx context.Context, _ *Result) error {
-	s.awaitExpiry(ctx)
+	if s.cfg.Scenario != drop { // The last orders of a drop stay held.
+		s.awaitExpiry(ctx)
+	}
 	return nil
 }
 

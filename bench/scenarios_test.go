@@ -130,6 +130,7 @@ func TestScenariosPassTheAudit(t *testing.T) {
 	}{
 		hot:       {0, nil, []string{"held"}},
 		zipf:      {0, nil, []string{"held"}},
+		drop:      {0, nil, []string{"confirmed"}},
 		soldout:   {50, []string{"sold_out_pending"}, []string{"held"}},
 		flash:     {400, []string{"limit_exceeded", "sold_out_pending"}, []string{"held"}},
 		lifecycle: {0, []string{"limit_exceeded"}, []string{"cancelled", "confirmed", "expired", "returned"}},
@@ -141,6 +142,9 @@ func TestScenariosPassTheAudit(t *testing.T) {
 				w.skus = w.skus[:2] // repeat users often hit the limit
 			}
 			r, stored := playUntil(t, w, decided)
+			if name == drop && r.Errors+r.Unknown > 0 {
+				delete(stored.Units, "held") // The last orders may then be unpaid.
+			}
 			if !slices.Equal(slices.Sorted(maps.Keys(stored.Units)), c.states) || stored.Orders < c.stock {
 				t.Errorf("%+v", stored)
 			}
@@ -149,9 +153,10 @@ func TestScenariosPassTheAudit(t *testing.T) {
 	}
 }
 
-func TestRedisPassesTheAuditOfCartsAndLifecycle(t *testing.T) {
+func TestRedisPassesTheAuditOfWholeSales(t *testing.T) {
 	t.Parallel()
 	for name, states := range map[string][]string{
+		drop:  {"confirmed"},
 		carts: {"cancelled", "confirmed", "expired"}, lifecycle: {"cancelled", "confirmed", "expired", "returned"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -159,12 +164,30 @@ func TestRedisPassesTheAuditOfCartsAndLifecycle(t *testing.T) {
 			redis, err := rival.OpenRedisOrders(t.Context(), "", rival.Options{Dir: t.TempDir(), Connections: 4, AutoPipeline: true})
 			benchtest.Must(t, err)
 			w := testWorkload(name, 1, redis)
-			w.cfg.Batch, w.skus = 1, w.skus[:8]
+			w.cfg.Batch, w.skus = 1, w.skus[:min(8, len(w.skus))]
 			_, stored := playUntil(t, w, func(_ scenario, sum *load.CallResult) bool { return sum.Accepted >= 200 })
 			if err := redis.Close(); err != nil || !slices.Equal(slices.Sorted(maps.Keys(stored.Units)), states) {
 				t.Errorf("%+v, %v", stored, err)
 			}
 		})
+	}
+}
+
+func TestCostCountsOnlyTheLoad(t *testing.T) {
+	t.Parallel()
+	w := testWorkload(hot, 1, openNodes(t, 1, ""))
+	benchtest.Must(t, w.createSKUs(t.Context()))
+	sum := load.CallResult{Reasons: make(map[string]int64)}
+	sell := func() int64 {
+		for sum.Accepted = 0; sum.Accepted < 200; {
+			w.call(t.Context(), 0, &sum)
+		}
+		return sum.Accepted
+	}
+	sell()
+	c, err := w.costOf(t.Context(), sell)
+	if err != nil || c.Commands < 0.9 || c.Commands >= 2 || c.LogEntries <= 0 || c.LogEntries > c.Commands || c.Fsyncs <= 0 {
+		t.Errorf("%+v, %v", c, err)
 	}
 }
 

@@ -13,11 +13,13 @@ import (
 	"holdfast/bench/adapter"
 	"holdfast/bench/load"
 	"holdfast/bench/sale"
+	"holdfast/stock"
 )
 
 // The scenarios. All SKUs are in hold mode with a limit of one unit per user.
 const (
 	hot       = "hot"       // one SKU with unlimited stock
+	drop      = "drop"      // one SKU in 12 sizes, and every order is paid
 	soldout   = "soldout"   // a small stock, and then refusals
 	zipf      = "zipf"      // many SKUs with skewed popularity
 	lifecycle = "lifecycle" // orders are paid, cancelled, returned or left to expire
@@ -30,7 +32,7 @@ const (
 )
 
 // Scenarios lists the valid values of Config.Scenario.
-var Scenarios = []string{hot, soldout, zipf, lifecycle, flash, failover, queue, carts, raffle, dispatch}
+var Scenarios = []string{hot, soldout, zipf, drop, lifecycle, flash, failover, queue, carts, raffle, dispatch}
 
 // scenario is the behavior of the clients during a run.
 type scenario interface {
@@ -77,6 +79,15 @@ func newWorkload(cfg *Config, t adapter.Target) *workload {
 		spec:   sale.SKU{Stock: 1 << 50, LimitPerUser: 1, HoldTTL: max(10*time.Minute, 2*(cfg.Warmup+cfg.Duration))},
 	}
 	switch cfg.Scenario {
+	case drop:
+		const (
+			sizes   = 12
+			perSize = 1 << 30
+		)
+		w.spec.Stock = sizes * perSize
+		for i := range sizes {
+			w.spec.Variants = append(w.spec.Variants, stock.VariantSpec{Name: strconv.Itoa(36 + i), Stock: perSize})
+		}
 	case soldout:
 		w.spec.Stock = 1000
 	case flash:
@@ -135,7 +146,7 @@ func (w *workload) createSKUs(ctx context.Context) error {
 // scenario starts the configured scenario. Config.Check has ensured that the target supports it.
 func (w *workload) scenario() scenario {
 	switch w.cfg.Scenario {
-	case lifecycle:
+	case drop, lifecycle:
 		return &lifecycleScenario{w, w.target.(updater), make([][]plannedUpdate, len(w.clients))}
 	case carts:
 		return &cartScenario{w, w.target.(cartTarget).Carts(), make([]cartBuyer, len(w.clients))}
@@ -182,6 +193,9 @@ func (w *workload) nextBatch(client int) ([]sale.Order, []sale.Reply) {
 		keyEnd := c.ends[2*i]
 		userEnd := c.ends[2*i+1]
 		c.orders[i] = sale.Order{Key: names[start:keyEnd], SKU: w.pickSKU(c), User: names[keyEnd:userEnd], Qty: 1}
+		if variants := w.spec.Variants; len(variants) > 0 {
+			c.orders[i].Variant = variants[c.random.below(uint64(len(variants)))].Name
+		}
 		start = userEnd
 	}
 	clear(c.replies)

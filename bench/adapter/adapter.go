@@ -40,6 +40,11 @@ type Target interface {
 	Close() error
 }
 
+// variantTarget is a target that supports SKUs with variants.
+type variantTarget interface {
+	VariantCounters(ctx context.Context, skus []string) (map[sale.Item]sale.Counters, error)
+}
+
 // About describes a target in results.
 type About struct {
 	Name       string `json:"name"`
@@ -71,6 +76,7 @@ type Options struct {
 	AdminAddr string // comma-separated; the first listener that responds is used
 	Storage   string // SQLite file or database URL to audit; optional
 	APIKey    string // needs the admin role
+	OrderKey  string // optional; replaces APIKey for the load, and must have the same name
 	RootCAs   *x509.CertPool
 }
 
@@ -114,8 +120,8 @@ func Audit(ctx context.Context, t Target, log *sale.Log, skus []string) (sale.Ve
 	if err != nil {
 		return sale.Verdict{}, fmt.Errorf("read counters: %w", err)
 	}
-	if api, ok := t.(interface{ API() *HTTP }); ok {
-		sources[0].Variants, err = api.API().variantCounters(ctx, log.WithVariants(skus))
+	if v, ok := t.(variantTarget); ok {
+		sources[0].Variants, err = v.VariantCounters(ctx, log.WithVariants(skus))
 	}
 	if err != nil {
 		return sale.Verdict{}, fmt.Errorf("read variants: %w", err)

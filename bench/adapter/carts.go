@@ -26,7 +26,7 @@ type httpCarts struct {
 }
 
 // Carts returns the target's interface for carts.
-func (t *HTTP) Carts() Carts { return httpCarts{t, cmp.Or(t.orders, t.client)} }
+func (t *HTTP) Carts() Carts { return httpCarts{t, cmp.Or(t.orders, t.anyNode)} }
 
 // Place implements Carts.
 func (c httpCarts) Place(ctx context.Context, cart sale.Cart) (r sale.Reply, got []sale.Line) {

@@ -34,7 +34,7 @@ type HTTP struct {
 	maxLookups       int                           // see sale.Source; 0 means its default
 	client, retrying *client.Client
 	orders           *client.Client // set for ViaClient
-	anyNode          *client.Client // for fences, which often follow the death of a node
+	anyNode          *client.Client // for updates, and for fences after the death of a node
 
 	mu      sync.Mutex
 	lastIDs map[string]stock.OrderID // highest acknowledged order ID by SKU
@@ -69,6 +69,7 @@ func OpenHTTP(ctx context.Context, addrs []string, opts Options) (*HTTP, error) 
 
 // newHTTP returns a target that supports only Place and Close.
 func newHTTP(addrs []string, opts Options) (*HTTP, error) {
+	opts.APIKey = cmp.Or(opts.OrderKey, opts.APIKey)
 	t := &HTTP{lastIDs: make(map[string]stock.OrderID)}
 	if opts.Storage != "" {
 		t.sinkOf = func(meta.ShardStatus) string { return opts.Storage }
@@ -341,7 +342,7 @@ func (t *HTTP) TrackIDs(orders []sale.Order, replies []sale.Reply) {
 
 // Update pays, cancels or returns an order.
 func (t *HTTP) Update(ctx context.Context, u sale.Update) sale.Reply {
-	return update(ctx, cmp.Or(t.orders, t.client), u)
+	return update(ctx, cmp.Or(t.orders, t.anyNode), u)
 }
 
 // ReplyOfCall classifies the result of an client call about the order with the given ID.
@@ -380,7 +381,8 @@ func (t *HTTP) Counters(ctx context.Context, sku string) (sale.Counters, error) 
 	return sale.Counters{Stock: s.Stock, Available: s.Available, Held: s.Held, Sold: s.Sold}, err
 }
 
-func (t *HTTP) variantCounters(ctx context.Context, skus []string) (map[sale.Item]sale.Counters, error) {
+// VariantCounters returns the counters of all variants of the SKUs.
+func (t *HTTP) VariantCounters(ctx context.Context, skus []string) (map[sale.Item]sale.Counters, error) {
 	bySKU, err := readEach(ctx, skus, t.retrying.AllVariants)
 	counters := make(map[sale.Item]sale.Counters)
 	for sku, variants := range bySKU {

@@ -36,9 +36,10 @@ type Processes struct {
 	Nodes  []*Process
 	APIKey string // has the admin role
 
-	opts    Options
-	dir     fleet.TempDir
-	proxies []*delayProxy
+	orderKey string // for the load, because an admin key costs a read for the audit log
+	opts     Options
+	dir      fleet.TempDir
+	proxies  []*delayProxy
 }
 
 // Process is a node of Processes.
@@ -113,19 +114,24 @@ func (t *Processes) addNode(n *fleet.Node) error {
 	return nil
 }
 
-// writeCredentials creates the API key and the join token, and returns the flags for their files.
+// writeCredentials creates the API keys and the join token, and returns the flags for their files.
 func (t *Processes) writeCredentials() (flags []string, err error) {
-	t.APIKey, err = access.NewKey(rand.Reader)
-	if err != nil {
-		return nil, err
-	}
-	entry, err := access.KeyFileLine(access.Caller{Name: "bench", Role: access.RoleAdmin}, t.APIKey)
-	if err != nil {
-		return nil, err
+	var entries string
+	for role, key := range map[access.Role]*string{access.RoleAdmin: &t.APIKey, access.RoleOrder: &t.orderKey} {
+		*key, err = access.NewKey(rand.Reader)
+		if err != nil {
+			return nil, err
+		}
+		// With one name, both keys have the same orders and idempotency keys.
+		entry, err := access.KeyFileLine(access.Caller{Name: "bench", Role: role}, *key)
+		if err != nil {
+			return nil, err
+		}
+		entries += entry + "\n"
 	}
 	keys := filepath.Join(t.dir.Path, "keys.yaml")
 	token := filepath.Join(t.dir.Path, "join.token")
-	err = errors.Join(os.WriteFile(keys, []byte(entry), 0o600), os.WriteFile(token, []byte(peer.NewToken()), 0o600))
+	err = errors.Join(os.WriteFile(keys, []byte(entries), 0o600), os.WriteFile(token, []byte(peer.NewToken()), 0o600))
 	return []string{"--api-keys", keys, "--join-token-file", token}, err
 }
 
@@ -138,7 +144,7 @@ func (t *Processes) Connect(ctx context.Context, opts Options, nodes ...*Process
 		admin = append(admin, p.Admin())
 	}
 	h, err := OpenHTTP(ctx, public, Options{
-		Via: opts.Via, Connections: opts.Connections, AdminAddr: strings.Join(admin, ","), APIKey: t.APIKey,
+		Via: opts.Via, Connections: opts.Connections, AdminAddr: strings.Join(admin, ","), APIKey: t.APIKey, OrderKey: t.orderKey,
 	})
 	if err != nil {
 		return nil, err
@@ -216,14 +222,28 @@ func (t *Processes) WaitForReplicas(ctx context.Context) error {
 		shards, err := fleet.CheckSettled(ctx, t.Nodes[0].Client, len(t.Nodes))
 		for _, s := range shards {
 			committed[s.ID] = cmp.Or(committed[s.ID], s.CommitIndex)
-			for _, r := range s.Replicas {
-				if r.Role == meta.Voter && r.AppliedIndex < committed[s.ID] {
-					err = fmt.Errorf("shard %d on %s is at index %d of %d", s.ID, r.Node, r.AppliedIndex, committed[s.ID])
-				}
+		}
+		for _, p := range t.Nodes {
+			if err == nil {
+				err = p.applied(ctx, committed)
 			}
 		}
 		return err
 	})
+}
+
+// applied returns nil if the node's voters have reached the given index of their shards. It reads
+// the node's own status, because reports about other nodes can be a second old.
+func (p *Process) applied(ctx context.Context, indexes map[uint32]uint64) error {
+	shards, err := operator.Shards(ctx, p.Client)
+	for _, s := range shards {
+		for _, r := range s.Replicas {
+			if r.Node == p.ID && r.Role == meta.Voter && r.AppliedIndex < indexes[s.ID] {
+				return fmt.Errorf("shard %d on %s is at index %d of %d", s.ID, r.Node, r.AppliedIndex, indexes[s.ID])
+			}
+		}
+	}
+	return err
 }
 
 // CatchUp waits until the sink of every running node has all entries committed before the call,

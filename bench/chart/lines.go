@@ -30,6 +30,11 @@ var dashes = [][]float64{nil, {6, 3}, {2, 2}, {8, 2, 2, 2}}
 
 // OverTime draws panels below each other, with the same time axis.
 func OverTime(alt string, panels ...Panel) (string, error) {
+	return Over(alt, "Time in seconds", panels...)
+}
+
+// Over is OverTime for another horizontal axis, whose values take the place of Line.Times.
+func Over(alt, axis string, panels ...Panel) (string, error) {
 	end := 0.0
 	for _, p := range panels {
 		for _, line := range p.Lines {
@@ -40,12 +45,12 @@ func OverTime(alt string, panels ...Panel) (string, error) {
 	}
 	var plots []chartdraw.Chart
 	for _, p := range panels {
-		plots = append(plots, p.plot(end))
+		plots = append(plots, p.plot(axis, end))
 	}
 	return stack(alt, plots...)
 }
 
-func (p Panel) plot(end float64) chartdraw.Chart {
+func (p Panel) plot(axis string, end float64) chartdraw.Chart {
 	// The library needs a series even if nothing was measured.
 	series := []chartdraw.Series{chartdraw.ContinuousSeries{YAxis: chartdraw.YAxisSecondary}}
 	most := 0.0
@@ -72,7 +77,7 @@ func (p Panel) plot(end float64) chartdraw.Chart {
 	return chartdraw.Chart{
 		Height:     top + 190,
 		Background: chartdraw.Style{Padding: chartdraw.Box{Top: top, Left: margin / 2, Right: margin, Bottom: margin}},
-		XAxis:      xAxis("Time in seconds", end),
+		XAxis:      xAxis(axis, end),
 		// The library draws its secondary axis on the left.
 		YAxis: chartdraw.YAxis{Style: chartdraw.Hidden(), Ticks: yTicks},
 		YAxisSecondary: chartdraw.YAxis{

@@ -114,13 +114,16 @@ func (n *Node) Crashed() error {
 
 // CPUTime returns the user and system time since the node's last start, in steps of 10 ms. It needs
 // Linux.
-func (n *Node) CPUTime() (time.Duration, error) {
+func (n *Node) CPUTime() (time.Duration, error) { return CPUTime(n.Process().PID()) }
+
+// CPUTime is Node.CPUTime for any process.
+func CPUTime(pid int) (time.Duration, error) {
 	if runtime.GOOS != "linux" {
 		return 0, errors.New("measuring the processor time of a node needs Linux")
 	}
-	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", n.Process().PID()))
+	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
-		return 0, fmt.Errorf("processor time of %s: %w", n.ID, err)
+		return 0, fmt.Errorf("processor time of process %d: %w", pid, err)
 	}
 	// The fields follow the program's name, which is in parentheses and may contain spaces.
 	const (

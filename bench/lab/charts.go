@@ -14,29 +14,26 @@ import (
 	"holdfast/bench/format"
 )
 
-// chart draws the first ratio of each workload, which is its main one. It also returns the text
-// alternative. Both are empty if nothing was compared.
+// chart draws the main ratios of each workload. It also returns the text alternative. Both are
+// empty if nothing was compared.
 func (c *Comparison) chart() (svg, alt string, err error) {
 	var heading, sentences []string
 	var groups []chart.Group
 	catchUp := 0.0
 	for _, m := range c.Matches {
-		if len(m.Ratios) == 0 {
-			continue
-		}
-		r := m.Ratios[0]
-		g := chart.Group{Title: m.title(r.Of) + ": " + r.Text() + " times"}
-		for _, name := range []string{r.Of, r.To} {
-			k := m.Contestants[slices.IndexFunc(m.Contestants, func(k Contestant) bool { return k.Name == name })]
-			label := k.system() + format.When(contestants[name].rival.AutoPipeline, " with grouping") + " " + format.Number(k.Rate.Median)
-			g.Bars = append(g.Bars, chart.Bar{Label: label, Median: k.Rate.Median, Least: k.Rate.Least, Most: k.Rate.Most})
-			if !slices.Contains(heading, k.setup()) {
-				heading = append(heading, k.setup())
+		for _, r := range m.mainRatios() {
+			g := chart.Group{Title: m.title(r.Of) + ": " + r.Text() + " times"}
+			for _, k := range []*Contestant{m.contestant(r.Of), m.contestant(r.To)} {
+				label := k.label() + " " + format.Number(k.Rate.Median)
+				g.Bars = append(g.Bars, chart.Bar{Label: label, Median: k.Rate.Median, Least: k.Rate.Least, Most: k.Rate.Most})
+				if !slices.Contains(heading, k.setup()) {
+					heading = append(heading, k.setup())
+				}
+				catchUp = max(catchUp, k.CatchUp.Most)
 			}
-			catchUp = max(catchUp, k.CatchUp.Most)
+			groups = append(groups, g)
+			sentences = append(sentences, fmt.Sprintf("%s: %s, %s.", m.title(r.Of), g.Bars[0].Label, g.Bars[1].Label))
 		}
-		groups = append(groups, g)
-		sentences = append(sentences, fmt.Sprintf("%s: %s, %s.", m.title(r.Of), g.Bars[0].Label, g.Bars[1].Label))
 	}
 	if len(groups) == 0 {
 		return "", "", nil
@@ -46,22 +43,43 @@ func (c *Comparison) chart() (svg, alt string, err error) {
 	if catchUp > 0 {
 		heading = append(heading, fmt.Sprintf("Holdfast's database caught up within %.0f s after a run", math.Ceil(catchUp)))
 	}
-	alt = "Bar chart of orders per second. " + strings.Join(sentences, " ")
-	svg, err = chart.Bars(alt, heading, "Orders per second", groups)
+	alt = "Bar chart of operations per second. " + strings.Join(sentences, " ")
+	svg, err = chart.Bars(alt, heading, "Orders, payments and other operations per second", groups)
 	return svg, alt, err
+}
+
+// mainRatios returns the first ratio to each other system, even if Holdfast is slower.
+func (m *Match) mainRatios() (ratios []Ratio) {
+	drawn := map[string]bool{holdfast: true}
+	for _, r := range m.Ratios {
+		if system := contestants[r.To].system; !drawn[system] {
+			drawn[system] = true
+			ratios = append(ratios, r)
+		}
+	}
+	return ratios
+}
+
+func (m *Match) contestant(name string) *Contestant {
+	return &m.Contestants[slices.IndexFunc(m.Contestants, func(k Contestant) bool { return k.Name == name })]
 }
 
 // title names the workload in a few words, as the given Holdfast contestant runs it.
 func (m *Match) title(contestant string) string {
+	callers := format.Plural(m.Clients, "caller")
 	switch {
+	case m.Scenario == drop:
+		return "A drop, ordered and paid"
+	case m.Clients == 1:
+		return "Median latency of one caller"
 	case m.Scenario == carts:
-		return "Requests for carts"
+		return "Carts, " + callers
 	case m.Scenario == lifecycle:
-		return "Hold, pay and expire"
+		return "Hold, pay, expire, " + callers
 	case m.Batch > 1:
 		return "Batches of " + format.Commas(m.Batch)
 	case contestants[contestant].via == adapter.ViaClient:
-		return "Go client, " + format.Plural(m.Clients, "caller")
+		return "Go client, " + callers
 	}
 	return "One order per request"
 }
@@ -71,6 +89,21 @@ func (k *Contestant) system() string {
 		return "Valkey"
 	}
 	return contestants[k.Name].system
+}
+
+// label names the system, and how it differs from its defaults.
+func (k *Contestant) label() string {
+	switch c := contestants[k.Name]; {
+	case c.rival.AutoPipeline:
+		return k.system() + " with grouping"
+	case c.shards > 0:
+		return k.system() + " with " + format.Plural(c.shards, "shard")
+	case k.Name == manySKUs:
+		return k.system() + " with 1,000 SKUs"
+	case k.Name == baselineHTTP:
+		return "the earlier build"
+	}
+	return k.system()
 }
 
 // setup describes the servers of a contestant.
@@ -90,5 +123,9 @@ func (c *Comparison) WriteHTML(w io.Writer) error {
 	if err != nil {
 		return err
 	}
-	return bench.WriteTextPage(w, "Comparison", c.Audit, svg, c.Text())
+	curves, _, err := c.latencyChart()
+	if err != nil {
+		return err
+	}
+	return bench.WriteTextPage(w, "Comparison", c.Audit, svg+curves, c.Text())
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -12,6 +13,7 @@ import (
 	"holdfast/bench/benchtest"
 	"holdfast/bench/chart"
 	"holdfast/bench/format"
+	"holdfast/bench/load"
 	"holdfast/internal/testkit/docstest"
 )
 
@@ -24,15 +26,122 @@ func readPublished[T any](t *testing.T, name string) *T {
 	return result
 }
 
+// publishedComparisons reads the results of compare, whose parts may have run separately. No
+// workload may be in two files, so that an old result cannot remain beside a new one.
+func publishedComparisons(t *testing.T) (rates, latency *Comparison) {
+	t.Helper()
+	latency = new(Comparison)
+	files, _ := filepath.Glob("../results/compare*.json")
+	fileOf := make(map[string]string)
+	for _, file := range files {
+		c := readPublished[Comparison](t, filepath.Base(file))
+		if !c.Audit.Passed() || len(c.Skipped) > 0 {
+			t.Fatalf("%s has failed an audit or skipped a rival", file)
+		}
+		for _, m := range c.Matches {
+			if fileOf[m.Name] != "" {
+				t.Fatalf("%s is in %s and in %s; remove the older file", m.Name, fileOf[m.Name], file)
+			}
+			fileOf[m.Name] = file
+			if len(m.Rates) > 0 {
+				latency = c
+				continue
+			}
+			rates = cmp.Or(rates, &Comparison{Rounds: c.Rounds, DurationS: c.DurationS, Machine: c.Machine})
+			if c.Rounds != rates.Rounds || c.DurationS != rates.DurationS || c.Machine != rates.Machine {
+				t.Fatalf("%s differs from the other files in --rounds, --duration or the machine", file)
+			}
+			rates.Matches = append(rates.Matches, m)
+		}
+	}
+	if rates == nil {
+		t.Fatal("bench/results has no comparison")
+	}
+	position := func(m Match) int {
+		return slices.IndexFunc(newMatches(), func(known Match) bool { return known.Name == m.Name })
+	}
+	slices.SortFunc(rates.Matches, func(a, b Match) int { return position(a) - position(b) })
+	return rates, latency
+}
+
 // The tests of the charts share docs/reference/benchmarks.md, so they do not run in parallel.
 func TestDocsChartOfTheComparison(t *testing.T) {
-	svg, alt, err := readPublished[Comparison](t, "compare.json").chart()
+	c, _ := publishedComparisons(t)
+	svg, alt, err := c.chart()
 	if err != nil || svg == "" {
 		t.Fatalf("no chart: %v", err)
 	}
 	docstest.File(t, "docs/images/compare.svg", svg)
 	docstest.Section(t, "README.md", "chart of the comparison", "\n!["+alt+"](docs/images/compare.svg)\n\n")
 	docstest.Section(t, "docs/reference/benchmarks.md", "chart of the comparison", "\n!["+alt+"](../images/compare.svg)\n\n")
+}
+
+func TestDocsTablesOfTheComparison(t *testing.T) {
+	c, _ := publishedComparisons(t)
+	n := format.Number
+	var ratios, costs [][]string
+	for _, m := range c.Matches {
+		load := func(name string) string {
+			return m.title(name) + strings.TrimPrefix(m.contestant(name).label(), holdfast)
+		}
+		for _, r := range m.Ratios {
+			value := func(name string) string {
+				if r.OfLatency {
+					return format.MS(m.contestant(name).P50MS)
+				}
+				return n(m.contestant(name).Rate.Median) + "/s"
+			}
+			ratios = append(ratios, []string{
+				load(r.Of), "`" + r.Part + "`", value(r.Of), m.contestant(r.To).label() + ", " + value(r.To),
+				r.Text(), r.goalText(), format.When(!r.OfLatency, n(r.Stored.Median)),
+			})
+		}
+		for _, k := range m.Contestants {
+			if c := k.Cost; c != (bench.Cost{}) && m.Clients > 1 {
+				costs = append(costs, []string{load(k.Name), n(c.Commands), n(c.LogEntries), n(c.Fsyncs), n(c.PeerWrites), n(c.NodesUS), n(c.GeneratorUS)})
+			}
+		}
+	}
+	text := fmt.Sprintf("\nMedians and ranges of %s of %g seconds:\n\n", format.Plural(c.Rounds, "paired round"), c.DurationS)
+	text += docstest.Table([]string{"load", "part", "Holdfast", "against", "ratio", "target", "with the catch-up"}, ratios)
+	if len(costs) > 0 {
+		text += "\nThe [work per request](../operating/bench.md#reading-the-result), summed over three nodes:\n\n"
+		text += docstest.Table([]string{"load", "commands", "log entries", "fsyncs", "peer writes", "CPU of the nodes, µs", "of the generator"}, costs)
+	}
+	docstest.Section(t, "docs/reference/benchmarks.md", "tables of the comparison", text+"\n")
+}
+
+func TestDocsChartOfLatency(t *testing.T) {
+	_, c := publishedComparisons(t)
+	svg, alt, err := c.latencyChart()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if svg != "" {
+		docstest.File(t, "docs/images/latency.svg", svg)
+	}
+	text := fmt.Sprintf("\nIn this chart, the orders and payments of a drop arrive on a schedule, and any wait counts as latency.\n"+
+		"Each point is the median of %s of %g s. A line ends at the last rate with which its system kept up.\n\n![%s]",
+		format.Plural(c.Rounds, "round"), c.DurationS, alt)
+	for page, dir := range map[string]string{"README.md": "docs", "docs/reference/benchmarks.md": ".."} {
+		docstest.Section(t, page, "chart of latency", format.When(svg != "", text+"("+dir+"/images/latency.svg)\n")+"\n")
+	}
+}
+
+func TestCurveCountsARoundThatFellBehindAsSlowest(t *testing.T) {
+	t.Parallel()
+	step := func(rate, accepted, ms float64) bench.RampStep {
+		return bench.RampStep{Rate: rate, AcceptedPerS: accepted, Latency: load.Percentiles{P50: ms, P99: 10 * ms}}
+	}
+	k := Contestant{Name: holdfastClient, Ramps: [][]bench.RampStep{
+		{step(10, 10, 1), step(20, 20, 4), step(30, 30, 8)},
+		{step(10, 10, 2), step(20, 19, 6), step(30, 20, 9)},
+		{step(10, 5, 0.5)},
+	}}
+	c := Comparison{Matches: []Match{{Rates: []float64{10, 20, 30}, Contestants: []Contestant{k}}}}
+	var page strings.Builder
+	benchtest.Must(t, c.WriteHTML(&page))
+	benchtest.MustContain(t, page.String(), "Holdfast: p50 2ms and p99 20ms at 10 per second, p50 6ms and p99 60ms at 20 per second.", "6 (4 to -)")
 }
 
 func TestDocsChartOfASustainedRun(t *testing.T) {

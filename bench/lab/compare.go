@@ -32,6 +32,7 @@ type CompareConfig struct {
 	Dir              string
 	Redis, Postgres  string          // optional URLs of servers for contestants without replicas
 	Program          string          // see adapter.Options
+	Baseline         string          // the program with which the part idle compares; optional
 	Progress         *bench.Progress // optional
 }
 
@@ -57,11 +58,13 @@ type Comparison struct {
 
 // Match is one workload with the results of all contestants.
 type Match struct {
-	Name        string       `json:"name"`
-	Work        string       `json:"work"`
-	Scenario    string       `json:"scenario,omitempty"` // empty means hot
-	Batch       int          `json:"batch"`
-	Clients     int          `json:"clients"`
+	Name     string `json:"name"`
+	Work     string `json:"work"`
+	Scenario string `json:"scenario,omitempty"` // empty means hot
+	Batch    int    `json:"batch"`
+	Clients  int    `json:"clients"`
+	// Rates are offered in an open loop. Such a match has Contestant.Ramps instead of ratios.
+	Rates       []float64    `json:"offered_rates,omitempty"`
 	Contestants []Contestant `json:"contestants"`
 	Ratios      []Ratio      `json:"ratios"`
 }
@@ -77,7 +80,10 @@ type Contestant struct {
 	Errors  int64         `json:"errors"` // sums over the rounds
 	Unknown int64         `json:"unknown"`
 	// CatchUp is the spread of Result.CatchUpS, in seconds.
-	CatchUp bench.Spread `json:"catch_up_s,omitzero"`
+	CatchUp bench.Spread       `json:"catch_up_s,omitzero"`
+	Refused int64              `json:"refused,omitempty"`    // sum over the rounds
+	Cost    bench.Cost         `json:"per_request,omitzero"` // medians over the rounds
+	Ramps   [][]bench.RampStep `json:"ramps,omitempty"`      // by round
 }
 
 // Ratio is a Holdfast contestant's rate divided by a rival's rate in the same round.
@@ -85,6 +91,8 @@ type Ratio struct {
 	Part string `json:"part"`
 	Of   string `json:"of"`
 	To   string `json:"to"`
+	// OfLatency means that the ratio divides median latencies, and that Goal is an upper limit.
+	OfLatency bool `json:"of_latency,omitempty"`
 	// SamePromise is false if the rival acknowledges an order with fewer synced copies.
 	SamePromise bool `json:"same_promise"`
 	bench.Spread
@@ -103,7 +111,11 @@ type Skipped struct {
 // Compare measures the contestants of each match in turn. A failed audit does not end the
 // comparison; Comparison.Audit reports it.
 func Compare(ctx context.Context, cfg CompareConfig) (*Comparison, error) {
-	return compare(&cfg, func(_ string, run bench.Config) (*bench.Result, error) {
+	var series bench.Series
+	c, err := compare(&cfg, func(_ string, run bench.Config, next *bench.Config) (*bench.Result, error) {
+		if storage.SharedSink(cfg.Sink) {
+			next = nil // Its nodes would take over the database during the audit.
+		}
 		if storage.SharedSink(run.Sink) { // Each run is a new cluster on the same database.
 			report, err := storage.ProbeSink(ctx, run.Sink, "")
 			if err != nil {
@@ -112,12 +124,14 @@ func Compare(ctx context.Context, cfg CompareConfig) (*Comparison, error) {
 			run.AdoptSink = report.OtherCluster
 		}
 		runtime.GC() // The previous run's heap must not set this run's pace of collections.
-		r, err := bench.Run(ctx, run)
+		r, err := series.Run(ctx, run, next)
 		return r, cmp.Or(err, context.Cause(ctx))
 	})
+	return c, errors.Join(err, series.Close())
 }
 
-type runFunc func(contestant string, cfg bench.Config) (*bench.Result, error)
+// runFunc is like bench.Series.Run.
+type runFunc func(contestant string, cfg bench.Config, next *bench.Config) (*bench.Result, error)
 
 func compare(cfg *CompareConfig, run runFunc) (*Comparison, error) {
 	if err := cfg.check(); err != nil {
@@ -131,7 +145,7 @@ func compare(cfg *CompareConfig, run runFunc) (*Comparison, error) {
 	build, _ := buildinfo.ReadFile(cfg.Program) // nil for a script
 	c.Commit = bench.CommitOf(build)
 	for _, m := range newMatches() {
-		m.Ratios = slices.DeleteFunc(m.Ratios, func(r Ratio) bool { return len(cfg.Parts) > 0 && !slices.Contains(cfg.Parts, r.Part) })
+		m.Ratios = slices.DeleteFunc(m.Ratios, func(r Ratio) bool { return !cfg.selects(r.Part) })
 		if len(m.Ratios) == 0 {
 			continue
 		}
@@ -149,7 +163,17 @@ func compare(cfg *CompareConfig, run runFunc) (*Comparison, error) {
 	return c, nil
 }
 
+func (cfg *CompareConfig) selects(part string) bool {
+	if len(cfg.Parts) == 0 {
+		return part != partIdle || cfg.Baseline != ""
+	}
+	return slices.Contains(cfg.Parts, part)
+}
+
 func (cfg *CompareConfig) check() error {
+	if cfg.selects(partIdle) && cfg.Baseline == "" {
+		return bench.Invalidf("--parts idle needs --baseline-program")
+	}
 	for _, part := range cfg.Parts {
 		if !slices.Contains(CompareParts, part) {
 			return bench.Invalidf("--parts must be among %s, not %q", strings.Join(CompareParts, ", "), part)
@@ -163,16 +187,21 @@ func (cfg *CompareConfig) check() error {
 }
 
 func (cfg *CompareConfig) runConfig(m *Match, contestant string, round int) bench.Config {
+	c := contestants[contestant]
 	run := bench.DefaultConfig()
-	run.Scenario = cmp.Or(m.Scenario, run.Scenario)
+	run.Scenario = cmp.Or(c.scenario, m.Scenario, run.Scenario)
 	run.Batch = m.Batch
 	run.Clients = m.Clients
 	run.Warmup = cfg.Warmup
 	run.Duration = cfg.Duration
 	run.Seed = cfg.Seed + uint64(round)
 	run.Dir = cfg.Dir
+	if len(m.Rates) > 0 {
+		run.Rate = m.Rates[0]
+		run.Ramp = m.Rates[1:]
+		run.MaxOutstanding = m.Clients
+	}
 
-	c := contestants[contestant]
 	if c.system != holdfast {
 		run.Target = c.system
 		run.OpenRival = func(ctx context.Context, connections int) (adapter.Target, error) {
@@ -182,6 +211,10 @@ func (cfg *CompareConfig) runConfig(m *Match, contestant string, round int) benc
 		return run
 	}
 	run.Program = cfg.Program
+	if contestant == baselineHTTP {
+		run.Program = cfg.Baseline
+	}
+	run.Shards = c.shards
 	run.Nodes = c.nodes
 	if c.nodes > 1 {
 		run.Sink = cfg.Sink
@@ -199,9 +232,11 @@ func (cfg *CompareConfig) openRival(ctx context.Context, m *Match, system string
 		url = map[string]string{redis: cfg.Redis, postgres: cfg.Postgres}[system]
 	}
 	switch {
+	case system == postgres && m.Scenario == carts:
+		return rival.OpenPostgresCarts(ctx, url, opts)
 	case system == postgres:
 		return rival.OpenPostgres(ctx, url, opts)
-	case m.Scenario == carts, m.Scenario == lifecycle:
+	case m.Scenario == drop, m.Scenario == carts, m.Scenario == lifecycle:
 		return rival.OpenRedisOrders(ctx, url, opts)
 	}
 	return rival.OpenRedis(ctx, url, opts)
@@ -219,22 +254,48 @@ func (m *Match) names() (names []string) {
 	return names
 }
 
+// turn is one run of a match.
+type turn struct {
+	name   string
+	round  int
+	config bench.Config
+}
+
+func (cfg *CompareConfig) turns(m *Match) (turns []turn) {
+	for round, name := range bench.Alternate(m.names(), cfg.Rounds) {
+		turns = append(turns, turn{name, round, cfg.runConfig(m, name, round)})
+	}
+	return turns
+}
+
+// nextConfig returns nil if all turns are skipped.
+func (c *Comparison) nextConfig(turns []turn) *bench.Config {
+	for _, t := range turns {
+		if !c.skipped(t.name) {
+			return &t.config
+		}
+	}
+	return nil
+}
+
 func (c *Comparison) runMatch(cfg *CompareConfig, m *Match, run runFunc) error {
 	runs := make(map[string][]*bench.Result)
-	for round, name := range bench.Alternate(m.names(), cfg.Rounds) {
+	turns := cfg.turns(m)
+	for i, t := range turns {
+		name := t.name
 		if c.skipped(name) {
 			continue
 		}
-		config := cfg.runConfig(m, name, round)
+		config := t.config
 		start := time.Now()
 		config.SkipProbes = len(runs) > 0
-		r, err := run(name, config)
+		r, err := run(name, config, c.nextConfig(turns[i+1:]))
 		if missing, ok := errors.AsType[*fleet.MissingError](err); ok && config.Target != bench.Processes {
 			c.Skipped = append(c.Skipped, Skipped{name, missing.Error()})
 			cfg.Progress.Printf("skipping %s: %v", name, missing)
 			continue
 		} else if err != nil {
-			return fmt.Errorf("%s, round %d: %w", name, round+1, err)
+			return fmt.Errorf("%s, round %d: %w", name, t.round+1, err)
 		}
 		if !config.SkipProbes {
 			c.probes = append(c.probes, r.Fsync)
@@ -243,10 +304,10 @@ func (c *Comparison) runMatch(cfg *CompareConfig, m *Match, run runFunc) error {
 		c.addRun(name, r)
 		if r.AcceptedPerS == 0 {
 			c.Findings = append(c.Findings, fmt.Sprintf(
-				"%s: accepted no order in round %d of %s; raise --duration or --warmup", name, round+1, m.Name))
+				"%s: accepted no order in round %d of %s; raise --duration or --warmup", name, t.round+1, m.Name))
 		}
 		cfg.Progress.Printf("%s, round %d of %d: %s: %.0f orders/s%s, audit %s, took %.1fs",
-			m.Name, round+1, cfg.Rounds, name, r.AcceptedPerS, format.When(r.CatchUpS > 0, fmt.Sprintf(", catch-up %.1fs", r.CatchUpS)),
+			m.Name, t.round+1, cfg.Rounds, name, r.AcceptedPerS, format.When(r.CatchUpS > 0, fmt.Sprintf(", catch-up %.1fs", r.CatchUpS)),
 			format.PassOrFail(r.Audit.Passed()), time.Since(start).Seconds())
 	}
 	for _, name := range m.names() {
@@ -255,7 +316,8 @@ func (c *Comparison) runMatch(cfg *CompareConfig, m *Match, run runFunc) error {
 		}
 	}
 	m.Ratios = slices.DeleteFunc(m.Ratios, func(r Ratio) bool {
-		return c.skipped(r.To) || !slices.ContainsFunc(runs[r.To], func(run *bench.Result) bool { return run.AcceptedPerS > 0 })
+		sold := slices.ContainsFunc(runs[r.To], func(run *bench.Result) bool { return run.AcceptedPerS > 0 })
+		return c.skipped(r.To) || !sold || len(m.Rates) > 0
 	})
 	for i := range m.Ratios {
 		m.Ratios[i].measure(runs)
@@ -286,20 +348,35 @@ func (c *Comparison) addRun(name string, r *bench.Result) {
 }
 
 func (r *Ratio) measure(runs map[string][]*bench.Result) {
-	var accepted, stored, theirs []float64
-	for round, ours := range runs[r.Of] {
-		accepted = append(accepted, ours.AcceptedPerS)
-		stored = append(stored, ours.StoredPerS())
-		theirs = append(theirs, runs[r.To][round].AcceptedPerS)
+	byRound := func(value func(*bench.Result) float64) bench.Spread {
+		var of, to []float64
+		for round, ours := range runs[r.Of] {
+			of = append(of, value(ours))
+			to = append(to, value(runs[r.To][round]))
+		}
+		return bench.SpreadOf(bench.Ratios(of, to))
 	}
-	r.Spread = bench.SpreadOf(bench.Ratios(accepted, theirs))
-	r.Stored = bench.SpreadOf(bench.Ratios(stored, theirs))
 	r.SamePromise = copies(r.Of) == copies(r.To) && !runs[r.To][0].About.UnsyncedReplica
+	if r.OfLatency {
+		r.Spread = byRound(func(run *bench.Result) float64 { return run.Latency.P50 })
+		r.Met = r.Least > 0 && r.Median <= r.Goal
+		return
+	}
+	r.Spread = byRound(func(run *bench.Result) float64 { return run.AcceptedPerS })
+	r.Stored = byRound((*bench.Result).StoredPerS)
 	r.Met = r.Goal > 0 && r.Median >= r.Goal
 }
 
+func (r *Ratio) goalText() string {
+	text := format.Goal(r.Goal, r.Met)
+	if r.OfLatency {
+		return strings.Replace(text, ">=", "p50 <=", 1)
+	}
+	return text
+}
+
 func (m *Match) addContestant(name string, runs []*bench.Result) {
-	c := Contestant{Name: name, About: runs[0].About}
+	c := Contestant{Name: name, About: runs[0].About, Cost: bench.MedianCost(runs)}
 	var p50, p99, catchUp []float64
 	for _, r := range runs {
 		catchUp = append(catchUp, r.CatchUpS)
@@ -308,6 +385,10 @@ func (m *Match) addContestant(name string, runs []*bench.Result) {
 		p99 = append(p99, r.Latency.P99)
 		c.Errors += r.Errors
 		c.Unknown += r.Unknown
+		c.Refused += r.Refused
+		if r.Ramp != nil {
+			c.Ramps = append(c.Ramps, r.Ramp)
+		}
 	}
 	c.Rate = bench.SpreadOf(c.PerS)
 	c.P50MS = bench.SpreadOf(p50).Median
@@ -330,11 +411,20 @@ func (c *Comparison) Text() string {
 		"order. WITH CATCH-UP adds that time to Holdfast's run. Redis writes no second database.\n")
 	for _, m := range c.Matches {
 		fmt.Fprintf(w, "\n%s: %s, %d clients\n\n", m.Name, m.Work, m.Clients)
+		if len(m.Rates) > 0 {
+			m.writeCurves(w)
+			continue
+		}
 		fmt.Fprintln(w, "\tORDERS/S\tP50 / P99 PER CALL\tFAILED OR UNKNOWN\tPROMISE\tSINK\tCATCH-UP, S\tVERSION")
 		for _, k := range m.Contestants {
 			fmt.Fprintf(w, "%s\t%s\t%s / %s\t%d\t%s\t%s\t%s\t%s\n", k.Name, k.Rate.Text(), format.MS(k.P50MS),
 				format.MS(k.P99MS), k.Errors+k.Unknown, k.About.Durability, cmp.Or(k.About.Sink, "none"),
 				format.When(k.CatchUp.Most > 0, k.CatchUp.Text()), k.About.Version)
+		}
+		for _, k := range m.Contestants {
+			if k.Cost != (bench.Cost{}) {
+				fmt.Fprintf(w, "Per request of %s: %s\n", k.Name, k.Cost.Text())
+			}
 		}
 	}
 	for _, s := range c.Skipped {
@@ -354,7 +444,7 @@ func (c *Comparison) writeRatios(w *tabwriter.Writer, title string, samePromise 
 		for _, r := range m.Ratios {
 			if r.SamePromise == samePromise {
 				fmt.Fprintf(w, "%s%s\t%s\t%s\t%s\t%s\t%s\t%s\n",
-					head, r.Part, m.Name, r.Of, r.To, r.Text(), format.Goal(r.Goal, r.Met), r.Stored.Text())
+					head, r.Part, m.Name, r.Of, r.To, r.Text(), r.goalText(), format.When(!r.OfLatency, r.Stored.Text()))
 				head = ""
 			}
 		}

@@ -26,8 +26,13 @@ import (
 type scripted map[string][]float64
 
 func (s scripted) compare(parts string, rounds int) (c *Comparison, order []string, err error) {
-	cfg := CompareConfig{Parts: strings.Split(parts, ","), Rounds: rounds, Duration: time.Second, Sink: "none"}
-	c, err = compare(&cfg, func(name string, run bench.Config) (*bench.Result, error) {
+	cfg := CompareConfig{Parts: strings.Split(parts, ","), Rounds: rounds, Duration: time.Second, Sink: "none", Baseline: "old"}
+	var announced *bench.Config
+	c, err = compare(&cfg, func(name string, run bench.Config, next *bench.Config) (*bench.Result, error) {
+		if a := announced; a != nil && (a.Target != run.Target || a.Seed != run.Seed || !reflect.DeepEqual(a.Options, run.Options)) {
+			return nil, fmt.Errorf("%s runs instead of %+v", name, a)
+		}
+		announced = nil
 		order = append(order, name)
 		if err := run.Check(); err != nil || s[name] == nil {
 			return nil, fmt.Errorf("cannot run %s: %w", name, err)
@@ -44,6 +49,7 @@ func (s scripted) compare(parts string, rounds int) (c *Comparison, order []stri
 				r.CatchUpS = 3
 			}
 		}
+		announced = next
 		return r, nil
 	})
 	return c, order, err
@@ -67,13 +73,13 @@ func TestCompareAlternatesOrderAndPairsRounds(t *testing.T) {
 		t.Errorf("%+v", ours)
 	}
 	want := []Ratio{{
-		Part: partHTTP, Of: holdfastHTTP, To: redisWait, SamePromise: true, Spread: bench.Spread{Median: 2, Least: 1.8, Most: 4}, Goal: 1.5, Met: true,
+		Part: partHTTP, Of: holdfastHTTP, To: redisWait, SamePromise: true, Spread: bench.Spread{Median: 2, Least: 1.8, Most: 4}, Goal: 1.7, Met: true,
 		Stored: bench.Spread{Median: 0.5, Least: 0.45, Most: 1},
 	}}
 	if !slices.Equal(c.Matches[0].Ratios, want) || c.Fsync != (bench.Fsync{P50: 0.1, P99: 0.2}) || !c.Audit.Passed() {
 		t.Errorf("%+v", c)
 	}
-	benchtest.MustContain(t, c.Text(), "the same promise", ">= 1.5, met", "0.5 (0.45 to 1)", "3 (3 to 3)")
+	benchtest.MustContain(t, c.Text(), "the same promise", ">= 1.7, met", "0.5 (0.45 to 1)", "3 (3 to 3)")
 }
 
 func TestRivalWithoutASecondFsyncHasAWeakerPromise(t *testing.T) {
@@ -93,15 +99,24 @@ func TestCompareRunsEachContestantOncePerWorkload(t *testing.T) {
 		s[name] = []float64{1}
 	}
 	c, order, err := s.compare(strings.Join(CompareParts, ","), 1)
-	if err != nil || len(order) != len(contestants)+3+4+4+3+3 {
+	if err != nil || len(order) != 2+2+2+5+3+3+10+3+5+4+2 {
 		t.Fatal(order, err)
 	}
 	for _, m := range c.Matches {
 		for _, r := range m.Ratios {
-			if (r.Goal > 0 && (!r.SamePromise || r.Part == partOthers)) || r.Met != (r.Goal == 1) {
+			met := r.OfLatency || (r.Goal > 0 && r.Goal <= 1)
+			if (r.Goal > 0 && (!r.SamePromise || r.Part == partOthers)) || r.Met != met {
 				t.Errorf("%s: %+v", m.Name, r)
 			}
 		}
+	}
+}
+
+func TestHigherLatencyMissesItsGoal(t *testing.T) {
+	r := Ratio{Of: holdfastHTTP, To: baselineHTTP, OfLatency: true, Goal: 1.05}
+	r.measure(map[string][]*bench.Result{holdfastHTTP: {{Latency: load.Percentiles{P50: 3}}}, baselineHTTP: {{Latency: load.Percentiles{P50: 2}}}})
+	if r.Median != 1.5 || r.goalText() != "p50 <= 1.05, missed" {
+		t.Errorf("%+v", r)
 	}
 }
 
@@ -114,7 +129,7 @@ func TestCompareSkipsMissingServers(t *testing.T) {
 }
 
 func TestCompareSumsViolations(t *testing.T) {
-	c := scripted{holdfastHTTP: {1}, redisWait: {-1}}.mustCompare(t, partBatches, 1)
+	c := scripted{holdfastHTTP: {1, 1}, redisWait: {-1, -1}}.mustCompare(t, partBatches, 2)
 	if c.Audit != (sale.Violations{Lost: 2}) || !slices.Contains(c.Findings, "redis-3: an order is missing") {
 		t.Errorf("%+v", c)
 	}
@@ -140,10 +155,11 @@ func TestCompareStopsAtErrors(t *testing.T) {
 		}
 	}
 	for flag, cfg := range map[string]CompareConfig{
-		"--parts":    {Parts: []string{"P99"}},
-		"--rounds":   {Rounds: -1},
-		"--duration": {Rounds: 1, Sink: "none"},
-		"--sink":     {Rounds: 1, Sink: "mysql://here"},
+		"--parts":            {Parts: []string{"P99"}},
+		"--baseline-program": {Parts: []string{partIdle}},
+		"--rounds":           {Rounds: -1},
+		"--duration":         {Rounds: 1, Sink: "none"},
+		"--sink":             {Rounds: 1, Sink: "mysql://here"},
 	} {
 		if _, err := Compare(t.Context(), cfg); !errors.Is(err, bench.ErrConfig) || !strings.Contains(err.Error(), flag) {
 			t.Errorf("%s: %v", flag, err)

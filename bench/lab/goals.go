@@ -165,12 +165,11 @@ func skusPart() bench.Part {
 			return err
 		}}
 	}
-	// The reference runs in the middle, next to both others.
-	p := bench.Part{Name: "skus", DurationS: 5, Sides: []bench.Side{withSKUs(1000), withSKUs(1), withSKUs(100_000)}}
-	againstOne := func(s bench.Side, goal float64) bench.Figure {
-		return bench.Figure{Name: s.Name + " against one", Of: bench.Value{Side: s.Name, Name: "per_s"}, To: bench.Value{Side: p.Sides[1].Name, Name: "per_s"}, Goal: goal}
-	}
-	p.Figures = []bench.Figure{againstOne(p.Sides[0], 0.7), againstOne(p.Sides[2], 0.5)}
+	p := bench.Part{Name: "skus", DurationS: 5, Sides: []bench.Side{withSKUs(1), withSKUs(100_000)}}
+	p.Figures = []bench.Figure{{
+		Name: p.Sides[1].Name + " against one", Goal: 0.5,
+		Of: bench.Value{Side: p.Sides[1].Name, Name: "per_s"}, To: bench.Value{Side: p.Sides[0].Name, Name: "per_s"},
+	}}
 	return p
 }
 

@@ -140,16 +140,23 @@ func (c *command) print(result any, tables string) error {
 	return err
 }
 
-const compareHelp = `Measure several systems in turn under the same closed-loop load, and print ratios.
+const compareHelp = `Measure several systems in turn under the same load, and print ratios.
 
-  http       one order per HTTP request, against Redis with two replicas
-  client     1,024 callers of the Go client, against the same Redis with grouping
-  batches    100 and 1,000 orders per request, against the same Redis, pipelined
-  carts      carts that are changed, paid or left to expire, against Redis with grouping
-  lifecycle  orders that are paid, returned or left to expire, against Redis with grouping
-  one-node   one node, against Redis without replicas
-  postgres   single orders, against PostgreSQL with a synchronous standby
-  others     further rivals without a goal, such as Redis without replicas
+  drop         one SKU in 12 sizes is ordered and paid, against Redis with two replicas and grouping
+  latency      the same in an open loop, at rising rates until each system falls behind
+  lifecycle    orders that are paid, returned or left to expire, against the same Redis
+  shards       those orders with 4 and 16 shards, against one shard
+  carts        carts that are changed, paid or left to expire, against the same Redis
+  hot-carts    those carts, which share one hot SKU, against PostgreSQL with a synchronous standby
+  http         one order per HTTP request, against Redis with two replicas
+  client       1,024 callers of the Go client, against that Redis with grouping
+  batches      100 orders per request, against that Redis, pipelined
+  big-batches  the same with 1,000 orders
+  skus         batches of 100 for 1,000 SKUs, against one SKU
+  idle         median latency of one caller, against --baseline-program
+  one-node     one node, against Redis without replicas
+  postgres     single orders, against PostgreSQL with a synchronous standby
+  others       further rivals without a goal, such as Redis without replicas
 
 Holdfast runs as separate processes with default flags and an API key. The output shows how long
 its database needed to catch up after each run. Redis is valkey-server or else redis-server, with
@@ -166,6 +173,7 @@ func (c *command) compare(ctx context.Context, args []string) (err error) {
 	f.StringVar(&cfg.Sink, "sink", "sqlite", "sink of the three-node cluster: sqlite, none, postgres://... or mysql://...")
 	f.StringVar(&cfg.Redis, "redis", "", "redis:// URL of a running server without replicas (default: start a server)")
 	f.StringVar(&cfg.Postgres, "postgres", "", "postgres:// URL of a running server without a standby (default: start a server)")
+	f.Func("baseline-program", "holdfast `binary` with which the part idle compares", setBinary(&cfg.Baseline))
 	report := f.String("report", "", "file for a self-contained HTML report with charts")
 	if err := c.parse(args, compareHelp); err != nil {
 		return err
@@ -202,7 +210,7 @@ print the median and range of each figure beside its goal.
   burst-client, burst-batches          20 seconds at the peak, against nodes without a sink
   sustained-client, sustained-batches  the same for 3 minutes; runs only if --parts selects it
   refusals  the leader's processor time for refusals that enter at a follower
-  skus      1,000 and 100,000 SKUs, against one SKU
+  skus      100,000 SKUs, against one SKU
   flood     p99 of a quiet SKU beside a flooded SKU, against its p99 alone
   tail      p99 against the median, at half of the peak rate
   heap      heap per sold order

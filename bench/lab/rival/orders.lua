@@ -1,7 +1,7 @@
 -- The whole life of an order with one or more lines. The return codes are listed in redis.go.
 -- ARGV: the prefix of all keys, a function of the table `steps`, and its arguments.
 --
---   {SKU}:sku     hash: stock, available, sold, limit
+--   {SKU}:sku     hash: stock, available, sold, limit; availableVARIANT and soldVARIANT
 --   {SKU}:users   hash: units by user
 --   {SKU}:orders  hash: JSON or "fenced" by idempotency key; a cart is stored under its first SKU
 --   deadlines     sorted set: the held orders by their deadline
@@ -25,10 +25,10 @@ local function store(sku, id, order)
 end
 
 -- Returns why the user cannot have these additional units, or nil.
-local function refusal(user, units)
+local function refusal(user, units, variant)
   for sku, qty in pairs(units) do
     if qty > 0 then
-      local s = call('HMGET', key(sku, 'sku'), 'available', 'limit')
+      local s = call('HMGET', key(sku, 'sku'), 'available' .. (variant or ''), 'limit')
       if not s[1] then return -6 end
       local available, limit = tonumber(s[1]), tonumber(s[2])
       if limit > 0 and qty + (call('HGET', key(sku, 'users'), user) or 0) > limit then return -3 end
@@ -39,33 +39,33 @@ local function refusal(user, units)
 end
 
 -- Takes units from the stock if sign is 1, and puts them back if it is -1.
-local function take(user, units, sign)
+local function take(user, units, sign, variant)
   for sku, qty in pairs(units) do
     if qty ~= 0 then
-      call('HINCRBY', key(sku, 'sku'), 'available', -sign * qty)
+      call('HINCRBY', key(sku, 'sku'), 'available' .. (variant or ''), -sign * qty)
       call('HINCRBY', key(sku, 'users'), user, sign * qty)
     end
   end
 end
 
-local function sell(units, sign)
-  for sku, qty in pairs(units) do call('HINCRBY', key(sku, 'sku'), 'sold', sign * qty) end
+local function sell(units, sign, variant)
+  for sku, qty in pairs(units) do call('HINCRBY', key(sku, 'sku'), 'sold' .. (variant or ''), sign * qty) end
 end
 
 local steps = {}
 
-function steps.place(sku, id, user, units, deadline)
-  local request, before = redis.sha1hex(user .. units), load(sku, id)
+function steps.place(sku, id, user, units, deadline, variant)
+  local request, before = redis.sha1hex(user .. units .. (variant or '')), load(sku, id)
   if before then
     if before.state == 'fenced' then return -4 end
     return before.request == request and 2 or -5
   end
   units = cjson.decode(units)
-  local code = refusal(user, units)
+  local code = refusal(user, units, variant)
   if code then return code end
-  take(user, units, 1)
+  take(user, units, 1, variant)
   if deadline ~= '0' then call('ZADD', deadlines, deadline, sku .. '\n' .. id) end
-  return store(sku, id, {state = 'held', user = user, units = units, revision = 1, request = request})
+  return store(sku, id, {state = 'held', user = user, units = units, variant = variant, revision = 1, request = request})
 end
 
 -- Only the difference is taken, so a user at a limit can replace a line.
@@ -89,7 +89,7 @@ function steps.pay(sku, id, revision, payment)
   if order and order.payment == payment then return 2 end
   if not order or order.state ~= 'held' then return -7 end
   if revision ~= '0' and order.revision ~= tonumber(revision) then return -8 end
-  sell(order.units, 1)
+  sell(order.units, 1, order.variant)
   call('ZREM', deadlines, sku .. '\n' .. id)
   order.state, order.payment = 'confirmed', payment
   return store(sku, id, order)
@@ -100,8 +100,8 @@ function steps.release(sku, id, from, to)
   local order = load(sku, id)
   if order and order.state == to then return 2 end
   if not order or order.state ~= from then return -7 end
-  take(order.user, order.units, -1)
-  if from == 'held' then call('ZREM', deadlines, sku .. '\n' .. id) else sell(order.units, -1) end
+  take(order.user, order.units, -1, order.variant)
+  if from == 'held' then call('ZREM', deadlines, sku .. '\n' .. id) else sell(order.units, -1, order.variant) end
   order.state = to
   return store(sku, id, order)
 end

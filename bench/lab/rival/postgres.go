@@ -70,14 +70,18 @@ type Postgres struct {
 
 // OpenPostgres connects to a server and creates the tables. If url is empty, it starts a server.
 func OpenPostgres(ctx context.Context, url string, opts Options) (*Postgres, error) {
+	return openPostgres(ctx, url, opts, createTables)
+}
+
+func openPostgres(ctx context.Context, url string, opts Options, tables string) (*Postgres, error) {
 	t := new(Postgres)
-	if err := t.open(ctx, url, opts); err != nil {
+	if err := t.open(ctx, url, opts, tables); err != nil {
 		return nil, errors.Join(err, t.Close())
 	}
 	return t, nil
 }
 
-func (t *Postgres) open(ctx context.Context, url string, opts Options) (err error) {
+func (t *Postgres) open(ctx context.Context, url string, opts Options, tables string) (err error) {
 	if url != "" && opts.Replicated {
 		return errReplicasNeedOwnServer
 	}
@@ -101,7 +105,7 @@ func (t *Postgres) open(ctx context.Context, url string, opts Options) (err erro
 	}
 	ctx, cancel := context.WithTimeout(ctx, adapter.AdminTimeout) // a commit may wait for a standby
 	defer cancel()
-	if _, err := t.pool.Exec(ctx, "create schema "+schema+";"+createTables); err != nil {
+	if _, err := t.pool.Exec(ctx, "create schema "+schema+";"+tables); err != nil {
 		return fmt.Errorf("create tables: %w", err)
 	}
 	t.schema = schema

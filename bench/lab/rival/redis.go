@@ -95,7 +95,7 @@ func (t *Redis) open(ctx context.Context, url string, opts Options, script strin
 		t.pipeliner = &pipeliner{send: t.send}
 		opts.Connections = opts.Connections/maxPipeline + 2
 	}
-	t.client = newRedisClient(o, opts.Connections+1) // one for RedisOrders.sweep
+	t.client = newRedisClient(o, opts.Connections+1) // one for the sweep of RedisOrders
 	if opts.Replicated {
 		if err := t.startReplicas(ctx, opts.Dir); err != nil {
 			return fmt.Errorf("start replicas: %w", err)
@@ -232,6 +232,9 @@ func (t *Redis) Create(ctx context.Context, skus []sale.SKU) error {
 	pipe := t.client.Pipeline()
 	for _, s := range skus {
 		pipe.HSet(ctx, t.key(s.Name, "sku"), "stock", s.Stock, "available", s.Stock, "sold", 0, "limit", s.LimitPerUser)
+		for _, v := range s.Variants {
+			pipe.HSet(ctx, t.key(s.Name, "sku"), "available"+v.Name, v.Stock, "sold"+v.Name, 0)
+		}
 	}
 	_, err := pipe.Exec(ctx)
 	return err

@@ -25,15 +25,15 @@ const (
 
 // RedisOrders is Redis with carts, payments, cancellations, returns and expiring holds. It is a
 // separate target, so that plain orders keep their shorter script. Each request is one call of
-// orders.lua, and a goroutine ends the holds that are due. Optional lines are not supported.
+// orders.lua, and a goroutine ends the holds that are due. Optional lines, and variants in carts,
+// are not supported.
 //
 // The client computes deadlines, which saves the server that work.
 // Create must therefore not run concurrently with other calls.
 type RedisOrders struct {
 	*Redis
-	specs map[string]sale.SKU
-	stop  context.CancelFunc
-	swept chan error // the result of sweep
+	specs     map[string]sale.SKU
+	stopSweep func() error
 }
 
 // OpenRedisOrders is like OpenRedis.
@@ -42,21 +42,37 @@ func OpenRedisOrders(ctx context.Context, url string, opts Options) (*RedisOrder
 	if err != nil {
 		return nil, err
 	}
-	t := &RedisOrders{Redis: r, specs: make(map[string]sale.SKU), swept: make(chan error, 1)}
-	ctx, t.stop = context.WithCancel(context.WithoutCancel(ctx))
-	go func() { t.swept <- t.sweep(ctx) }()
+	t := &RedisOrders{Redis: r, specs: make(map[string]sale.SKU)}
+	// The sweep does not wait for the replicas, because no reply depends on an expiry alone.
+	t.stopSweep = startSweep(ctx, func(ctx context.Context) (int64, error) {
+		cmd := t.step(ctx, "expire", time.Now().UnixMilli(), maxSweep)
+		err := t.client.Process(ctx, cmd)
+		return cmd.Val(), err
+	})
 	return t, nil
 }
 
-// sweep does not wait for the replicas, because no reply depends on an expiry alone.
-func (t *RedisOrders) sweep(ctx context.Context) error {
+// expireFunc ends up to maxSweep holds that are due.
+type expireFunc func(context.Context) (ended int64, err error)
+
+// startSweep calls expire regularly until it fails or stop is called, which returns that failure.
+func startSweep(ctx context.Context, expire expireFunc) (stop func() error) {
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	swept := make(chan error, 1)
+	go func() { swept <- sweep(ctx, expire) }()
+	return func() error {
+		cancel()
+		return <-swept
+	}
+}
+
+func sweep(ctx context.Context, expire expireFunc) (err error) {
 	for load.Sleep(ctx, sweepInterval) {
 		for ended := int64(maxSweep); ended == maxSweep; {
-			cmd := t.step(ctx, "expire", time.Now().UnixMilli(), maxSweep)
-			if err := t.client.Process(ctx, cmd); err != nil && ctx.Err() == nil {
+			ended, err = expire(ctx)
+			if err != nil && ctx.Err() == nil {
 				return fmt.Errorf("end the holds that are due: %w", err)
 			}
-			ended = cmd.Val()
 		}
 	}
 	return nil
@@ -64,8 +80,7 @@ func (t *RedisOrders) sweep(ctx context.Context) error {
 
 // Close implements adapter.Target.
 func (t *RedisOrders) Close() error {
-	t.stop()
-	err := <-t.swept
+	err := t.stopSweep()
 	return errors.Join(err, t.Redis.Close())
 }
 
@@ -82,8 +97,8 @@ func (t *RedisOrders) step(ctx context.Context, args ...any) *redis.IntCmd {
 	return redis.NewIntCmd(ctx, append([]any{"evalsha", t.scriptSHA, 0, t.prefix}, args...)...)
 }
 
-// units returns the quantity of each SKU as a JSON object.
-func (t *RedisOrders) units(lines ...sale.Line) []byte {
+// unitsOf returns the quantity of each SKU as a JSON object.
+func unitsOf(lines ...sale.Line) []byte {
 	units := make(map[string]int64)
 	for _, line := range lines {
 		units[line.SKU] += line.Qty
@@ -97,7 +112,10 @@ func (t *RedisOrders) placement(ctx context.Context, o sale.Order, lines ...sale
 	if ttl := t.specs[o.SKU].HoldTTL; ttl > 0 {
 		deadline = time.Now().Add(ttl).UnixMilli()
 	}
-	return t.step(ctx, "place", o.SKU, o.Key, o.User, t.units(lines...), deadline)
+	if o.Variant != "" {
+		return t.step(ctx, "place", o.SKU, o.Key, o.User, unitsOf(lines...), deadline, o.Variant)
+	}
+	return t.step(ctx, "place", o.SKU, o.Key, o.User, unitsOf(lines...), deadline)
 }
 
 // request sends one command about the order with the given ID.
@@ -138,7 +156,7 @@ func (c redisCarts) Place(ctx context.Context, cart sale.Cart) (sale.Reply, []sa
 
 // Change implements adapter.Carts.
 func (c redisCarts) Change(ctx context.Context, change sale.Change) (sale.Reply, []sale.Line) {
-	cmd := c.step(ctx, "change", change.Order.SKU, change.ID, change.Revision, c.units(change.Lines...))
+	cmd := c.step(ctx, "change", change.Order.SKU, change.ID, change.Revision, unitsOf(change.Lines...))
 	return c.request(ctx, change.ID, cmd), change.Lines
 }
 
@@ -152,6 +170,38 @@ func (t *RedisOrders) Resolve(ctx context.Context, o sale.Order) (sale.Reply, er
 	return adapter.Fenced, err
 }
 
+// Counters implements adapter.Target. The script changes only a variant's counters, not its SKU's.
+func (t *RedisOrders) Counters(ctx context.Context, sku string) (sale.Counters, error) {
+	c, err := t.Redis.Counters(ctx, sku)
+	if err != nil {
+		return c, err
+	}
+	variants, err := t.VariantCounters(ctx, []string{sku})
+	for _, v := range variants {
+		c.Available -= v.Held + v.Sold
+		c.Held += v.Held
+		c.Sold += v.Sold
+	}
+	return c, err
+}
+
+// VariantCounters returns the counters of all variants of the SKUs.
+func (t *RedisOrders) VariantCounters(ctx context.Context, skus []string) (map[sale.Item]sale.Counters, error) {
+	counters := make(map[sale.Item]sale.Counters)
+	for _, sku := range skus {
+		for _, v := range t.specs[sku].Variants {
+			fields, err := t.client.Do(ctx, "hmget", t.key(sku, "sku"), "available"+v.Name, "sold"+v.Name).Int64Slice()
+			if err != nil {
+				return nil, err
+			}
+			c := sale.Counters{Stock: v.Stock, Available: fields[0], Sold: fields[1]}
+			c.Held = c.Stock - c.Available - c.Sold
+			counters[sale.Item{SKU: sku, Variant: v.Name}] = c
+		}
+	}
+	return counters, nil
+}
+
 // Sources implements adapter.Target.
 func (t *RedisOrders) Sources(ctx context.Context, skus []string) []sale.Source {
 	return []sale.Source{{Name: "redis", Payments: true, Orders: func(visit func(sale.Record)) error {
@@ -162,16 +212,16 @@ func (t *RedisOrders) Sources(ctx context.Context, skus []string) []sale.Source 
 // visitOrder presents a stored order as the audit expects it.
 func visitOrder(key, text string, visit func(sale.Record)) error {
 	var o struct {
-		State, User, Payment string
-		Units                map[string]int64
-		Revision             int64
+		State, User, Payment, Variant string
+		Units                         map[string]int64
+		Revision                      int64
 	}
 	if err := json.Unmarshal([]byte(text), &o); err != nil {
 		return err
 	}
 	var lines []sale.Line
 	for sku, qty := range o.Units {
-		line := sale.Line{SKU: sku, Qty: qty}
+		line := sale.Line{SKU: sku, Variant: o.Variant, Qty: qty}
 		if o.State == "returned" {
 			line.Returned = qty
 		}

@@ -17,6 +17,8 @@ import (
 	"holdfast/bench/adapter"
 	"holdfast/bench/benchtest"
 	"holdfast/bench/sale"
+	"holdfast/internal/testkit/waittest"
+	"holdfast/stock"
 )
 
 func TestMain(m *testing.M) {
@@ -54,18 +56,28 @@ func TestRedisSellsCorrectlyAndCleansUp(t *testing.T) {
 		guest, err := OpenRedisOrders(ctx, "redis://"+host.client.Options().Addr, Options{Connections: 8})
 		benchtest.CloseAfterTest(t, guest, err)
 		testContract(t, guest)
-		testRedisCarts(t, guest)
+		testCarts(t, guest, guest.Carts())
+		testVariants(shop{t, guest, "variants/"})
 	})
 	if n, err := host.client.DBSize(ctx).Result(); n != 0 || err != nil {
 		t.Errorf("%d keys remain, %v", n, err)
 	}
 }
 
-// testRedisCarts checks the refusals that the scenarios, with their unlimited stock, never meet.
-func testRedisCarts(t *testing.T, target *RedisOrders) {
+func testVariants(s shop) {
+	sku := s.create(sale.SKU{Name: "shoe", Stock: 3, LimitPerUser: 1, Variants: []stock.VariantSpec{{Name: "S", Stock: 1}, {Name: "M", Stock: 2}}})
+	s.expect("accepted", sale.Order{Key: "a", SKU: sku, Variant: "S", User: "ann", Qty: 1})
+	s.expect("idempotency_key_reused", sale.Order{Key: "a", SKU: sku, Variant: "M", User: "ann", Qty: 1})
+	s.expect("limit_exceeded", sale.Order{Key: "b", SKU: sku, Variant: "M", User: "ann", Qty: 1})
+	s.expect("sold_out", sale.Order{Key: "c", SKU: sku, Variant: "S", User: "bob", Qty: 1})
+	s.expect("accepted", sale.Order{Key: "d", SKU: sku, Variant: "M", User: "bob", Qty: 1})
+	s.expectCounters(sku, sale.Counters{Stock: 3, Available: 1, Held: 2}, 2)
+}
+
+// testCarts checks the refusals that the scenarios, with their unlimited stock, never meet.
+func testCarts(t *testing.T, target adapter.Target, carts adapter.Carts) {
 	ctx := t.Context()
 	s := shop{t, target, ""}
-	carts := target.Carts()
 	s.create(sale.SKU{Name: "quota", Stock: 10, LimitPerUser: 3, HoldTTL: time.Hour})
 	for _, name := range []string{"a", "b", "c"} {
 		s.create(sale.SKU{Name: name, Stock: 2, HoldTTL: time.Hour})
@@ -120,6 +132,17 @@ func TestPostgresSellsCorrectlyAndCleansUp(t *testing.T) {
 		guest, err := OpenPostgres(ctx, host.pool.Config().ConnString(), Options{Connections: 8})
 		benchtest.CloseAfterTest(t, guest, err)
 		testContract(t, guest)
+	})
+	t.Run("carts", func(t *testing.T) {
+		guest, err := OpenPostgresCarts(ctx, host.pool.Config().ConnString(), Options{Connections: 8})
+		benchtest.CloseAfterTest(t, guest, err)
+		testContract(t, guest)
+		testCarts(t, guest, guest.Carts())
+		s := shop{t, guest, ""}
+		sku := s.create(sale.SKU{Name: "brief", Stock: 1, LimitPerUser: 1, HoldTTL: time.Millisecond})
+		s.expect("accepted", sale.Order{Key: "a", SKU: sku, User: "ann", Qty: 1})
+		waittest.Until(t, "the hold expires", func() bool { return s.orders(sku)[0].State == "expired" })
+		s.expect("accepted", sale.Order{Key: "b", SKU: sku, User: "ann", Qty: 1})
 	})
 	var n int
 	err = host.pool.QueryRow(ctx, "select count(*) from pg_namespace where nspname like 'holdfast_bench%'").Scan(&n)
