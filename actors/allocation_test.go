@@ -174,7 +174,7 @@ func job(hot bool) *ledger.Create {
 // flushFor lets time pass while storage keeps up.
 func (n *node) flushFor(d time.Duration) {
 	for range d / time.Second {
-		n.flushed(n.replica.Applied())
+		n.flushed(n.lastApplied())
 		advance(time.Second)
 	}
 }

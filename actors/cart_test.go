@@ -162,7 +162,7 @@ func TestEvictionIsReported(t *testing.T) {
 			n.must(ledger.NewDelivery(sale, sale.To[0]))
 			n.must(ledger.NewDone(sale))
 			advance(time.Minute)
-			n.flushed(n.replica.Applied())
+			n.flushed(n.lastApplied())
 			advance(3 * time.Second)
 			d := reports.open()
 			if d == nil || !d.Forget {

@@ -63,7 +63,7 @@ func TestRetryDoesNotBuyFromTheSuccessor(t *testing.T) {
 			}
 
 			n.settled()
-			n.flushed(n.replica.Applied())
+			n.flushed(n.lastApplied())
 			advance(15 * time.Second)
 			want(t, "the old order", n.do(&ledger.GetOrder{Order: first}), stock.OrderNotFound)
 			n.must(place("shoe", "bob", "new"))
@@ -149,7 +149,7 @@ func TestPurgedSKUsLeaveNothingBehind(t *testing.T) {
 		if got := inMemory(); got != 3*4 {
 			t.Errorf("%d ledgers, handlers and directory entries before the flush", got)
 		}
-		n.flushed(n.replica.Applied())
+		n.flushed(n.lastApplied())
 		advance(2 * time.Second)
 		marks := n.marks()
 		advance(5 * time.Second)

@@ -21,6 +21,13 @@ func shortRetention(c *ReplicaConfig) {
 
 func (n *node) marks() int { return n.log.count(n.t, isA[*ledger.FlushSpan]) }
 
+// lastApplied returns an index that includes all answered commands. It waits for the bubble,
+// because a reply leaves a little before its entry counts as applied.
+func (n *node) lastApplied() uint64 {
+	synctest.Wait()
+	return n.replica.Applied()
+}
+
 func TestFlushMarkEvicts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := start(t, shortRetention)
@@ -40,7 +47,7 @@ func TestFlushMarkEvicts(t *testing.T) {
 		if n.marks() != 0 {
 			t.Fatal("a mark, though nothing is in storage")
 		}
-		n.flushed(n.replica.Applied())
+		n.flushed(n.lastApplied())
 		advance(2500 * time.Millisecond)
 		if got := n.marks(); got < 1 || got > 2 {
 			t.Errorf("%d marks in two seconds for what one evicts", got)
@@ -56,7 +63,7 @@ func TestFlushMarkEvicts(t *testing.T) {
 		n.sameAsReplay()
 		// With nothing left to evict, nothing is written.
 		before := n.log.length()
-		n.flushed(n.replica.Applied())
+		n.flushed(n.lastApplied())
 		advance(5 * time.Minute)
 		if after := n.log.length(); after != before {
 			t.Errorf("%d entries while idle", after-before)
@@ -77,17 +84,17 @@ func TestFlushMarkWaitsForAllSinks(t *testing.T) {
 				return id
 			}
 			first := cancelled("1")
-			n.gateway.Slot(1).Flushed(n.replica.Applied())
+			n.gateway.Slot(1).Flushed(n.lastApplied())
 			advance(time.Minute)
 			if n.marks() != 0 {
 				t.Fatal("a mark before the other sinks reported")
 			}
-			n.replica.FlushedEverywhere(1, n.replica.Applied())
+			n.replica.FlushedEverywhere(1, n.lastApplied())
 			advance(3 * time.Second)
 			want(t, "an order that all sinks have", n.do(&ledger.GetOrder{Order: first}), stock.OrderNotFound)
 
 			second := cancelled("2")
-			n.replica.FlushedEverywhere(1, n.replica.Applied())
+			n.replica.FlushedEverywhere(1, n.lastApplied())
 			n.depose(2)
 			n.elect(3, true)
 			n.eventually("it opens", func() bool { return n.replica.Term() == 3 })
@@ -97,7 +104,7 @@ func TestFlushMarkWaitsForAllSinks(t *testing.T) {
 				t.Fatal("a mark by what was found out in an earlier term")
 			}
 			n.must(&ledger.GetOrder{Order: second})
-			n.replica.FlushedEverywhere(3, n.replica.Applied())
+			n.replica.FlushedEverywhere(3, n.lastApplied())
 			advance(3 * time.Second)
 			want(t, "the second order", n.do(&ledger.GetOrder{Order: second}), stock.OrderNotFound)
 		})
@@ -116,7 +123,7 @@ func TestFlushMarksAreRare(t *testing.T) {
 			for i := range 60 {
 				n.must(&ledger.Cancel{Order: n.must(place("shoe", "u", fmt.Sprint(i))).Order.ID})
 			}
-			n.flushed(n.replica.Applied())
+			n.flushed(n.lastApplied())
 			advance(11 * time.Second)
 			before := n.marks()
 			for range 20 {
@@ -151,7 +158,7 @@ func TestColdSKUsShareOneFlushMark(t *testing.T) {
 			n.must(spec(sku, 10, i%2 == 0))
 			n.must(&ledger.Cancel{Order: n.must(place(sku, "u", "1")).Order.ID})
 		}
-		n.flushed(n.replica.Applied())
+		n.flushed(n.lastApplied())
 		advance(15 * time.Second)
 		if n.marks() != 4 {
 			t.Errorf("%d marks for three hot SKUs and all the others", n.marks())
@@ -185,8 +192,7 @@ func TestLargeFlushMarkIsSplit(t *testing.T) {
 			}
 			n.gateway.DoAll(context.Background(), cancels)
 		}
-		n.settled() // answers leave a little before their entry counts as applied
-		n.flushed(n.replica.Applied())
+		n.flushed(n.lastApplied())
 		advance(14 * time.Second)
 		seen, pieces := 0, 0
 		n.log.each(t, func(_ uint64, _ ledger.Header, c ledger.Command, _ bool) {
@@ -221,7 +227,7 @@ func TestLostFlushMarkIsProposedAgain(t *testing.T) {
 			n.must(spec("shoe", 1000, hot))
 			id := n.must(place("shoe", "u", "1")).Order.ID
 			n.must(&ledger.Cancel{Order: id})
-			n.flushed(n.replica.Applied())
+			n.flushed(n.lastApplied())
 			left := n.log.lose(2, stock.ErrNotExecuted)
 			advance(15 * time.Second)
 			if left.Load() > 0 {
