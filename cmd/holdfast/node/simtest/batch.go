@@ -1,5 +1,5 @@
 // This file lets buyers share mixed batches, as the callers of one grouping client do. Each item is
-// recorded as a call of its own, so all checks apply to it, including linearizability.
+// recorded as a separate call, so all checks apply to it, including linearizability.
 
 package simtest
 
