@@ -33,7 +33,7 @@ func TestConsoleFiles(t *testing.T) {
 			t.Errorf("%s on the public listener: %d", path, public.status)
 		}
 	}
-	if size == 0 || size > 200_000 {
+	if size == 0 || size > 300_000 {
 		t.Errorf("the console has %d bytes", size)
 	}
 	for _, call := range []string{"POST /", "GET /console/", "GET /console/index.html", "GET /console/console.go"} {

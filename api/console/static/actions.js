@@ -1,94 +1,15 @@
-// Dialogs: the actions of the role admin, and the choice of a SKU.
+// Dialogs: the actions of the role admin, and the choice of a SKU or a currency.
 
-import { call, randomID, skuPath, sleep } from './api.js';
+import { call, keyedSender, may, skuPath } from './api.js';
 import { stockBar } from './charts.js';
-import { h, render, table } from './dom.js';
-import { itemName, number, plural, saleLink, saleState, skusLink } from './format.js';
+import { ask, closeDialog, inform } from './dialog.js';
+import { h, table } from './dom.js';
+import { amount, currency, itemName, number, plural, saleLink, saleState, skusLink, storeCurrency } from './format.js';
 import { variantField } from './variants.js';
-
-const dialog = document.getElementById('dialog');
-const adjustAttempts = 3, retryMs = 1000;
-let current; // identifies the open dialog, so that a late response cannot draw into another
-
-function show(...content) {
-  dialog.replaceChildren();
-  render(dialog, content);
-  if (dialog.open) dialog.querySelector('input, button').focus(); // The focused element is gone.
-  else dialog.showModal();
-}
-
-// ask shows the dialog of an action. action.run gets the form's values and returns the text of the
-// notice. The dialog stays open until the action has succeeded or the operator closes it.
-// action.fields may be a function of the form's values. action.errors replaces the API's text for
-// some codes, where that text names routes instead of buttons.
-// An action with next instead of run changes nothing, and returns the action that follows it.
-export function ask(state, action) {
-  let busy = false, error = null;
-  let typed = {};
-  let values; // kept after an unknown outcome, so that a retry repeats the same request
-  const onsubmit = async (event) => {
-    event.preventDefault();
-    if (busy) return;
-    if (!error?.unknown) values = Object.fromEntries(new FormData(event.target));
-    busy = true;
-    update();
-    try {
-      if (action.next) {
-        const next = await action.next(values).catch((e) => Promise.reject(Object.assign(e, { unknown: false })));
-        if (current === action && dialog.open) ask(state, next);
-        return;
-      }
-      const notice = await action.run({ ...values, reason: values.reason || undefined });
-      if (current === action) dialog.close();
-      state.notify(notice);
-    } catch (problem) {
-      error = problem;
-      error.message = action.errors?.[error.code]?.(error.body) ?? error.message;
-      if (current !== action || !dialog.open) state.notify(`${action.button}: ${errorText(error)}`);
-    }
-    busy = false;
-    update();
-  };
-  const oninput = (event) => {
-    typed = Object.fromEntries(new FormData(event.currentTarget));
-    update();
-  };
-  const describe = () => h('form', { onsubmit, oninput },
-    h('h2', { id: 'dialog-title' }, action.title),
-    h('p', action.effect),
-    h('fieldset', { disabled: Boolean(error?.unknown) },
-      typeof action.fields === 'function' ? action.fields(typed) : action.fields,
-      !action.noReason && h('label', h('span', 'Reason ', h('span.note', action.needsReason ? 'for the audit log' : 'for the audit log, optional')),
-        h('input', { name: 'reason', maxlength: 256, autocomplete: 'off', required: action.needsReason }))),
-    h('p.error', { role: 'alert' }, error && errorText(error)),
-    h('div.buttons',
-      h('button', { type: 'button', autofocus: action.irreversible, onclick: () => dialog.close() }, error?.unknown ? 'Close' : 'Cancel'),
-      h(action.danger ? 'button.danger' : 'button.primary', { id: 'submit', 'aria-disabled': busy && 'true' },
-        busy ? 'Sending…' : error?.unknown ? 'Retry' : action.button)));
-  const update = () => current === action && render(dialog, describe());
-  current = action;
-  show(describe());
-}
-
-// askAfter is ask for an action that needs data first. failure is the title if that data is missing.
-export async function askAfter(state, failure, prepare) {
-  const { view } = state;
-  const { action, error } = await prepare().then((a) => ({ action: a }), (e) => ({ error: e }));
-  if (dialog.open || state.view !== view || !state.watch) return; // The operator has moved on.
-  if (error) inform(failure, h('p.error', error.message));
-  else ask(state, action);
-}
-
-const errorText = (error) => (error.unknown ? `The outcome is unknown. ${error.message}` : error.message);
-
-export function inform(title, ...content) {
-  current = null;
-  show(h('h2', { id: 'dialog-title' }, title), content,
-    h('div.buttons', h('button', { onclick: () => dialog.close() }, 'Close')));
-}
 
 export function saleActions(state) {
   const { sku } = state.watch;
+  if (!sku || !may(state, 'admin')) return null;
   const button = (id, label, action, disabled) => h('button', { id, disabled, onclick: () => ask(state, action(sku, state)) }, label);
   return [
     sku.state === 'frozen' ? button('freeze', 'Unfreeze', unfreeze) : button('freeze', 'Freeze sales', freeze),
@@ -137,24 +58,7 @@ const end = ({ sku, state: saleIs, draw, entries }, state) => ({
 });
 
 function adjust({ sku, stock, variant_count: variants }, state) {
-  let key, inDoubt = false;
-  // Once an attempt is in doubt, only a response that took the key into account resolves it.
-  const send = async (body) => {
-    if (!inDoubt) key = `console-${randomID()}`;
-    for (let attempt = 1; ; attempt++) {
-      const headers = { 'Idempotency-Key': key, 'Idempotency-Retry': String(inDoubt) };
-      try {
-        return await call('POST', `${skuPath(sku)}/adjustments`, { body, headers });
-      } catch (error) {
-        if (inDoubt && !error.unknown && error.status !== 409) {
-          Object.assign(error, { unknown: true, message: `The retry failed too: ${error.message}` });
-        }
-        inDoubt = error.unknown;
-        if (!inDoubt || attempt === adjustAttempts) throw error;
-      }
-      await sleep(retryMs);
-    }
-  };
+  const send = keyedSender();
   return {
     title: `Adjust the stock of ${sku}`,
     effect: `The stock is ${plural(stock, 'unit')}${variants ? ` in ${plural(variants, 'variant')}` : ''}. `
@@ -164,7 +68,7 @@ function adjust({ sku, stock, variant_count: variants }, state) {
     needsReason: true,
     button: 'Adjust stock',
     errors: { variant_not_found: (body) => `${sku} has no variant “${body.variant}”. Upper and lower case differ.` },
-    run: ({ variant, delta, reason }) => send({ variant, delta: Number(delta), reason })
+    run: ({ variant, delta, reason }) => send(`${skuPath(sku)}/adjustments`, { variant, delta: Number(delta), reason })
       .then((s) => `The stock of ${itemName(sku, variant)} is now ${number((s.variant ?? s).stock)}.`),
   };
 }
@@ -200,14 +104,13 @@ export async function rebalance(state) {
 }
 
 export function chooseSKU({ watch }) {
-  const close = () => dialog.close();
   const onsubmit = (event) => {
     event.preventDefault();
     location.hash = saleLink(event.target.elements.sku.value);
-    close();
+    closeDialog();
   };
   const row = (s) => h('tr',
-    h('th', { scope: 'row' }, h('a', { href: saleLink(s.sku), onclick: close }, s.sku), h('div.note', saleState(s.state)[2])),
+    h('th', { scope: 'row' }, h('a', { href: saleLink(s.sku), onclick: closeDialog }, s.sku), h('div.note', saleState(s.state)[2])),
     h('td.share', stockBar(s, s.available + s.held + s.sold)),
     h('td.right', number(s.available)),
     h('td.right', number(s.orders_per_s)));
@@ -216,6 +119,25 @@ export function chooseSKU({ watch }) {
       h('label', 'Name', h('input', { name: 'sku', required: true, autocomplete: 'off' })), h('button.primary', 'Show')),
     watch.skus.length > 0 && table('Busiest SKUs', ['Busiest SKUs', 'Stock', '#Available', '#Orders/s'], watch.skus.map(row)),
     h('div.links',
-      h('a', { href: saleLink(''), onclick: close }, 'Always follow the busiest SKU'),
+      h('a', { href: saleLink(''), onclick: closeDialog }, 'Always follow the busiest SKU'),
       h('a', { href: skusLink('') }, 'Search all SKUs')));
+}
+
+export function chooseCurrency(state) {
+  const names = new Intl.DisplayNames('en', { type: 'currency' }), example = 9900;
+  const options = Intl.supportedValuesOf('currency')
+    .map((code) => h('option', { value: code, selected: code === currency() }, `${code} · ${names.of(code)}`));
+  ask(state, {
+    title: 'Show amounts in a currency',
+    effect: 'Holdfast stores amounts in minor units, such as cents, without a currency. Your choice converts nothing, and applies only in this browser.',
+    fields: ({ code }) => [
+      h('label', 'Currency', h('select', { name: 'code' }, h('option', { value: '' }, 'None: minor units'), options)),
+      h('output.note', `The amount ${example} appears as ${amount(example, code)}.`)],
+    noReason: true,
+    button: 'Apply',
+    async run({ code }) {
+      storeCurrency(code);
+      return `Amounts are shown in ${code || 'minor units'}.`;
+    },
+  });
 }

@@ -1,6 +1,16 @@
 // Requests to the node that served the page.
 
 const requestTimeoutMs = 10000; // exceeds the API's default timeout
+const keyedAttempts = 3, retryMs = 1000;
+
+// rolesThatMay has the roles for each kind of control. It only hides what the node would refuse.
+export const rolesThatMay = {
+  orders: ['read', 'support', 'admin'], // see orders and their users
+  read: ['read', 'admin'], // see promotions and the audit log
+  support: ['support', 'admin'], // change orders
+  admin: ['admin'],
+};
+export const may = (state, kind) => rolesThatMay[kind].includes(state.watch?.role);
 
 // The key lasts as long as the tab.
 // A cookie would need shared sessions and CSRF protection.
@@ -43,6 +53,35 @@ export async function call(method, path, { body, headers, key = storedKey() } = 
   }
   if (!response.ok) throw new Problem(response.status, json);
   return json;
+}
+
+export const errorText = (error) => (error.unknown ? `The outcome is unknown. ${error.message}` : error.message);
+
+// keepDoubt returns the error of a retry. Once an attempt is in doubt, only a response that depends
+// on the stored state resolves it. A 503, for example, covers only the retry.
+export function keepDoubt(earlier, error) {
+  const decided = [404, 409, 412, 422].includes(error.status) || error.code === 'invalid_value';
+  if (!earlier?.unknown || error.unknown || decided) return error;
+  return Object.assign(error, { unknown: true, message: `The retry failed too: ${error.message}` });
+}
+
+// keyedSender returns a function that posts a command with an idempotency key. It keeps the key
+// while the outcome is unknown, also between calls, so each dialog needs its own sender.
+export function keyedSender() {
+  let key, last;
+  return async (path, body) => {
+    if (!last?.unknown) key = `console-${randomID()}`;
+    for (let attempt = 1; ; attempt++) {
+      const headers = { 'Idempotency-Key': key, 'Idempotency-Retry': String(Boolean(last?.unknown)) };
+      try {
+        return await call('POST', path, { body, headers });
+      } catch (error) {
+        last = keepDoubt(last, error);
+        if (!last.unknown || attempt === keyedAttempts) throw last;
+      }
+      await sleep(retryMs);
+    }
+  };
 }
 
 export const skuPath = (sku) => `v1/skus/${encodeURIComponent(sku)}`;

@@ -1,17 +1,13 @@
 // The console's entry point: state, polling, routes, sign-in and the frame around the views.
 // Every change of the state is followed by draw().
 
-import { chooseSKU, saleActions } from './actions.js';
-import { call, consoleURL, storedKey, storeKey } from './api.js';
-import { auditView, loadAudit } from './audit.js';
-import { clusterView, loadCluster } from './cluster.js';
+import { chooseCurrency } from './actions.js';
+import { call, consoleURL, may, rolesThatMay, storedKey, storeKey } from './api.js';
+import { closeDialog } from './dialog.js';
 import { brand, h, render } from './dom.js';
-import { explainView, loadExplain, openExplain } from './explain.js';
-import { clock, moment, number, saleLink, saleState, skusLink } from './format.js';
-import { loadPromotions, openPromotions, promotionsView } from './promotions.js';
-import { saleView } from './sale.js';
-import { loadSKUs, openSKUs, skusActions, skusView } from './skus.js';
-import { loadVariants, openVariants } from './variants.js';
+import { clock, currency, decode, number, saleLink, zoneName } from './format.js';
+import { openVariants } from './variants.js';
+import { views } from './views.js';
 
 const pollMs = 1000;
 const overdueMs = 1900; // pollMs + overdueMs < 3 s, the time to report a silent node
@@ -19,25 +15,14 @@ const keptSeconds = 15 * 60;
 const noticeMs = 5000;
 const verifiedPolls = 5; // Replicas reach a hash mark at different times, so one poll can count too few.
 
-const views = {
-  sale: { title: 'Sale', describe: saleView, load: loadVariants, actions: (s) => s.watch.sku && saleActions(s) },
-  skus: { title: 'SKUs', describe: skusView, load: loadSKUs, actions: skusActions },
-  promotions: { title: 'Promotions', describe: promotionsView, load: loadPromotions },
-  cluster: { title: 'Cluster', describe: clusterView, load: loadCluster },
-  audit: { title: 'Audit log', describe: auditView, load: loadAudit },
-  explain: { title: 'Explain', describe: explainView, load: loadExplain },
-};
-
 const initialData = () => ({
   watch: null, // the last response of /v1/watch
   now: 0, // its server time
   seconds: [], // { t, orders, requests, p50, p99, stock }; t is the end of the second
   verified: [], // sku.verified of the latest polls
   outage: null, // the text of the banner while polls fail
-  promotions: openPromotions(),
   variants: openVariants(),
-  cluster: null,
-  audit: null,
+  ...Object.fromEntries(Object.entries(views).map(([name, view]) => [name, view.open?.('')])),
   viewError: null, // from the view's load function
 });
 
@@ -45,8 +30,6 @@ const state = {
   ...initialData(),
   view: 'sale',
   sku: '', // from the URL; empty follows the busiest SKU
-  explain: null, // the query from the URL, and its result
-  skus: openSKUs(''), // the SKUs view's query and page
   wallError: null, // why the key in the URL was not used
   signIn: null, // { error } while the form is shown
   candidate: null, // { key, wall }: a key that the node has not accepted yet
@@ -127,8 +110,9 @@ function signOut(error) {
   latestPoll++;
   clearTimeout(timer);
   storeKey(null);
-  document.getElementById('dialog').close();
-  Object.assign(state, initialData(), { explain: openExplain(state.explain.query), skus: openSKUs(state.skus.prefix) });
+  closeDialog();
+  Object.assign(state, initialData());
+  openView();
   Object.assign(state, { signIn: { error }, candidate: null, wallError: null });
   draw();
   document.getElementById('key').focus();
@@ -137,7 +121,7 @@ function signOut(error) {
 // loadView refreshes the data that only the current view needs.
 async function loadView() {
   const { view } = state;
-  if (!views[view].load || !state.watch || loading === view) return;
+  if (!views[view].load || !state.watch || !permitted(view) || loading === view) return;
   loading = view;
   const outcome = await views[view].load(state).then((data) => ({ data }), (error) => ({ error }));
   if (loading === view) loading = null;
@@ -164,28 +148,27 @@ function route() {
     state.candidate = { key: wall.get('key'), wall: true };
     history.replaceState(null, '', saleLink(wall.get('sku')));
   }
-  const [, view, rest = ''] = location.hash.match(/^#(cluster|audit|explain|sale|skus|promotions)(?:\/(.*))?$/) ?? [];
-  Object.assign(state, { view: view ?? 'sale', viewError: null, audit: null, explain: openExplain(view === 'explain' ? rest : '') });
-  state.promotions = openPromotions();
-  if (state.view === 'sale') state.sku = decode(rest);
-  if (state.view === 'skus') state.skus = openSKUs(decode(rest));
-  document.getElementById('dialog').close();
+  openView();
+  closeDialog();
   draw();
+  scrollTo(0, 0);
   poll();
 }
+
+function openView() {
+  const [, name, rest = ''] = location.hash.match(/^#(\w+)(?:\/(.*))?$/) ?? [];
+  const view = Object.hasOwn(views, name) ? name : 'sale';
+  Object.assign(state, { view, viewError: null });
+  if (view === 'sale') state.sku = decode(rest);
+  if (views[view].open) state[view] = views[view].open(rest);
+}
+
+const permitted = (view) => !views[view].needs || may(state, views[view].needs);
 
 // go opens a link, and reloads the view if the link is already open.
 function go(link) {
   if (location.hash === link) route();
   else location.hash = link;
-}
-
-function decode(text) {
-  try {
-    return decodeURIComponent(text);
-  } catch {
-    return text;
-  }
 }
 
 function draw() {
@@ -194,8 +177,7 @@ function draw() {
   const subject = sku ? `${number(sku.available)} available · ${sku.sku}` : views[view].title;
   document.title = `${signIn ? 'Sign in' : subject} · Holdfast`;
   document.body.classList.toggle('stale', Boolean(state.outage && watch));
-  const content = watch ? views[view].describe(state) : h('main.empty', h('p', 'Connecting…'));
-  render(document.getElementById('app'), signIn ? signInForm() : [header(), content, footer(), messages()]);
+  render(document.getElementById('app'), signIn ? signInForm() : [header(), content(), footer(), messages()]);
 }
 
 function signInForm() {
@@ -211,38 +193,37 @@ function signInForm() {
       h('input', { id: 'key', type: 'password', required: true, pattern: '\\s*[!-~]+\\s*', placeholder: 'hf_…', autocomplete: 'off' })),
     h('p.error', { role: 'alert' }, state.signIn.error),
     h('button.primary', 'Sign in'),
-    h('p.note', 'Use a key with the role view, read or admin. The browser keeps it until you close this tab.')));
+    h('p.note', 'Use a key with the role view, read, support or admin. The browser keeps it until you close this tab.')));
 }
 
+// The top bar only navigates. Whatever changes something is in the row below it, or in the view.
 function header() {
-  const { watch, view, now } = state;
-  const mayRead = watch?.role !== 'view';
-  const links = { sale: saleLink(state.sku), skus: skusLink(state.skus.prefix) };
-  const tab = (name) => h('a', { href: links[name] ?? `#${name}`, 'aria-current': name === view && 'page' },
-    views[name].title);
-  return h('header',
-    brand(),
-    h('div.subject', view === 'sale' && watch ? saleHeading() : h('h1', views[view].title)),
+  const { watch, view, now } = state, { title, heading, actions, parent } = views[view];
+  const link = (name) => views[name].link?.(state) ?? `#${name}`;
+  const tab = (name) => h('a', { href: link(name), 'aria-current': name === (parent ?? view) && 'page' }, views[name].title);
+  const shown = watch && permitted(view);
+  return h('header.frame',
+    h('div.top-bar',
+      brand(),
+      h('nav', Object.keys(views).filter((name) => !views[name].parent && permitted(name)).map(tab)),
+      h('div.clock', { title: `The node's clock, in the time zone ${zoneName}` }, watch && [h('span.pulse'), state.outage && 'offline ', clock(now)])),
+    h('div.subject',
+      parent && h('a.crumb', { href: link(parent) }, views[parent].title),
+      shown && heading ? heading(state) : h('h1', title)),
     watch?.shadow_skus > 0 && h('span.pill',
       { id: 'rehearsal', 'data-colour': 'held', title: 'Shadow traffic loads the nodes. Orders, requests and latency exclude it.' },
       'Rehearsal running'),
-    h('div.actions', watch?.role === 'admin' && views[view].actions?.(state)),
-    h('nav', tab('sale'), tab('skus'), mayRead && tab('promotions'), tab('cluster'), mayRead && [tab('audit'), tab('explain')]),
-    h('div.clock', watch && [h('span.pulse'), state.outage && 'offline ', clock(now)]));
+    h('div.actions', shown && actions?.(state)));
 }
 
-function saleHeading() {
-  const { watch: { sku }, now } = state;
-  const name = sku?.sku ?? (state.sku || 'Sale');
-  const title = h('h1', h('button.picker', { id: 'choose', title: 'Choose a SKU', onclick: () => chooseSKU(state) },
-    h('span', name)));
-  if (!sku) return title;
-  const [colour, symbol, label] = saleState(sku.state);
-  let period = sku.opens_at && `${sku.state === 'upcoming' ? 'opens' : 'since'} ${moment(sku.opens_at, now)}`;
-  if (sku.state === 'ended' && sku.closes_at) period = `at ${moment(sku.closes_at, now)}`;
-  return [title,
-    h('span.pill', { id: 'state', 'data-colour': colour }, h('span', { 'aria-hidden': 'true' }, symbol), label),
-    h('span.period', period)];
+function content() {
+  const { watch, view } = state, { describe, needs } = views[view];
+  if (!watch) return h('main.empty', h('p', 'Connecting…'));
+  if (permitted(view)) return describe(state);
+  return h('main.empty', h('section.card.missing',
+    h('h2', 'This key cannot open this view'),
+    h('p', `Its role is ${watch.role}. Sign in with a key that has the role ${rolesThatMay[needs].join(' or ')}.`),
+    h('button', { onclick: () => signOut() }, 'Use another key')));
 }
 
 function footer() {
@@ -253,7 +234,9 @@ function footer() {
     h('div.equation', { id: 'equation' }, sku && [
       term(null, 'stock'), sku.stock === sku.available + sku.held + sku.sold ? ' = ' : h('b', { 'data-colour': 'bad' }, ' ≠ '),
       term('available', 'available'), ' + ', term('held', 'held'), ' + ', term('sold', 'sold')]),
-    h('div.session', `served by ${node}`,
+    h('div.session',
+      h('button.link', { id: 'currency', onclick: () => chooseCurrency(state) }, `Amounts in ${currency() || 'minor units'}`),
+      ` · served by ${node}`,
       storedKey() && [` · ${role} key · `, h('button.link', { id: 'sign-out', onclick: () => signOut() }, 'Sign out')]),
     h('div.verified', sku && verification(sku.replicas, Math.max(...state.verified))));
 }

@@ -2,7 +2,7 @@
 // do not stretch.
 
 import { h } from './dom.js';
-import { clock, compact, percent } from './format.js';
+import { compact, percent, timeOfDay } from './format.js';
 
 export const kinds = ['sold', 'held', 'available']; // from the bottom of the stack
 const labelEm = (text) => 0.58 * text.length + 0.8;
@@ -81,7 +81,7 @@ function timeTicks(from, to, origin, width) {
   const elapsed = (s) => (step < 60 ? `${s} s` : `${s / 60} min`);
   for (let t = zero + Math.ceil((from - zero) / step) * step; t <= to; t += step) {
     // A time of day at the right edge would stick out.
-    if (origin || ((to - t) / (to - from)) * width > 1.5) ticks.push([t, origin ? elapsed(t - origin) : clock(1000 * t)]);
+    if (origin || ((to - t) / (to - from)) * width > 1.5) ticks.push([t, origin ? elapsed(t - origin) : timeOfDay(1000 * t)]);
   }
   return ticks;
 }

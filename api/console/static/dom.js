@@ -45,7 +45,7 @@ function element(old, description) {
     if (value === before[name]) continue;
     if (name.startsWith('on')) node[name] = value;
     else if (name === 'style') node.style.cssText = value ?? ''; // The CSP forbids the attribute.
-    else if (name === 'value' && node instanceof HTMLInputElement) node.value = value ?? ''; // also after typing
+    else if (name === 'value' && node.matches('input, textarea')) setValue(node, String(value ?? ''));
     else if (name === 'selected' || name === 'checked') node[name] = value;
     else if (value === false || value == null) node.removeAttribute(name);
     else node.setAttribute(name, value === true ? '' : value);
@@ -53,6 +53,11 @@ function element(old, description) {
   descriptions.set(node, description);
   render(node, description.children);
   return node;
+}
+
+// Assigning the current value would clear a half-typed number or date, whose value is empty.
+function setValue(input, value) {
+  if (input.value !== value) input.value = value;
 }
 
 function create(selector) {
@@ -91,5 +96,13 @@ export function pagerBar(range, previous, next) {
   return h('div.pager', h('span.note', { id: 'range', role: 'status' }, range),
     button('previous', 'Previous', previous), button('next', 'Next', next));
 }
+
+export const pill = ([colour, symbol, label], id) => h('span.pill', { id, 'data-colour': colour },
+  h('span', { 'aria-hidden': 'true' }, symbol), label);
+
+// submitButton ignores the second click of a double click, whose first click may have opened the form.
+export const submitButton = ({ button, danger, id = 'submit' }, busy, error) => h(danger ? 'button.danger' : 'button.primary',
+  { id, 'aria-disabled': busy && 'true', onclick: (event) => event.detail < 2 },
+  busy ? 'Sending…' : error?.unknown ? 'Retry' : button);
 
 export const brand = () => h('div.brand', h('img', { src: 'console/logo.svg', alt: '' }), 'Holdfast');

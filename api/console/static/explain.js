@@ -113,7 +113,7 @@ function row(f, now) {
       f.late && 'late', f.reason && words(f.reason)];
   const { order } = f;
   return h('tr',
-    h('td.when', moment(f.at, now), h('small', `.${f.at.slice(-4, -1)}`)),
+    h('td.when', moment(f.at, now)),
     h('td.result', { 'data-colour': colour }, label),
     h('td.details', details.filter(Boolean).join(' · ')),
     h('td.origin', order && h('a', { href: explainLink({ order }) }, order)));

@@ -27,8 +27,23 @@ export function duration(seconds) {
   return `${Math.round(seconds / 86400)} days`;
 }
 
-// Times are shown in the browser's time zone.
-export const clock = (time) => new Date(time).toLocaleTimeString('en-GB');
+// Holdfast stores amounts in minor units without a currency, so the currency is the reader's choice.
+export const currency = () => localStorage.getItem('currency') ?? '';
+export const storeCurrency = (code) => localStorage.setItem('currency', code);
+
+// amount formats minor units, given as a number, a BigInt or a string of digits. It never rounds.
+export function amount(minor, code = currency()) {
+  if (minor == null || !code) return number(minor);
+  const money = new Intl.NumberFormat('en-US', { style: 'currency', currency: code });
+  return money.format(`${minor}E-${money.resolvedOptions().maximumFractionDigits}`);
+}
+
+// Times are in the browser's time zone, and name it. Only the ticks of a chart use timeOfDay.
+const withZone = new Intl.DateTimeFormat('en-GB', { timeStyle: 'long' });
+export const timeOfDay = (time) => new Date(time).toLocaleTimeString('en-GB');
+export const clock = (time) => withZone.format(new Date(time));
+export const zoneAt = (time) => withZone.formatToParts(new Date(time)).find((part) => part.type === 'timeZoneName').value;
+export const zoneName = withZone.resolvedOptions().timeZone;
 
 // moment is clock, with the date if it differs from the date of now.
 export function moment(time, now) {
@@ -38,6 +53,15 @@ export function moment(time, now) {
 
 export const saleLink = (sku) => (sku ? `#sale/${encodeURIComponent(sku)}` : '#sale');
 export const skusLink = (prefix) => (prefix ? `#skus/${encodeURIComponent(prefix)}` : '#skus');
+
+// decode is the inverse of a link's encoding. It keeps a text that was typed without any.
+export function decode(text) {
+  try {
+    return decodeURIComponent(text);
+  } catch {
+    return text;
+  }
+}
 
 // itemName names a SKU, or one of its variants.
 export const itemName = (sku, variant) => (variant ? `${sku} (${variant})` : sku);

@@ -25,7 +25,7 @@ export const openPromotions = () => ({
 
 export async function loadPromotions(state) {
   const { promotions: view } = state;
-  if (state.watch.role === 'view' || Math.abs(state.now - view.at) < refreshMs) return {};
+  if (Math.abs(state.now - view.at) < refreshMs) return {};
   view.at = state.now;
   try {
     view.set = await call('GET', 'v1/promotions');
@@ -70,9 +70,6 @@ function show(state, query) {
 }
 
 export function promotionsView(state) {
-  if (state.watch.role === 'view') {
-    return h('main.empty', h('p', 'Promotions can have secret codes. To see them, sign in with a key that has the role read or admin.'));
-  }
   const { set, error, search } = state.promotions, page = pageOf(state.promotions);
   return h('main.promotions', h('section.card',
     h('label.prefix', 'Search', h('input', {

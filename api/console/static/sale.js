@@ -1,10 +1,11 @@
 // The Sale view.
 
+import { chooseSKU } from './actions.js';
 import { columns, kinds, meter, sparkline, stockBar, stockChart } from './charts.js';
 import { alertItem, eventList, replicaLegend, replicaMark } from './cluster.js';
-import { card, h } from './dom.js';
+import { card, h, pill } from './dom.js';
 import { entryPanel } from './entries.js';
-import { compact, duration, millis, number, percent, plural, refusal, sum, words } from './format.js';
+import { compact, duration, millis, moment, number, percent, plural, refusal, saleState, sum, words } from './format.js';
 import { variantPanel } from './variants.js';
 
 const sparklineSeconds = 60;
@@ -25,6 +26,17 @@ export function saleView(state) {
     pipelinePanel(watch),
     nodePanel(watch),
     attentionPanel(watch));
+}
+
+export function saleHeading(state) {
+  const { watch: { sku }, now } = state;
+  const name = sku?.sku ?? (state.sku || 'Sale');
+  const title = h('h1', h('button.picker', { id: 'choose', title: 'Choose a SKU', onclick: () => chooseSKU(state) },
+    h('span', name)));
+  if (!sku) return title;
+  let period = sku.opens_at && `${sku.state === 'upcoming' ? 'opens' : 'since'} ${moment(sku.opens_at, now)}`;
+  if (sku.state === 'ended' && sku.closes_at) period = `at ${moment(sku.closes_at, now)}`;
+  return [title, pill(saleState(sku.state), 'state'), h('span.period', period)];
 }
 
 const missingPanel = (name) => h('section.card.missing',

@@ -1,8 +1,8 @@
 // The SKUs view: one page of the catalogue, and the dialogs that create, count and delete a SKU.
 // The page never holds more than pageSize SKUs, so the size of the catalogue does not matter.
 
-import { ask, askAfter, inform } from './actions.js';
-import { call, skuPath } from './api.js';
+import { call, may, skuPath } from './api.js';
+import { ask, askAfter, inform } from './dialog.js';
 import { h, pagerBar, table } from './dom.js';
 import { explainLink } from './explain.js';
 import { clock, itemName, moment, number, plural, saleLink, saleState, skusLink, sum } from './format.js';
@@ -57,7 +57,7 @@ function show(state, query = {}, delayMs = 0) {
   state.draw();
 }
 
-export const skusActions = (state) => h('button', { id: 'create', onclick: () => ask(state, create(state)) }, 'Create SKU');
+export const skusActions = (state) => may(state, 'admin') && h('button', { id: 'create', onclick: () => ask(state, create(state)) }, 'Create SKU');
 
 export function skusView(state) {
   const { prefix, shortfall, page, error } = state.skus, admin = state.watch.role === 'admin';

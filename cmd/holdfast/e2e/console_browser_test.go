@@ -35,6 +35,12 @@ func (b *browser) awaitNotice(want string) {
 	b.Until("the notice "+want, func() bool { return strings.Contains(b.Eval("[...notices]"), want) })
 }
 
+// doubleClick clicks twice before the first click can have a response.
+func (b *browser) doubleClick(selector string) {
+	b.t.Helper()
+	b.Eval("((button) => (button.click(), button.click()))(document.querySelector(%q))", selector)
+}
+
 // belowPrefix starts a proxy that serves target only below a path prefix. It returns that address,
 // with a trailing slash.
 func belowPrefix(t *testing.T, prefix, target string) string {

@@ -82,7 +82,7 @@ func TestConsolePromotions(t *testing.T) {
 
 	b.Press("#sign-out")
 	b.signIn(node.keys[access.RoleView])
-	b.Await("main", "sign in with a key that has the role read")
+	b.Await("main", "Sign in with a key that has the role read")
 	if tabs := b.Text("nav"); strings.Contains(tabs, "Promotions") {
 		t.Errorf("a view key gets the tabs %q", tabs)
 	}

@@ -159,6 +159,13 @@ func (b *Browser) Emulate(width, height int64, scale float64, scheme string) {
 	b.Eval("new Promise(requestAnimationFrame)") // follows the resize event
 }
 
+// SetTimeZone sets the time zone, such as "Europe/Berlin", of the pages that are opened later.
+func (b *Browser) SetTimeZone(name string) {
+	b.t.Helper()
+	_, err := chromedp.Call(b.ctx, emulation.SetTimezoneOverride, emulation.SetTimezoneOverrideParams{TimezoneID: name})
+	b.Must(err)
+}
+
 // Eval returns the value of a JavaScript expression or promise as a string.
 func (b *Browser) Eval(format string, args ...any) string {
 	b.t.Helper()
@@ -250,7 +257,7 @@ func AxeSource(t *testing.T) string {
 }
 
 // CheckAccessible runs axe-core on a wall and a phone, light and dark. The page must also fit the
-// width of the screen.
+// width of the screen. If the variable SCREENSHOTS names a directory, pictures are written there.
 func (b *Browser) CheckAccessible(axe, what string) {
 	b.t.Helper()
 	if b.Eval("typeof axe") == "undefined" {
@@ -267,6 +274,25 @@ func (b *Browser) CheckAccessible(axe, what string) {
 			if violations != "" {
 				b.t.Errorf("%s, %d pixels, %s: %s", what, screen[0], scheme, violations)
 			}
+		}
+	}
+	b.Photograph(what)
+}
+
+// Photograph writes pictures of the whole page on a phone and a laptop, light and dark, to the
+// directory in the variable SCREENSHOTS. Without the variable, it does nothing.
+func (b *Browser) Photograph(what string) {
+	b.t.Helper()
+	dir := os.Getenv("SCREENSHOTS")
+	if dir == "" {
+		return
+	}
+	const lossless = 100
+	for _, screen := range [][2]int64{{390, 844}, {1440, 800}} {
+		for _, scheme := range []string{"light", "dark"} {
+			b.Emulate(screen[0], screen[1], 1, scheme)
+			name := fmt.Sprintf("%s-%d-%s.png", strings.ReplaceAll(what, " ", "-"), screen[0], scheme)
+			b.Must(os.WriteFile(filepath.Join(dir, name), Run(b, chromedp.FullScreenshot(lossless)), 0o600))
 		}
 	}
 }

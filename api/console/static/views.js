@@ -1,0 +1,36 @@
+// The table of views. The address #name/rest opens a view. A row has these members:
+//
+//   title
+//   describe(state)  returns the element main
+//   open(rest)       returns state[name], on every navigation and after signing out
+//   load(state)      runs after every poll, and returns the members of the state to replace
+//   needs            a key of rolesThatMay
+//   heading(state)   replaces the title above the view
+//   actions(state)   returns the buttons beside the heading
+//   link(state)      replaces the address of the tab
+//   parent           names the view whose tab this view shares
+//   unsaved(state)   reports whether leaving the view would lose input
+//
+// Only the first two are required.
+
+import { saleActions } from './actions.js';
+import { auditView, loadAudit } from './audit.js';
+import { clusterView, loadCluster } from './cluster.js';
+import { explainView, loadExplain, openExplain } from './explain.js';
+import { decode, saleLink, skusLink } from './format.js';
+import { loadPromotions, openPromotions, promotionsView } from './promotions.js';
+import { saleHeading, saleView } from './sale.js';
+import { loadSKUs, openSKUs, skusActions, skusView } from './skus.js';
+import { loadVariants } from './variants.js';
+
+export const views = {
+  sale: { title: 'Sale', describe: saleView, load: loadVariants, heading: saleHeading, actions: saleActions, link: (s) => saleLink(s.sku) },
+  explain: { title: 'Explain', needs: 'orders', describe: explainView, open: openExplain, load: loadExplain },
+  skus: {
+    title: 'SKUs', describe: skusView, open: (rest) => openSKUs(decode(rest)), load: loadSKUs, actions: skusActions,
+    link: (s) => skusLink(s.skus.prefix),
+  },
+  promotions: { title: 'Promotions', needs: 'read', describe: promotionsView, open: openPromotions, load: loadPromotions },
+  cluster: { title: 'Cluster', describe: clusterView, load: loadCluster },
+  audit: { title: 'Audit log', needs: 'read', describe: auditView, open: () => null, load: loadAudit },
+};
