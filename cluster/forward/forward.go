@@ -229,7 +229,8 @@ func (f *Forwarder) doAll(ctx context.Context, rs []ledger.Request, onOutcome fu
 		c.outs = f.cfg.Gateway.DoAll(ctx, rs)
 		c.triedLocally = true
 	default:
-		c.outs = f.refuse(ctx, rs)
+		c.outs = make([]stock.Outcome, len(rs))
+		c.useFollowers = true
 	}
 	c.run()
 	return c.outs

@@ -22,6 +22,8 @@ type splitCall struct {
 	// zero or final.
 	outs         []stock.Outcome
 	triedLocally bool
+	// useFollowers lets a follower try to refuse each part before it goes to its leader.
+	useFollowers bool
 	// onOutcome is the callback of DoEach, or nil.
 	onOutcome func(int, stock.Outcome)
 }
@@ -38,6 +40,8 @@ type partKey struct {
 type part struct {
 	partKey
 	indexes []int // in the call
+	// sharedRefusal replaces the part's own attempt at a follower, or is nil.
+	sharedRefusal func()
 }
 
 // admittedAlike reports whether requests may share a call of the gateway, which admits them all
@@ -66,12 +70,27 @@ func (c splitCall) run() {
 }
 
 func (c splitCall) runParts(parts []part) {
+	c.shareRefusal(parts)
 	var others sync.WaitGroup
 	for i := 1; i < len(parts); i++ {
 		others.Go(func() { c.runPart(&parts[i]) })
 	}
 	c.runPart(&parts[0])
 	others.Wait()
+}
+
+// shareRefusal gives the parts with Checks one attempt at the followers, so that a cart with a
+// sold-out line reaches no leader. Such a cart holds no units while it waits.
+func (c splitCall) shareRefusal(parts []part) {
+	isCheck := func(i int) bool { return ledger.TraitsOf(c.rs[i]).Forecast }
+	var indexes []int
+	refuse := sync.OnceFunc(func() { c.try(c.f.refuse, indexes) })
+	for i := range parts {
+		if p := &parts[i]; slices.ContainsFunc(p.indexes, isCheck) {
+			indexes = append(indexes, p.indexes...)
+			p.sharedRefusal = refuse
+		}
+	}
 }
 
 // split returns the parts of the undecided requests, and reports the others.
@@ -87,7 +106,7 @@ func (c splitCall) split() (parts []part) {
 		at := slices.IndexFunc(parts, func(p part) bool { return p.partKey == key })
 		if at < 0 {
 			at = len(parts)
-			parts = append(parts, part{key, make([]int, 0, (len(c.rs)-i)/(at+1))})
+			parts = append(parts, part{partKey: key, indexes: make([]int, 0, (len(c.rs)-i)/(at+1))})
 		}
 		parts[at].indexes = append(parts[at].indexes, i)
 	}
@@ -102,8 +121,16 @@ func (c splitCall) report(i int) {
 
 // runPart needs a shardCall only for the requests that the local leader does not decide at once.
 func (c splitCall) runPart(p *part) {
-	if !c.triedLocally && c.ctx.Err() == nil && !c.f.isRemote(c.rs[p.indexes[0]]) {
-		c.tryLocally(p)
+	remote := c.f.isRemote(c.rs[p.indexes[0]])
+	switch {
+	case !c.useFollowers:
+	case p.sharedRefusal != nil:
+		p.sharedRefusal()
+	case remote:
+		c.try(c.f.refuse, p.indexes)
+	}
+	if !c.triedLocally && c.ctx.Err() == nil && !remote {
+		c.try(c.f.cfg.Gateway.DoAll, p.indexes)
 	}
 	var open []request
 	timeLeft := c.ctx.Err() == nil
@@ -123,12 +150,13 @@ func (c splitCall) runPart(p *part) {
 	}
 }
 
-func (c splitCall) tryLocally(p *part) {
-	rs := make([]ledger.Request, len(p.indexes))
-	for k, i := range p.indexes {
+// try sets the outcomes of the requests at indexes to the results of attempt.
+func (c splitCall) try(attempt func(context.Context, []ledger.Request) []stock.Outcome, indexes []int) {
+	rs := make([]ledger.Request, len(indexes))
+	for k, i := range indexes {
 		rs[k] = c.rs[i]
 	}
-	for k, out := range c.f.cfg.Gateway.DoAll(c.ctx, rs) {
-		c.outs[p.indexes[k]] = out
+	for k, out := range attempt(c.ctx, rs) {
+		c.outs[indexes[k]] = out
 	}
 }

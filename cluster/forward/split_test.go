@@ -14,9 +14,9 @@ import (
 func TestDeadShardDelaysNoOtherOutcome(t *testing.T) {
 	for _, leader := range []string{"n1", "n2"} {
 		synctest.Test(t, func(t *testing.T) {
-			w := newWorld(t, 1, 2)
-			defer w.close()
 			dead, healthy := order("dead", 1), order("healthy", 1)
+			w := newWorld(t, 1, 2, func(c *Config) { c.Gateway = slowFollower{c.Gateway, &dead.SKU} })
+			defer w.close()
 			for w.shardOfSKU(dead.SKU) == w.shardOfSKU(healthy.SKU) {
 				dead.SKU += "x"
 			}
@@ -35,6 +35,19 @@ func TestDeadShardDelaysNoOtherOutcome(t *testing.T) {
 			}
 		})
 	}
+}
+
+// slowFollower waits in vain for a read index of one SKU's shard.
+type slowFollower struct {
+	Gateway
+	sku *string
+}
+
+func (g slowFollower) Refuse(ctx context.Context, rs []ledger.Request) []stock.Outcome {
+	if slices.ContainsFunc(rs, func(r ledger.Request) bool { return r.Target().SKU == *g.sku }) {
+		<-time.After(refusalTimeout)
+	}
+	return g.Gateway.Refuse(ctx, rs)
 }
 
 // strictGateway fails a test if a call mixes classes or parties.
