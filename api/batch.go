@@ -198,10 +198,6 @@ func (run *batchRun) doParts(parts *[numParts]batchPart) {
 	defer cancel()
 	req.coreStart = req.server.cfg.Now()
 	var others sync.WaitGroup
-	defer func() { // also after a panic, because the request is then reused
-		others.Wait()
-		req.coreEnd = req.server.cfg.Now()
-	}()
 	last := readyPart
 	for kind := range parts {
 		if len(parts[kind].items) > 0 {
@@ -214,11 +210,19 @@ func (run *batchRun) doParts(parts *[numParts]batchPart) {
 		}
 	}
 	run.doPart(ctx, last, &parts[last])
+	others.Wait()
+	req.coreEnd = req.server.cfg.Now()
 }
 
 func (run *batchRun) doPart(ctx context.Context, kind int, part *batchPart) {
 	req := run.req
 	items := part.items
+	defer func() { // The router recovers only on the request's goroutine.
+		if cause := recover(); cause != nil {
+			req.logPanic(cause)
+			rejectAll(items, &problem{code: stock.Internal})
+		}
+	}()
 	if req.diverts(run.limiter) {
 		orders := placesOf(items)
 		req.server.diversion.count(1, orders...)

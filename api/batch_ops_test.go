@@ -275,6 +275,16 @@ func TestOnlyOpsSkipTheBatchGate(t *testing.T) {
 	})
 }
 
+func TestPanicFailsOnlyItsPartOfABatch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newShop(t)
+		pay := payItem(s.place("k", `{"sku":"cap","user":"ann"}`))
+		s.server.real.batches = closedGate()
+		s.core.Before = func(context.Context, ledger.Request) stock.Outcome { panic("a bug") }
+		s.wantItems("internal max-batch-wait", pay, capItem)
+	})
+}
+
 func TestOnlyOpsGetSpareMemory(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)

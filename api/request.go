@@ -148,9 +148,9 @@ func (req *request) countProblem(p *problem) {
 	req.scope.metrics.countProblem(p)
 }
 
-// handlePanic logs only the type of a panic value, because its text could contain client data.
+// logPanic logs only the type of a panic value, because its text could contain client data.
 // Runtime errors are safe to log in full.
-func (req *request) handlePanic(cause any) {
+func (req *request) logPanic(cause any) {
 	s := req.server
 	s.metrics.panics.Inc()
 	if _, ok := s.requestLog.allow(req, severeRecord, s.cfg.Now()); ok {
@@ -160,6 +160,10 @@ func (req *request) handlePanic(cause any) {
 		}
 		req.log(slog.LevelError, "handler panicked", slog.String("fault", text), slog.String("stack", string(debug.Stack())))
 	}
+}
+
+func (req *request) handlePanic(cause any) {
+	req.logPanic(cause)
 	if req.status == 0 {
 		req.writeProblem(&problem{code: stock.Internal, closeConn: true})
 	}

@@ -5,6 +5,7 @@ package cart
 
 import (
 	"context"
+	"runtime/debug"
 	"slices"
 	"sync"
 
@@ -239,6 +240,17 @@ func (b *batch) start(g *group, i int, run func(runner) stock.Outcome) {
 	m := g.join(i)
 	b.members.Go(func() {
 		defer m.leave()
+		defer b.recoverItem(i)
 		b.outs[i] = run(runner{b.node, m})
 	})
+}
+
+// recoverItem limits a panic to its item, as the HTTP server does for a single request. Otherwise
+// the client's retries would end one node after the other. The panic's text may have user data, so
+// only the stack is logged.
+func (b *batch) recoverItem(i int) {
+	if recover() != nil {
+		b.node.cfg.Logger.Error("an item of a batch panicked", "stack", string(debug.Stack()))
+		b.outs[i] = stock.Outcome{Code: stock.Internal}
+	}
 }

@@ -67,6 +67,18 @@ func TestBatchSendsEachStepOnce(t *testing.T) {
 	})
 }
 
+func TestPanicFailsOnlyItsCart(t *testing.T) {
+	withShop(t, func(t *testing.T, w *ledgers) {
+		broken := w.priced("broken", "m n", tenth)
+		broken.Pricing.InTurn = func(context.Context, func()) stock.Outcome { panic("a bug") }
+		outs := w.DoBatch(w.request(), append(cartsOf("m n"), Item{Placement: broken}))
+		if outs[0].Code != stock.OK || outs[1].Code != stock.Internal {
+			t.Errorf("got %s and %s", outs[0].Code, outs[1].Code)
+		}
+		w.idle()
+	})
+}
+
 func TestQuietNodeDelaysOnlyTheDoneOfAHold(t *testing.T) {
 	threeSKUs(t, func(_ *testing.T, w *ledgers) {
 		w.cfg.DoneDelay = DoneDelay
