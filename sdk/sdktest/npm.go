@@ -3,7 +3,7 @@
 // [StartCluster] starts real nodes. [NodeProject] prepares one of our Node.js projects, and
 // [Python] the Python client. Each test works in a private copy of its project, so packages can be
 // tested in parallel and leave nothing in the tree. Copying also opens every source file, which is
-// how Go's test cache notices a changed .ts or .py file.
+// how Go's test cache notices a changed .ts or .py file. [Java] builds sdk/java once for all tests.
 package sdktest
 
 import (
@@ -101,7 +101,7 @@ func copySources(from, to string) error {
 }
 
 func isGenerated(dir string) bool {
-	return dir == "node_modules" || dir == "dist" || dir == "__pycache__" || strings.HasPrefix(dir, ".")
+	return dir == "node_modules" || dir == "dist" || dir == "target" || dir == "__pycache__" || strings.HasPrefix(dir, ".")
 }
 
 // Command returns a command that runs in the project's directory, and is killed when the test ends.

@@ -125,7 +125,7 @@ func Load(root string) (*Tree, error) {
 			return err
 		}
 		rel = filepath.ToSlash(rel)
-		if entry.IsDir() && skipDir(entry.Name()) {
+		if entry.IsDir() && (skipDir(entry.Name()) || isMavenOutput(name)) {
 			return filepath.SkipDir
 		}
 		t.paths[rel] = true
@@ -150,10 +150,15 @@ func skipDir(name string) bool {
 	return strings.HasPrefix(name, ".")
 }
 
+func isMavenOutput(dir string) bool {
+	_, err := os.Stat(filepath.Join(filepath.Dir(dir), "pom.xml"))
+	return err == nil && filepath.Base(dir) == "target"
+}
+
 func isText(rel string) bool {
 	switch path.Ext(rel) {
 	case ".go", ".md", ".sh", ".yml", ".yaml", ".json", ".service", ".txt",
-		".ts", ".js", ".mjs", ".py", ".toml", ".html", ".tpl", ".conf", ".ini", ".env":
+		".ts", ".js", ".mjs", ".py", ".java", ".xml", ".toml", ".html", ".tpl", ".conf", ".ini", ".env":
 		return true
 	}
 	base := path.Base(rel)
