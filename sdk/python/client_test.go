@@ -28,13 +28,20 @@ func TestUnits(t *testing.T) {
 	p.Run(t, "-m", "unittest", "discover", "--start-directory", "tests")
 }
 
+// TestServers runs the client in gunicorn's workers and under gevent.
+func TestServers(t *testing.T) {
+	longtest.Skip(t, "starts gunicorn four times")
+	t.Parallel()
+	programtest.Find(t, "openssl", "openssl")
+	sdktest.Python(t, "gunicorn", "gevent", "uvicorn_worker").Run(t, "tests/servers.py")
+}
+
 // TestWheel uses the package as its users do: installed from a wheel, and by following the README.
 func TestWheel(t *testing.T) {
 	longtest.Skip(t, "builds a wheel and runs mypy")
 	t.Parallel()
 	source := sdktest.Python(t, "build", "hatchling", "mypy", "pip")
-	// Debian's hatchling lacks a dependency that only editable installations need.
-	source.Run(t, "-m", "build", "--wheel", "--no-isolation", "--skip-dependency-check")
+	source.Run(t, "-m", "build", "--wheel", "--no-isolation")
 	user := install(t, source, filepath.Join(source.Dir, "dist", "holdfast_sdk-0.1.0-py3-none-any.whl"))
 	readme := docstest.Read(t, "sdk/python/README.md")
 	examples := codeBlocks(readme, "python")
@@ -61,11 +68,16 @@ func TestWheel(t *testing.T) {
 }
 
 // install returns an empty project whose new virtual environment has the wheel. There is no
-// network, so the wheel's dependencies are those of the system.
+// network, so the wheel's dependencies are those of the source's interpreter.
 func install(t *testing.T, source *sdktest.PythonProject, wheel string) *sdktest.PythonProject {
 	dir := t.TempDir()
-	source.Run(t, "-m", "venv", "--without-pip", "--system-site-packages", filepath.Join(dir, "venv"))
+	source.Run(t, "-m", "venv", "--without-pip", filepath.Join(dir, "venv"))
 	user := &sdktest.PythonProject{Dir: dir, Program: filepath.Join(dir, "venv", "bin", "python")}
+	const printPackageDir = "import sysconfig; print(sysconfig.get_path('purelib'), end='')"
+	link := filepath.Join(user.Run(t, "-c", printPackageDir), "dependencies.pth")
+	if err := os.WriteFile(link, []byte(source.Run(t, "-c", printPackageDir)), 0o644); err != nil {
+		t.Fatal(err)
+	}
 	user.Run(t, "-m", "pip", "--isolated", "install", "--no-index", "--no-cache-dir", "--disable-pip-version-check", wheel)
 	return user
 }

@@ -32,10 +32,11 @@ func Python(t testing.TB, modules ...string) *PythonProject {
 	return &PythonProject{Dir: dir, Program: program, Env: []string{"PYTHONPATH=" + filepath.Join(dir, "src")}}
 }
 
-// findPython tries the system's interpreter first, because Debian's packages are only for that one.
+// findPython prefers the virtual environment that .ci/run creates.
 func findPython(t testing.TB, modules []string) string {
 	t.Helper()
-	candidates := []string{"/usr/bin/python3", "python3"}
+	cache, _ := os.UserCacheDir() // Without it, the first candidate is missing.
+	candidates := []string{filepath.Join(cache, "holdfast", "venv", "bin", "python"), "python3"}
 	if chosen := os.Getenv("TEST_PYTHON"); chosen != "" {
 		candidates = []string{chosen}
 	}
@@ -44,9 +45,8 @@ func findPython(t testing.TB, modules []string) string {
 			return program
 		}
 	}
-	debian := "python3-" + strings.ReplaceAll(strings.Join(modules, " python3-"), "_", "-")
 	programtest.Missing(t, "no Python 3.10 or later has the modules "+strings.Join(modules, ", ")+
-		"; set TEST_PYTHON to such an interpreter, or run: apt-get install "+debian)
+		"; set TEST_PYTHON to such an interpreter, or run: .ci/run venv")
 	return ""
 }
 

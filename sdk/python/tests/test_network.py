@@ -12,6 +12,7 @@ import subprocess
 import tempfile
 import threading
 import unittest
+import uuid
 from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler
 from pathlib import Path
@@ -25,13 +26,17 @@ from holdfast import AsyncHoldfast, Holdfast, NotExecutedError, OutcomeUnknownEr
 class Handler(BaseHTTPRequestHandler):
     protocol_version, disable_nagle_algorithm = "HTTP/1.1", True
 
+    def setup(self):
+        super().setup()
+        self.id = str(uuid.uuid4())
+
     def do_POST(self):
         self.user = json.loads(self.rfile.read(int(self.headers["Content-Length"])))["user"]
         self.server.arrivals.put(self.user)
         getattr(self, self.user, self.accept)()
 
     def accept(self):
-        body = json.dumps(order(user=self.user, port=self.client_address[1])).encode()
+        body = json.dumps(order(user=self.user, connection=self.id)).encode()
         self.wfile.write(
             b"HTTP/1.1 201 Created\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body)
         )
@@ -39,6 +44,12 @@ class Handler(BaseHTTPRequestHandler):
     def hang(self):
         self.server.ending.wait()
         self.accept()
+
+    def meet(self):
+        self.server.pair.wait(PATIENCE)
+        self.accept()
+
+    meet_too = meet
 
     def drip(self):
         self.wfile.write(b"HTTP/1.1 201 Created\r\nX-Slow: ")
@@ -60,6 +71,7 @@ class Server(socketserver.ThreadingTCPServer):
             self.socket = tls.wrap_socket(self.socket, server_side=True)
         self.url = f"{'https' if tls else 'http'}://127.0.0.1:{self.server_address[1]}"
         self.arrivals, self.ending = queue.Queue(), threading.Event()
+        self.pair = threading.Barrier(2)
         threading.Thread(target=self.serve_forever, args=[0.005]).start()
 
     def handle_error(self, request, client_address):
@@ -69,6 +81,20 @@ class Server(socketserver.ThreadingTCPServer):
         self.ending.set()
         self.shutdown()
         self.server_close()
+
+
+def self_signed(test):
+    """Returns a server's context, and the file of its certificate."""
+    directory = tempfile.TemporaryDirectory()
+    test.addCleanup(directory.cleanup)
+    cert, key = Path(directory.name, "cert.pem"), Path(directory.name, "key.pem")
+    command = "openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256"
+    names = "-subj /CN=node -addext subjectAltName=IP:127.0.0.1"
+    args = [*command.split(), *names.split(), "-out", cert, "-keyout", key]
+    subprocess.run(args, check=True, capture_output=True)
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(cert, key)
+    return tls, cert
 
 
 class NetworkTests:
@@ -98,7 +124,7 @@ class NetworkTests:
         with ThreadPoolExecutor(8) as threads:
             orders = [r.order for r in threads.map(lambda user: self.place(client, user), users)]
         self.assertEqual([placed["user"] for placed in orders], users)
-        self.assertLessEqual(len({placed["port"] for placed in orders}), 2)
+        self.assertLessEqual(len({placed["connection"] for placed in orders}), 2)
 
     def test_a_dripping_response_ends_at_the_deadline(self):
         client, timeout = self.connect(max_connections=1), 0.2
@@ -146,19 +172,12 @@ class NetworkTests:
         self.assertTrue(proxy.arrivals.empty())
 
     def test_a_private_ca(self):
-        with tempfile.TemporaryDirectory() as directory:
-            cert, key = Path(directory, "cert.pem"), Path(directory, "key.pem")
-            command = "openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256"
-            names = "-subj /CN=node -addext subjectAltName=IP:127.0.0.1"
-            args = [*command.split(), *names.split(), "-out", cert, "-keyout", key]
-            subprocess.run(args, check=True, capture_output=True)
-            tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-            tls.load_cert_chain(cert, key)
-            url = self.serve(tls).url
-            for ca in cert, cert.read_text():
-                self.assertTrue(self.place(self.connect(url, ca=ca), "ada"))
-            with self.assertRaisesRegex(NotExecutedError, "the option ca"):
-                self.place(self.connect(url), "ada")
+        tls, cert = self_signed(self)
+        url = self.serve(tls).url
+        for ca in cert, cert.read_text():
+            self.assertTrue(self.place(self.connect(url, ca=ca), "ada"))
+        with self.assertRaisesRegex(NotExecutedError, "the option ca"):
+            self.place(self.connect(url), "ada")
 
 
 class BlockingTest(NetworkTests, unittest.TestCase):
@@ -172,11 +191,11 @@ class BlockingTest(NetworkTests, unittest.TestCase):
 
     def test_a_forked_process_connects_again(self):
         client = self.connect()
-        port = self.place(client, "ada").order["port"]
+        first = self.place(client, "ada").order["connection"]
+        inherited = client._network._state().pools  # The parent keeps its sockets open.
         # A real fork could deadlock on a lock that one of the server's threads holds.
         with mock.patch("os.getpid", return_value=os.getpid() + 1):
-            inherited = dict(client._network._pools)  # The parent keeps its sockets open.
-            self.assertNotEqual(self.place(client, "ada").order["port"], port)
+            self.assertNotEqual(self.place(client, "ada").order["connection"], first)
             client.close()
         for pool in inherited.values():
             pool.get().transport.close()
@@ -215,13 +234,13 @@ class AsyncTest(NetworkTests, unittest.TestCase):
 
     def test_each_event_loop_has_separate_connections(self):
         client = self.connect()
-        port = self.place(client, "ada").order["port"]
+        first = self.place(client, "ada").order["connection"]
 
         async def elsewhere():
             async with client:
                 return await client.orders.place(LAMP)
 
-        self.assertNotEqual(asyncio.run(elsewhere()).order["port"], port)
+        self.assertNotEqual(asyncio.run(elsewhere()).order["connection"], first)
 
     def test_a_cancellation_at_any_step_is_reported_truly(self):
         async def cancel_after(client, steps):

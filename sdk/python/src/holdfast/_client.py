@@ -28,6 +28,7 @@ from ._retry import Call, Retrier
 from ._routes import Routes
 from ._sender import Listeners, Request, Sender
 from ._skus import AsyncSkus, Skus
+from ._tls import tls_context
 from .types import Check, Version
 
 _Holdfast = TypeVar("_Holdfast", bound="Holdfast")
@@ -239,22 +240,8 @@ def _api_key(option: str, value: object) -> str | None:
 def _tls(
     ca: str | os.PathLike[str] | ssl.SSLContext | None, listeners: Sequence[Listeners]
 ) -> ssl.SSLContext:
-    if isinstance(ca, ssl.SSLContext):
-        return ca
-    if ca is None:
-        if any(node.url.startswith("https:") for kind in listeners for node in kind.routes.nodes):
-            return ssl.create_default_context()
-        return ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # Loading the system's CAs is slow.
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    try:
-        if isinstance(ca, str) and "-----BEGIN" in ca:
-            context.load_verify_locations(cadata=ca)
-        else:
-            context.load_verify_locations(cafile=ca)
-    except (OSError, TypeError, ValueError) as error:
-        message = f"ca must be the path or the content of a PEM file with certificates: {error}"
-        raise InvalidArgumentError(message) from None
-    return context
+    urls = [node.url for kind in listeners for node in kind.routes.nodes]
+    return tls_context(ca, used=any(url.startswith("https:") for url in urls))
 
 
 def _check_connections(limit: int) -> int:

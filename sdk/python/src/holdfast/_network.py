@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 import os
 import queue
+import socket
 import ssl
 import threading
 import time
@@ -21,6 +22,7 @@ import httpx
 
 from ._reply import Failure, closed, timed_out
 from ._routes import Node
+from ._tls import adapt_to_gevent
 
 # A node closes a new connection after five idle seconds, so the client stops using it earlier.
 _ONE_CONNECTION = httpx.Limits(max_connections=1, max_keepalive_connections=1, keepalive_expiry=4)
@@ -114,6 +116,7 @@ class _Connection:
     """A blocking connection. httpx's timeouts apply to each read, so it enforces the deadline."""
 
     def __init__(self, tls: ssl.SSLContext) -> None:
+        adapt_to_gevent(tls)
         self.transport = httpx.HTTPTransport(verify=tls, trust_env=False, limits=_ONE_CONNECTION)
         self._attempt = Attempt(0)
 
@@ -147,6 +150,15 @@ class _Connection:
         return call
 
 
+class _ProcessState:
+    """The connections and locks of one process."""
+
+    def __init__(self) -> None:
+        # A pool has one slot for each connection that is not in use. None is not connected yet.
+        self.pools: dict[Node, queue.LifoQueue[_Connection | None]] = {}
+        self.closing = threading.Event()
+
+
 class BlockingNetwork:
     """Its coroutines block and never suspend. Threads can share it."""
 
@@ -155,22 +167,27 @@ class BlockingNetwork:
     def __init__(self, tls: ssl.SSLContext, max_connections: int) -> None:
         self.is_closed = False
         self._tls, self._max_connections = tls, max_connections
-        self._pid = 0
-        self._forget_parent()
+        self._states: dict[tuple[int, type], _ProcessState] = {}
 
-    def _forget_parent(self) -> None:
-        """After a fork, drops the parent's connections, on which responses would get mixed up."""
-        if self._pid != os.getpid():
-            # A pool has one slot for each connection that is not in use. None is not connected yet.
-            self._pools: dict[Node, queue.LifoQueue[_Connection | None]] = {}
-            self._closing = threading.Event()
-            self._pid = os.getpid()
+    def _state(self) -> _ProcessState:
+        """Starts afresh after a fork, and after gevent has replaced the class of sockets.
+
+        Responses would get mixed up on a parent's connections, and unpatched sockets and locks
+        would block all greenlets. It takes no lock, because a fork can copy a lock that is held.
+        """
+        current = (os.getpid(), socket.socket)
+        if current not in self._states:
+            self._states.setdefault(current, _ProcessState())  # Threads can race here.
+            for other in list(self._states):
+                if other != current:
+                    self._states.pop(other, None)
+        return self._states[current]
 
     def now(self) -> float:
         return time.monotonic()
 
     async def sleep(self, seconds: float) -> None:
-        self._closing.wait(seconds)
+        self._state().closing.wait(seconds)
 
     async def exchange(
         self, node: Node, build: Callable[[], httpx.Request], attempt: Attempt
@@ -196,19 +213,18 @@ class BlockingNetwork:
                     connection.transport.close()
 
     def _pool_of(self, node: Node) -> "queue.LifoQueue[_Connection | None]":
-        self._forget_parent()
-        if node not in self._pools:
+        pools = self._state().pools
+        if node not in pools:
             pool: queue.LifoQueue[_Connection | None] = queue.LifoQueue()
             for _ in range(self._max_connections):
                 pool.put(None)
-            self._pools.setdefault(node, pool)
-        return self._pools[node]
+            pools.setdefault(node, pool)
+        return pools[node]
 
     def close(self) -> None:
-        self._forget_parent()
         self.is_closed = True
-        self._closing.set()
-        for pool in list(self._pools.values()):
+        self._state().closing.set()
+        for pool in list(self._state().pools.values()):
             with contextlib.suppress(queue.Empty):
                 while True:
                     connection = pool.get_nowait()
