@@ -318,7 +318,7 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "Holdfast relay {{ $labels.instance }}: webhooks do not arrive"
+          summary: "Holdfast relay {{ $labels.instance }}: events do not arrive"
           description: "For five minutes, the relay has been down, more than a minute behind, or unable to read the feed."
           runbook: docs/operating/monitoring.md#holdfastrelaystalled
       - alert: HoldfastRelaySkippedEvents

@@ -1051,7 +1051,7 @@ tests:
               job: "holdfast-relay"
               instance: "down"
             exp_annotations:
-              summary: "Holdfast relay down: webhooks do not arrive"
+              summary: "Holdfast relay down: events do not arrive"
               description: "For five minutes, the relay has been down, more than a minute behind, or unable to read the feed."
               runbook: docs/operating/monitoring.md#holdfastrelaystalled
           - exp_labels:
@@ -1059,7 +1059,7 @@ tests:
               job: "holdfast-relay"
               instance: "blocked"
             exp_annotations:
-              summary: "Holdfast relay blocked: webhooks do not arrive"
+              summary: "Holdfast relay blocked: events do not arrive"
               description: "For five minutes, the relay has been down, more than a minute behind, or unable to read the feed."
               runbook: docs/operating/monitoring.md#holdfastrelaystalled
           - exp_labels:
@@ -1067,7 +1067,7 @@ tests:
               job: "holdfast-relay"
               instance: "alone"
             exp_annotations:
-              summary: "Holdfast relay alone: webhooks do not arrive"
+              summary: "Holdfast relay alone: events do not arrive"
               description: "For five minutes, the relay has been down, more than a minute behind, or unable to read the feed."
               runbook: docs/operating/monitoring.md#holdfastrelaystalled
   - name: HoldfastRelayStalled does not fire

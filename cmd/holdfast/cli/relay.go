@@ -8,6 +8,8 @@ import (
 	"net/http"
 	"os/signal"
 	"path/filepath"
+	"slices"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -15,6 +17,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"holdfast/client"
 	"holdfast/cmd/holdfast/relay"
@@ -27,17 +30,23 @@ type relayOptions struct {
 	remote
 	relay                               relay.Config
 	receiver                            relay.ReceiverConfig
+	kafka                               kafkaOptions
 	secretFile, receiverCA, metricsAddr string
 }
 
 func (a *app) feedRelayCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "relay", Short: "Send events to a URL as signed webhooks", Args: exactly(),
-		Example: "  holdfast feed relay --url https://shop.example/hooks --secret-file hook.secret --state-file hook.state",
-		Long: `Send pages of events in order and at least once, signed according to Standard Webhooks. Events are
-retried until the receiver responds with 2xx. Pages grow while the receiver is quick, and shrink
-when it fails. A key with the role read is enough. Secrets, keys and CAs are reloaded when their
-files change.
+		Use: "relay", Short: "Send events to a URL as signed webhooks, or to Kafka", Args: exactly(),
+		Example: "  holdfast feed relay --url https://shop.example/hooks --secret-file hook.secret --state-file hook.state\n" +
+			"  holdfast feed relay --kafka-brokers 127.0.0.1:9092 --kafka-topic holdfast.events --state-file kafka.state",
+		Long: `Send the change feed to one destination, in order and at least once. A key with the role read is
+enough. Secrets, keys and certificates are reloaded when their files change.
+
+With --kafka-brokers, each event becomes a record whose key is the event's SKU. Events are retried
+until all in-sync replicas have them. The topic must exist.
+
+With --url, pages of events are signed according to Standard Webhooks, and retried until the
+receiver responds with 2xx. Pages grow while the receiver is quick, and shrink when it fails.
 Create a secret with: echo "whsec_$(openssl rand -base64 32)" > hook.secret
 
 The relay exits with 1 if the receiver responds with 410, or if the cluster rejects the cursor.`,
@@ -46,14 +55,16 @@ The relay exits with 1 if the receiver responds with 410, or if the cluster reje
 	o.defineFlags(cmd)
 	f := cmd.Flags()
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		for _, name := range []string{"url", "secret-file", "state-file"} {
-			if f.Lookup(name).Value.String() == "" {
-				return usagef("--%s is missing", name)
-			}
+		if err := o.checkDestination(f); err != nil {
+			return err
 		}
 		if err := o.checkValues(); err != nil {
 			return err
 		}
+		if o.kafka.chosen() && !f.Changed("max-page-bytes") {
+			o.relay.MaxBytes = relay.DefaultKafkaPageBytes
+		}
+		o.kafka.ExplicitTLS = f.Changed("kafka-tls")
 		o.relay.ExplicitCursor = f.Changed("cursor")
 		o.relay.Logger = slog.New(slog.NewTextHandler(a.Err, nil))
 		if a.output == "json" {
@@ -71,24 +82,54 @@ The relay exits with 1 if the receiver responds with 410, or if the cluster reje
 
 func (o *relayOptions) defineFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.StringVar(&o.receiver.URL, "url", "", "URL of the receiver: https, or http on loopback (required)")
+	f.StringVar(&o.receiver.URL, "url", "", "URL of the receiver: https, or http on loopback (required without --kafka-brokers)")
 	f.BoolVar(&o.receiver.AllowHTTP, "allow-http", false, "allow http for any host; only for a private network, because events contain user names")
-	f.DurationVar(&o.receiver.Timeout, "receiver-timeout", relay.DefaultTimeout, "time in which the receiver must respond")
+	f.DurationVar(&o.receiver.Timeout, "receiver-timeout", relay.DefaultTimeout, "time in which the receiver or Kafka must respond")
 	f.StringVar(&o.receiverCA, "receiver-ca", "", "PEM CA certificates for verifying the receiver (default: system CAs and --ca)")
-	f.StringVar(&o.secretFile, "secret-file", "", "file with one whsec_ secret, or two during a rotation (required)")
+	f.StringVar(&o.secretFile, "secret-file", "", "file with one whsec_ secret, or two during a rotation (required with --url)")
 	f.StringVar(&o.relay.StateFile, "state-file", "", "file in which the relay keeps its position (required)")
 	f.StringVar(&o.relay.Query.Cursor, "cursor", client.FeedNow, "position to start at without a state file: a cursor, start, now or stored")
 	f.StringVar(&o.relay.Query.SKU, "sku", "", "SKU whose events to send (default: all SKUs)")
 	f.StringSliceVar(&o.relay.Query.Types, "types", nil, "prefixes of the event types to send (default: all types)")
 	f.BoolVar(&o.relay.Single, "single", false, "send one event per request instead of pages")
 	f.IntVar(&o.relay.MaxEvents, "max-page-events", relay.DefaultPageEvents, "maximum number of events in a page")
-	f.IntVar(&o.relay.MaxBytes, "max-page-bytes", relay.DefaultPageBytes, "maximum size of a page's body")
+	f.IntVar(&o.relay.MaxBytes, "max-page-bytes", relay.DefaultPageBytes,
+		fmt.Sprintf("maximum size of a page's body; for Kafka, %d unless it is set", relay.DefaultKafkaPageBytes))
 	f.DurationVar(&o.relay.Heartbeat, "heartbeat", relay.DefaultHeartbeat,
 		"time without a page after which an empty page moves the receiver's cursor; 0 disables it")
 	f.StringVar(&o.metricsAddr, "metrics-addr", "", "host:port on which to serve /metrics, without authentication (default: none)")
+	o.kafka.defineFlags(f)
 	o.admin(cmd)
 	cmd.Flag("admin-addr").Usage = "comma-separated admin listeners"
 	cmd.Flag("timeout").Usage = "timeout of a request to a node"
+}
+
+// webhookFlags have no meaning for Kafka.
+var webhookFlags = []string{"url", "allow-http", "receiver-ca", "secret-file", "single", "heartbeat"}
+
+// checkDestination requires the flags of one destination, and rejects those of the other.
+func (o *relayOptions) checkDestination(f *pflag.FlagSet) (err error) {
+	required := []string{"secret-file", "state-file"}
+	if o.kafka.chosen() {
+		required = []string{"kafka-topic", "state-file"}
+	} else if o.receiver.URL == "" {
+		return usagef("--url is missing; or pass --kafka-brokers and --kafka-topic")
+	}
+	for _, name := range required {
+		if f.Lookup(name).Value.String() == "" {
+			return usagef("--%s is missing", name)
+		}
+	}
+	f.VisitAll(func(flag *pflag.Flag) {
+		switch {
+		case flag.Value.String() == flag.DefValue:
+		case o.kafka.chosen() && slices.Contains(webhookFlags, flag.Name):
+			err = usagef("--%s is for webhooks; remove it or --kafka-brokers, and run one relay for each destination", flag.Name)
+		case !o.kafka.chosen() && strings.HasPrefix(flag.Name, "kafka-"):
+			err = usagef("--%s needs --kafka-brokers instead of --url", flag.Name)
+		}
+	})
+	return err
 }
 
 func (o *relayOptions) checkValues() error {
@@ -120,7 +161,6 @@ func (o *relayOptions) runRelay(ctx context.Context) error {
 		return err
 	}
 	defer clients.closeNodes()
-	cfg.Receiver = clients.receiver
 	cfg.Nodes = clients.currentNodes
 	stateFile, err := filepath.Abs(cfg.StateFile)
 	if err != nil {
@@ -141,6 +181,12 @@ func (o *relayOptions) runRelay(ctx context.Context) error {
 	ctx, stopWatching := context.WithCancel(ctx)
 	defer stopWatching()
 	watching.Go(func() { watcher.Run(ctx) })
+	if clients.kafka != nil {
+		cfg.Destination = clients.kafka
+		watching.Go(func() { clients.kafka.LogStatus(ctx, cfg.Logger) })
+	} else {
+		cfg.Destination = clients.receiver
+	}
 	return remoteError(o.withHint(relay.Run(ctx, cfg)))
 }
 
@@ -170,7 +216,7 @@ func (a *app) feedSkipCommand() *cobra.Command {
 	return a.relayRequestCommand(relay.Skip, &cobra.Command{
 		Use: "skip EVENT", Short: "Set aside an event that blocks a relay",
 		Example: "  holdfast feed skip k7m2q-2-907-1-0 --state-file hook.state",
-		Long: `Make a relay continue without an event that its receiver rejects. The relay's log names the event.
+		Long: `Make a relay continue without an event that its destination rejects. The log names the event.
 The relay keeps the event in a file until "holdfast feed resend". A running relay acts within a
 second or after its current request, and a stopped relay at its next start.`,
 	})

@@ -17,8 +17,10 @@ import (
 // relayClients holds the parts of a relay that depend on files. Each file is reloaded separately,
 // so that a broken one does not hold up the others.
 type relayClients struct {
-	options  *relayOptions
+	options *relayOptions
+	// One of receiver and kafka is nil.
 	receiver *relay.Receiver
+	kafka    *relay.Kafka
 	// nodeConfig is the configuration of nodes. Only the watcher uses it after the start.
 	nodeConfig client.Config
 	nodes      atomic.Pointer[[]*client.Client]
@@ -32,7 +34,11 @@ func (o *relayOptions) openClients(w *secrets.Watcher) (_ *relayClients, err err
 	w.Watch("nodes' CAs", c.reloadCAs, o.caFile)
 	w.Watch("API key", c.reloadKey, o.keyFile)
 
-	c.receiver, err = o.newReceiver()
+	if o.kafka.chosen() {
+		c.kafka, err = o.kafka.open(w, o.receiver.Timeout)
+	} else {
+		c.receiver, err = o.newReceiver()
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -66,7 +72,7 @@ func (c *relayClients) reloadReceiverCAs() error {
 func (c *relayClients) reloadCAs() (err error) {
 	cfg := c.nodeConfig
 	cfg.RootCAs, err = secrets.ReadCAs(c.options.caFile)
-	if err == nil && c.options.receiverCA == "" {
+	if err == nil && c.receiver != nil && c.options.receiverCA == "" {
 		err = c.reloadReceiverCAs()
 	}
 	if err != nil {

@@ -3,6 +3,7 @@ package cli
 import (
 	"crypto/rand"
 	"encoding/pem"
+	"errors"
 	"log/slog"
 	"maps"
 	"net/http"
@@ -48,6 +49,12 @@ func relayFiles() (*pflag.FlagSet, func(*secrets.Watcher) error) {
 	}
 }
 
+func kafkaFiles() (*pflag.FlagSet, func(*secrets.Watcher) error) {
+	flags, open := relayFiles()
+	args := "--kafka-brokers kafka.example:9093 --kafka-topic events --kafka-sasl plain --kafka-user relay"
+	return flags, func(w *secrets.Watcher) error { return errors.Join(flags.Parse(strings.Fields(args)), open(w)) }
+}
+
 func TestEveryFileFlagIsReloaded(t *testing.T) {
 	made, err := peer.IssueCerts(peer.CertRequest{Dir: t.TempDir(), Nodes: []string{"n1"}, Days: 1})
 	if err != nil {
@@ -72,6 +79,8 @@ func TestEveryFileFlagIsReloaded(t *testing.T) {
 		}},
 		{nodeFiles, map[string]string{"join-token-file": peer.NewToken()}},
 		{relayFiles, map[string]string{"secret-file": "whsec_" + strings.Repeat("A", 32), "api-key-file": apiKey, "ca": ca, "receiver-ca": ca}},
+		// A part of a longer password would be a valid password.
+		{kafkaFiles, map[string]string{"ca": ca, "kafka-ca": ca, "kafka-cert": cert, "kafka-key": key, "kafka-password-file": "p"}},
 	} {
 		covered = slices.AppendSeq(covered, maps.Keys(c.files))
 		synctest.Test(t, func(t *testing.T) { breakAndRepairEachFile(t, c.command, c.files) })

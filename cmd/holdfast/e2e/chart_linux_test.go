@@ -162,6 +162,10 @@ func TestChartValues(t *testing.T) {
 		"MySQL and settings": {"{database: {sink: 'mysql://u@db:3306/d?tls=true', ca: {secretName: db}, password: {secretName: db}}, settings: {feed-bytes: 4000000000, hot-rps: 0}}", map[string]string{
 			node + "args": "tls=true&password_file=.*&sslrootcert=.*--feed-bytes=4000000000 --hot-rps=0 ",
 		}},
+		"Kafka": {"relay: {enabled: true, kafka: {brokers: ['a:1', 'b:1'], caKey: my.crt, clientCertificate: true, sasl: plain, user: u}}", map[string]string{
+			"StatefulSet/holdfast-relay spec.template.spec.containers.0.args": `relay --kafka-brokers=a:1,b:1 .*--kafka-user=u .*--kafka-ca=.*--kafka-key=.*--kafka-password-file=\S+ --state-file`,
+			"StatefulSet/holdfast-relay spec.template.spec.volumes":           "my.crt path:kafka-ca.*kafka.crt.*kafka.key.*kafka.password path:kafka-password-file",
+		}},
 		"large numbers": {"{site: {generation: 20261228, stopped: true}, promotion: {enabled: true}, rollout: {drainSeconds: 1000000, catchUpSeconds: 1000000, partition: 1000000}}", map[string]string{
 			node + "args":                 "generation-20261228 .*--drain-timeout=1000000s",
 			"StatefulSet/holdfast spec":   "minReadySeconds:1000000 .*initialDelaySeconds:1000000 .*partition:1000000",
@@ -204,6 +208,8 @@ func TestChartMistakes(t *testing.T) {
 		{"--set=nodeIds.holdfast-0=" + strings.Repeat("a", 65), "maxLength"},
 		{"--set=site.name=west,site.join={holdfast-1.east:8082},networkPolicy.enabled=false", "its own release name"},
 		{"--set=relay.enabled=true", "set relay.url"},
+		{"--set=relay.enabled=true,relay.url=https://shop,relay.kafka.brokers={k:1}", "exactly one destination"},
+		{"--set=relay.kafka.sasl=plain", "relay.kafka.user together"},
 		{"--set=relay.enabled=true,relay.url=http://shop", "add --allow-http"},
 		{"--set=site.join={a:8082}", "set networkPolicy.otherSite"},
 		{"--set=site.join={a:8082},networkPolicy.enabled=false", "set site.name"},

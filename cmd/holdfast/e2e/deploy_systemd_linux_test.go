@@ -240,17 +240,22 @@ func TestRelayUnitSettings(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	examples := regexp.MustCompile(`(?m)^#(HOLDFAST_[A-Z_]+)=(.*)$`).FindAllStringSubmatch(string(env), -1)
-	if len(examples) < 7 {
-		t.Fatalf("%q", examples)
-	}
-	for _, e := range examples {
-		t.Setenv(e[1], e[2])
-	}
 	_, unit := unitFile(t, "holdfast-relay.service")
 	_, start, _ := strings.Cut(unit, "\nExecStart=")
 	start, _, _ = strings.Cut(start, "\n")
-	if code, text := runFailing(t, strings.Fields(start)[1:]...); code != 2 || !strings.Contains(text, "open /etc/holdfast/hook.secret") {
-		t.Errorf("exit code %d: %s", code, text)
+	sections := strings.Split(string(env), "# Destination:")
+	for i, secret := range []string{"hook.secret", "kafka-ca.pem"} {
+		t.Run(secret, func(t *testing.T) {
+			examples := regexp.MustCompile(`(?m)^#(HOLDFAST_[A-Z_]+)=(.*)$`).FindAllStringSubmatch(sections[0]+sections[i+1], -1)
+			if len(examples) < 7 {
+				t.Fatalf("%q", examples)
+			}
+			for _, e := range examples {
+				t.Setenv(e[1], e[2])
+			}
+			if code, text := runFailing(t, strings.Fields(start)[1:]...); code != 2 || !strings.Contains(text, secret+": no such file") {
+				t.Errorf("exit code %d: %s", code, text)
+			}
+		})
 	}
 }

@@ -1,10 +1,8 @@
 package e2e
 
 import (
-	"bytes"
 	"encoding/json"
 	"encoding/pem"
-	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -23,6 +21,7 @@ import (
 
 	"holdfast/bench/fleet/child"
 	"holdfast/client"
+	"holdfast/internal/testkit/logtest"
 	"holdfast/internal/testkit/waittest"
 )
 
@@ -70,10 +69,10 @@ func webhookReceiver(t *testing.T, addr string, calls chan<- webhookCall) (stop 
 	return stop
 }
 
-// relayProcess is "holdfast feed relay". Its log may be read after wait.
+// relayProcess is "holdfast feed relay".
 type relayProcess struct {
 	*exec.Cmd
-	log bytes.Buffer
+	log logtest.Journal
 }
 
 func launchRelay(t testing.TB, dir, admin, url string, args ...string) *relayProcess {
@@ -81,8 +80,14 @@ func launchRelay(t testing.TB, dir, admin, url string, args ...string) *relayPro
 	if err := os.WriteFile(filepath.Join(dir, "secret"), []byte(hookSecret+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	p := &relayProcess{Cmd: exec.CommandContext(waittest.Context(t), program(t), "feed", "relay", "--admin-addr", admin,
-		"--url", url, "--secret-file", "secret", "--state-file", "state", "--cursor", "start", "--types", "order")}
+	return launchRelayTo(t, dir, admin, append([]string{"--url", url, "--secret-file", "secret", "--types", "order"}, args...)...)
+}
+
+// launchRelayTo takes the flags of a destination.
+func launchRelayTo(t testing.TB, dir, admin string, args ...string) *relayProcess {
+	t.Helper()
+	p := &relayProcess{Cmd: exec.CommandContext(t.Context(), program(t), "feed", "relay", "--admin-addr", admin,
+		"--state-file", "state", "--cursor", "start")}
 	p.Args = append(p.Args, args...)
 	p.Dir, p.Stderr = dir, &p.log
 	if err := p.Start(); err != nil {
@@ -94,6 +99,7 @@ func launchRelay(t testing.TB, dir, admin, url string, args ...string) *relayPro
 
 // end sends a signal, which may be 0, and returns the exit code.
 func (p *relayProcess) end(signal syscall.Signal) int {
+	defer time.AfterFunc(waittest.Patience, func() { _ = p.Process.Kill() }).Stop()
 	_ = p.Process.Signal(signal) // fails if the process has exited
 	_ = p.Wait()                 // The result is in ProcessState.
 	return p.ProcessState.ExitCode()
@@ -175,7 +181,7 @@ func TestFeedRelay(t *testing.T) {
 func TestFeedRelayRefusesAnEmptyCursor(t *testing.T) {
 	t.Parallel()
 	relay := launchRelay(t, t.TempDir(), "127.0.0.1:1", "http://127.0.0.1:1/", "--cursor", "")
-	if code := relay.end(0); code != 2 || !bytes.Contains(relay.log.Bytes(), []byte("--cursor is empty")) {
+	if code := relay.end(0); code != 2 || !strings.Contains(relay.log.String(), "--cursor is empty") {
 		t.Errorf("exit code %d: %s", code, &relay.log)
 	}
 }
@@ -200,60 +206,24 @@ func TestFeedRelayFlags(t *testing.T) {
 		relay := launchRelay(t, dir, addrs[0]+","+n.Ready.Admin, receiver.URL,
 			flag, "ca.pem", "--metrics-addr", addrs[1], "--state-file", "state"+flag)
 		waittest.Until(t, "the metrics count three events with "+flag, func() bool {
-			resp, err := http.Get("http://" + addrs[1] + "/metrics")
-			if err != nil {
-				return false
-			}
-			defer resp.Body.Close()
-			text, _ := io.ReadAll(resp.Body)
-			return bytes.Contains(text, []byte("\nholdfast_relay_events_total 3\n"))
+			return relayedEvents(addrs[1]) == 3
 		})
 		relay.end(syscall.SIGTERM)
 	}
 }
 
-// BenchmarkRelay measures a relay process that sends b.N events of one SKU from a node process. The
-// receiver verifies and decodes each page, and adds a round trip of 50 ms. The time includes the
-// relay's start and the growth of its pages, so use -benchtime 400000x.
-func BenchmarkRelay(b *testing.B) {
-	const roundTrip, batch = 50 * time.Millisecond, 1000
-	n := launch(b, b.TempDir(), "--sink", "none")
-	c := clientOf(b, n).Retrying(client.RetryPolicy{})
-	if _, err := c.CreateSKU(b.Context(), client.SKUSpec{SKU: "concert", Stock: int64(b.N), Mode: "on_order"}); err != nil {
-		b.Fatal(err)
+// relayedEvents returns a relay's count of accepted events, or 0 if it serves no metrics yet.
+func relayedEvents(metricsAddr string) int {
+	resp, err := http.Get("http://" + metricsAddr + "/metrics")
+	if err != nil {
+		return 0
 	}
-	items := make([]client.BatchItem, b.N)
-	for i := range items {
-		order := client.NewOrder{SKU: "concert", User: fmt.Sprintf("%036d", i), ClientRef: fmt.Sprintf("%036d", i)}
-		items[i] = client.BatchItem{Key: fmt.Sprint(i), NewOrder: order}
-	}
-	for part := range slices.Chunk(items, batch) {
-		if _, err := c.PlaceBatch(b.Context(), part); err != nil {
-			b.Fatal(err)
-		}
-	}
-	hook, _ := webhooks.NewWebhook(hookSecret)
-	counts := make(chan int, b.N)
-	receiver := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		var message struct {
-			Data struct{ Events []struct{ ID string } }
-		}
-		body, err := io.ReadAll(r.Body)
-		if err := errors.Join(err, hook.Verify(body, r.Header), json.Unmarshal(body, &message)); err != nil {
-			b.Error(err)
-		}
-		<-time.After(roundTrip)
-		counts <- len(message.Data.Events)
-	}))
-	b.Cleanup(receiver.Close)
-	b.ResetTimer()
-	launchRelay(b, b.TempDir(), n.Ready.Admin, receiver.URL)
-	pages := 0
-	for events := 0; events < b.N; pages++ {
-		events += waittest.Receive(b, "a webhook", counts)
-	}
-	b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "events/s")
-	b.ReportMetric(float64(pages), "pages")
+	defer resp.Body.Close()
+	text, _ := io.ReadAll(resp.Body)
+	_, value, _ := strings.Cut(string(text), "\nholdfast_relay_events_total ")
+	var count float64
+	_, _ = fmt.Sscan(value, &count)
+	return int(count)
 }
 
 // sellTickets sells out a new SKU, and returns the IDs of its orders in log order.

@@ -64,7 +64,7 @@ func firstWebhook(t *testing.T, single bool) webhook {
 	}
 	err = relay.Run(ctx, relay.Config{
 		Nodes: func() []*client.Client { return []*client.Client{node} },
-		Query: client.FeedQuery{Cursor: client.FeedStart}, Single: single, Receiver: receiver,
+		Query: client.FeedQuery{Cursor: client.FeedStart}, Single: single, Destination: receiver,
 		MaxEvents: relay.DefaultPageEvents, MaxBytes: relay.DefaultPageBytes, StateFile: "dir/state", FS: vfstest.NewFS(),
 		Logger: slog.New(slog.DiscardHandler), WithHint: func(err error) error { return err }, SkipCommand: strings.Clone,
 	})

@@ -6,7 +6,16 @@ import (
 	"crypto/x509"
 	"errors"
 	"net/http"
+	"time"
 )
+
+// failure is a failed attempt to deliver a message.
+type failure struct {
+	cause      *cause
+	err        error
+	cursor     string        // the destination's cursor, if it has reported that
+	retryAfter time.Duration // the shortest pause that the destination has requested
+}
 
 // cause is a kind of failed delivery.
 type cause struct {
@@ -17,6 +26,7 @@ type cause struct {
 	advice  string
 }
 
+// The causes of a failed webhook.
 var (
 	causeUnreachable = &cause{"unreachable", false, "check that the receiver runs, and the host and port in --url"}
 	causeUntrusted   = &cause{"untrusted", false, "pass the certificate of the receiver's CA with --receiver-ca FILE"}

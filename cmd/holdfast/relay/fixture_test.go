@@ -37,7 +37,9 @@ type fixture struct {
 	log strings.Builder
 
 	// feed has one character per event: x is selected and . is filtered. A cursor is an offset.
-	feed       string
+	feed string
+	// fields returns the JSON of an event after its ID and time.
+	fields     func(offset int) string
 	pageEvents int
 	problems   []int // statuses of the next reads
 	// delays has one item for each node, which responds that much later.
@@ -57,6 +59,7 @@ type fixture struct {
 
 func newFixture(t *testing.T, feed string) *fixture {
 	f := &fixture{t: t, fs: vfstest.NewFS(), feed: feed, pageEvents: 3000, delays: []time.Duration{0}, behave: accept}
+	f.fields = func(offset int) string { return fmt.Sprintf(`"sku":"<%0230d>"`, offset) }
 	f.cfg = Config{
 		Query: client.FeedQuery{Cursor: "0"}, MaxEvents: DefaultPageEvents, MaxBytes: DefaultPageBytes, Heartbeat: DefaultHeartbeat,
 		StateFile: stateFile, Logger: slog.New(slog.NewTextHandler(&f.log, nil)),
@@ -70,16 +73,6 @@ func newFixture(t *testing.T, feed string) *fixture {
 func (f *fixture) run(d time.Duration) error {
 	ctx, stop := context.WithTimeout(f.t.Context(), d)
 	defer stop()
-	cfg := f.cfg
-	var nodes []*client.Client
-	cfg.Nodes = func() []*client.Client { return nodes }
-	for port := range f.delays {
-		node, err := client.New(client.Config{AdminAddr: fmt.Sprint("node:", port+1), HTTP: &http.Client{Transport: f}})
-		if err != nil {
-			f.t.Fatal(err)
-		}
-		nodes = append(nodes, node)
-	}
 	receiver, err := NewReceiver(ReceiverConfig{
 		URL: "http://shop.example/hooks", AllowHTTP: true, Secrets: strings.Join(secrets, "\n"), Timeout: DefaultTimeout,
 	})
@@ -98,8 +91,22 @@ func (f *fixture) run(d time.Duration) error {
 		}
 		return conns.dial()
 	}
-	cfg.Receiver, cfg.FS = receiver, f.fs
-	return Run(ctx, cfg)
+	return Run(ctx, f.config(receiver))
+}
+
+func (f *fixture) config(to Destination) Config {
+	cfg := f.cfg
+	var nodes []*client.Client
+	cfg.Nodes = func() []*client.Client { return nodes }
+	for port := range f.delays {
+		node, err := client.New(client.Config{AdminAddr: fmt.Sprint("node:", port+1), HTTP: &http.Client{Transport: f}})
+		if err != nil {
+			f.t.Fatal(err)
+		}
+		nodes = append(nodes, node)
+	}
+	cfg.Destination, cfg.FS = to, f.fs
+	return cfg
 }
 
 func (f *fixture) mustRun(d time.Duration) {
@@ -185,7 +192,7 @@ func (f *fixture) RoundTrip(r *http.Request) (*http.Response, error) {
 	var events []string
 	for i := from; i < to; i++ {
 		if f.feed[i] == 'x' {
-			events = append(events, fmt.Sprintf(`{"id":%q,"timestamp":"2026-11-11T12:00:00.000Z","sku":"<%0230d>"}`, eventID(i), i))
+			events = append(events, fmt.Sprintf(`{"id":%q,"timestamp":"2026-11-11T12:00:00.000Z",%s}`, eventID(i), f.fields(i)))
 		}
 	}
 	fmt.Fprintf(w, `{"cursor":%q,"next_cursor":"%d","events":[%s]}`, cursor, to, strings.Join(events, ","))

@@ -18,39 +18,48 @@ const (
 	envelopeBytes = len(pageHead) + len(timeLayout) + len("false") + len(pageTail)
 )
 
-// message is one webhook. It depends only on the state, so a retry has the same ID and body.
+// message is one delivery. It depends only on the state, so a retry has the same ID and body.
 type message struct {
-	id   string
-	body []byte
-	// items is the number of pending items that the message covers.
-	items int
-	// events has the IDs of the events in the body.
-	events []string
+	id string
+	// items is the number of pending items that the message covers, with or without an event.
+	items  int
+	events []item
+	// head and tail enclose the events in a webhook. They are empty for a single event.
+	head, tail string
 }
+
+// body returns the message as a webhook.
+func (m *message) body() []byte {
+	body := append(make([]byte, 0, m.size()), m.head...)
+	for i, e := range m.events {
+		if i > 0 {
+			body = append(body, ',')
+		}
+		body = append(body, e.event...)
+	}
+	return append(body, m.tail...)
+}
+
+// size returns the length of the body.
+func (m *message) size() int { return len(m.head) + max(eventBytes(m.events)-1, 0) + len(m.tail) }
 
 // page returns the message with the first n pending items.
 func (s *state) page(n int) message {
 	items := s.Pending[:n]
 	last := s.Pending[n-1]
 	next := cursorAfter(s.Chain, items)
-	m := message{items: n, body: make([]byte, 0, s.pageBytes(n))}
+	m := message{items: n, events: make([]item, 0, n), tail: pageTail}
 	timestamp := time.UnixMilli(last.Time).UTC().Format(timeLayout)
-	m.body = fmt.Appendf(m.body, pageHead, timestamp, s.pageCursor(), next, last.More || last.Next == "")
+	m.head = fmt.Sprintf(pageHead, timestamp, s.pageCursor(), next, last.More || last.Next == "")
 	for _, e := range items {
-		if !e.hasEvent() {
-			continue
+		if e.hasEvent() {
+			m.events = append(m.events, e)
 		}
-		if len(m.events) > 0 {
-			m.body = append(m.body, ',')
-		}
-		m.body = append(m.body, e.event...)
-		m.events = append(m.events, e.ID)
 	}
-	m.body = append(m.body, pageTail...)
 	if len(m.events) == 0 {
 		m.id = fmt.Sprintf("heartbeat_%.12x", sha256.Sum256([]byte(s.pageCursor()+" "+next)))
 	} else {
-		m.id = m.events[0] + "_" + m.events[len(m.events)-1]
+		m.id = m.events[0].ID + "_" + m.events[len(m.events)-1].ID
 	}
 	return m
 }
@@ -58,7 +67,7 @@ func (s *state) page(n int) message {
 // single returns a message that contains only the first pending event.
 func (s *state) single() message {
 	e := s.Pending[0]
-	return message{id: e.ID, body: e.event, items: 1, events: []string{e.ID}}
+	return message{id: e.ID, items: 1, events: []item{e}}
 }
 
 // fit returns how many pending items fit into a page, but at least one.

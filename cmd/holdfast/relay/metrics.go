@@ -18,13 +18,13 @@ func newMetrics(registerer prometheus.Registerer) metrics {
 	}
 	return metrics{
 		events: f.NewCounter(prometheus.CounterOpts{
-			Name: "holdfast_relay_events_total", Help: "Events that the receiver has accepted.",
+			Name: "holdfast_relay_events_total", Help: "Events that the destination has accepted.",
 		}),
 		failures: f.NewCounterVec(prometheus.CounterOpts{
-			Name: "holdfast_relay_failures_total", Help: "Failed requests to the receiver or, with the reason feed, to a node.",
+			Name: "holdfast_relay_failures_total", Help: "Failed requests to the destination or, with the reason feed, to a node.",
 		}, []string{"reason"}),
 		oldest:    gauge("holdfast_relay_pending_timestamp_seconds", "Time of the first pending event, or 0 if there is none."),
 		pageBytes: gauge("holdfast_relay_page_bytes", "Current limit for the body of a page (max-page-bytes)."),
-		skipped:   gauge("holdfast_relay_skipped_events", "Skipped events that the receiver has not accepted yet."),
+		skipped:   gauge("holdfast_relay_skipped_events", "Skipped events that the destination has not accepted yet."),
 	}
 }

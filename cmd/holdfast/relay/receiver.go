@@ -24,6 +24,8 @@ import (
 const (
 	// DefaultTimeout is the lowest timeout that Standard Webhooks recommends.
 	DefaultTimeout = 15 * time.Second
+	// maxWebhookPause is long, because a receiver can be down for hours.
+	maxWebhookPause = 5 * time.Minute
 	// maxRetryAfter keeps a mistaken header from stopping the relay until its cursor expires.
 	maxRetryAfter = time.Hour
 	// Standard Webhooks defines the size of a secret.
@@ -73,8 +75,7 @@ func NewReceiver(cfg ReceiverConfig) (*Receiver, error) {
 	if !isHTTP || u.Hostname() == "" || u.User != nil {
 		return nil, errors.New("--url must have the form https://HOST/PATH; on loopback, http://127.0.0.1:PORT/PATH is allowed too")
 	}
-	ip, _ := netip.ParseAddr(u.Hostname())
-	if loopback := u.Hostname() == "localhost" || ip.IsLoopback(); u.Scheme == "http" && !loopback && !cfg.AllowHTTP {
+	if u.Scheme == "http" && !isLoopback(u.Hostname()) && !cfg.AllowHTTP {
 		return nil, errors.New("--url must use https, because events contain user names; in a private network, add --allow-http")
 	}
 	r := &Receiver{url: cfg.URL, timeout: cfg.Timeout}
@@ -83,6 +84,11 @@ func NewReceiver(cfg ReceiverConfig) (*Receiver, error) {
 		return nil, err
 	}
 	return r, nil
+}
+
+func isLoopback(host string) bool {
+	ip, _ := netip.ParseAddr(host)
+	return host == "localhost" || ip.IsLoopback()
 }
 
 // SetRootCAs replaces ReceiverConfig.RootCAs for later requests.
@@ -120,6 +126,20 @@ func (r *Receiver) SetSecrets(text string) error {
 	return nil
 }
 
+func (r *Receiver) traits() traits {
+	return traits{checksCursor: true, timeout: r.timeout, maxPause: maxWebhookPause}
+}
+
+func (r *Receiver) disconnect() { r.transport.Load().CloseIdleConnections() }
+
+func (r *Receiver) deliver(ctx context.Context, m *message) *failure {
+	resp := r.post(ctx, m)
+	if resp.err == nil {
+		return nil
+	}
+	return &failure{cause: resp.cause(), err: resp.err, cursor: resp.header.Get(cursorHeader), retryAfter: resp.retryAfter()}
+}
+
 // post sends m once.
 func (r *Receiver) post(ctx context.Context, m *message) response {
 	ctx, cancel := context.WithTimeout(ctx, r.timeout)
@@ -145,7 +165,8 @@ func (r *Receiver) post(ctx context.Context, m *message) response {
 
 // newRequest signs m with the current time.
 func (r *Receiver) newRequest(ctx context.Context, m *message) (*http.Request, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, r.url, bytes.NewReader(m.body))
+	body := m.body()
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, r.url, bytes.NewReader(body))
 	if err != nil {
 		return nil, err
 	}
@@ -153,7 +174,7 @@ func (r *Receiver) newRequest(ctx context.Context, m *message) (*http.Request, e
 	signers := *r.signers.Load()
 	signatures := make([]string, len(signers))
 	for i, signer := range signers {
-		signatures[i], err = signer.Sign(m.id, now, m.body)
+		signatures[i], err = signer.Sign(m.id, now, body)
 		if err != nil {
 			return nil, err
 		}
@@ -172,6 +193,8 @@ func statusError(resp *http.Response, body []byte) error {
 	switch location, err := resp.Location(); {
 	case resp.StatusCode/100 == 2:
 		return nil
+	case resp.StatusCode == http.StatusGone:
+		return ErrGone
 	case resp.StatusCode/100 == 3 && err == nil:
 		// The user and the query can repeat a token from --url.
 		location.User = nil
@@ -182,9 +205,6 @@ func statusError(resp *http.Response, body []byte) error {
 	}
 	return fmt.Errorf("status %d: %.*s", resp.StatusCode, maxLoggedBytes, text)
 }
-
-// cursor returns the receiver's cursor, or "" if the response does not have it.
-func (r *response) cursor() string { return r.header.Get(cursorHeader) }
 
 // retryAfter accepts seconds or a date. The result is 0 or negative for any other value.
 func (r *response) retryAfter() time.Duration {

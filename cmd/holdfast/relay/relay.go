@@ -1,9 +1,10 @@
-// Package relay sends the change feed to a URL as signed Standard Webhooks.
+// Package relay sends the change feed to a URL as signed Standard Webhooks, or to a Kafka topic.
 //
 // One goroutine reads the feed ahead (read.go). [Run] appends its events to the state file
-// (state.go), and sends the first of them as one page (message.go) until the receiver accepts it
-// (send.go). Pages grow while the receiver is quick, and are divided when it fails (size.go,
+// (state.go), and sends the first of them as one page (message.go) until the destination accepts it
+// (send.go). Pages grow while the destination is quick, and are divided when it fails (size.go,
 // failure.go). Only an operator can set an event aside (skip.go). Start reading at relay.step.
+// The two destinations are [Receiver] and [Kafka].
 //
 // An item is a pending event or heartbeat. A cut is a number of items that was sent as one page.
 // The relay keeps the cuts because a failed request may still have been committed.
@@ -46,6 +47,24 @@ const (
 	DefaultHeartbeat = time.Minute
 )
 
+// Destination is where a relay sends its events. The relay calls it from one goroutine.
+type Destination interface {
+	// deliver makes one attempt, and returns nil if all events of m are stored. After a failure,
+	// some or all of them may be stored too.
+	deliver(ctx context.Context, m *message) *failure
+	traits() traits
+	disconnect()
+}
+
+// traits are the properties of a destination on which retries depend.
+type traits struct {
+	// checksCursor is set if the destination may store a cursor, and reject a page that does not
+	// follow it.
+	checksCursor bool
+	timeout      time.Duration // of an attempt
+	maxPause     time.Duration // between two attempts
+}
+
 // Config configures a relay. Only ExplicitCursor, Single, Heartbeat and Registerer are optional.
 type Config struct {
 	// Nodes returns clients of one cluster, with the current credentials and always in the same
@@ -60,12 +79,12 @@ type Config struct {
 	// MaxEvents and MaxBytes limit a page. An event that alone exceeds MaxBytes is still sent.
 	MaxEvents, MaxBytes int
 	// Heartbeat is the time without a page after which a moved cursor is sent in an empty page.
-	Heartbeat  time.Duration
-	Receiver   *Receiver
-	StateFile  string
-	FS         vfs.FS
-	Logger     *slog.Logger
-	Registerer prometheus.Registerer
+	Heartbeat   time.Duration
+	Destination Destination
+	StateFile   string
+	FS          vfs.FS
+	Logger      *slog.Logger
+	Registerer  prometheus.Registerer
 	// WithHint adds the next step to an error of a node before it is logged.
 	WithHint func(error) error
 	// SkipCommand returns the command line that calls Skip for an event.
@@ -74,6 +93,7 @@ type Config struct {
 
 type relay struct {
 	Config
+	traits  traits
 	metrics metrics
 
 	pages     chan readResult
@@ -107,7 +127,7 @@ func Run(ctx context.Context, cfg Config) error {
 	if err != nil {
 		return err
 	}
-	defer func() { cfg.Receiver.transport.Load().CloseIdleConnections() }()
+	defer cfg.Destination.disconnect()
 	r.logStart()
 
 	var reader sync.WaitGroup
@@ -131,8 +151,12 @@ func openRelay(cfg Config) (*relay, error) {
 		return nil, err
 	}
 	r := &relay{
-		Config: cfg, metrics: newMetrics(cfg.Registerer), pages: make(chan readResult, readAhead), state: s,
+		Config: cfg, traits: cfg.Destination.traits(), metrics: newMetrics(cfg.Registerer),
+		pages: make(chan readResult, readAhead), state: s,
 		size: pageSize{bytes: min(firstPageBytes, cfg.MaxBytes), max: cfg.MaxBytes}, lastAccepted: time.Now(),
+	}
+	if cfg.Single {
+		r.traits.checksCursor = false // A single event has none.
 	}
 	// A restart repeats the last page with the same ID, unless the limits have been lowered.
 	if len(s.Cuts) > 0 && s.fit(cfg.MaxEvents, cfg.MaxBytes) >= s.Cuts[0] {
@@ -191,7 +215,7 @@ func (r *relay) heartbeatIsDue() bool {
 	// A heartbeat that only removed a label would return the receiver to the cursor before a resent
 	// event, and a delayed copy of that page would be applied again.
 	moved := withoutLabel(r.state.pageCursor()) != withoutLabel(r.state.Cursor)
-	return moved && !r.Single && r.Heartbeat > 0 && time.Since(r.lastAccepted) >= r.Heartbeat
+	return moved && r.traits.checksCursor && r.Heartbeat > 0 && time.Since(r.lastAccepted) >= r.Heartbeat
 }
 
 // receive takes a result of the reader.

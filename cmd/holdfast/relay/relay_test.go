@@ -495,13 +495,13 @@ func TestRequestsAreSignedWithTheLastValidSecrets(t *testing.T) {
 	if err != nil || r.SetSecrets(secrets[1]) != nil || r.SetSecrets(secrets[0]+"\nwhsec_") == nil {
 		t.Fatalf("wrong validation of a secret: %v", err)
 	}
-	m := &message{id: "m", body: []byte("{}")}
+	m := &message{id: "m", head: "{}"}
 	req, err := r.newRequest(t.Context(), m)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for i, secret := range secrets {
-		if _, err := client.VerifyWebhook(secret, req.Header, m.body); (err == nil) != (i == 1) {
+		if _, err := client.VerifyWebhook(secret, req.Header, m.body()); (err == nil) != (i == 1) {
 			t.Errorf("secret %d: %v", i, err)
 		}
 	}

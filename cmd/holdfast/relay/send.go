@@ -3,17 +3,15 @@ package relay
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"time"
 )
 
 const (
-	// The pause after a failure doubles from the first to the maximum, because a receiver can be
-	// down for hours.
+	// The pause after a failure doubles from firstSendPause to the destination's maximum.
 	firstSendPause = time.Second
-	maxSendPause   = 5 * time.Minute
 	// dividePause precedes a smaller page. It is short, because finding one event among 10,000
 	// takes 14 divisions.
 	dividePause = 100 * time.Millisecond
@@ -39,8 +37,8 @@ func (f *failures) add(m *message, cause *cause) {
 }
 
 // backOff returns a pause that is twice as long as the last one.
-func (f *failures) backOff() time.Duration {
-	f.pause = min(max(2*f.pause, firstSendPause), maxSendPause)
+func (f *failures) backOff(limit time.Duration) time.Duration {
+	f.pause = min(max(2*f.pause, firstSendPause), limit)
 	return jitter(f.pause)
 }
 
@@ -66,32 +64,32 @@ func (r *relay) send(ctx context.Context) error {
 		return err
 	}
 	start := time.Now()
-	resp := r.Receiver.post(ctx, &m)
+	fail := r.Destination.deliver(ctx, &m)
 	switch {
-	case resp.err == nil:
+	case fail == nil:
 		r.adaptSize(&m, time.Since(start))
 		return r.accepted(&m)
 	case ctx.Err() != nil:
 		return ctx.Err()
-	case resp.status == http.StatusGone:
+	case errors.Is(fail.err, ErrGone):
 		return fmt.Errorf("%w; the next start sends %s again", ErrGone, m.id)
 	}
-	return r.failed(ctx, &m, &resp)
+	return r.failed(ctx, &m, fail)
 }
 
 // failed plans the next attempt and waits for it, unless the response shows that none is needed.
-func (r *relay) failed(ctx context.Context, m *message, resp *response) error {
-	cause := resp.cause()
+func (r *relay) failed(ctx context.Context, m *message, fail *failure) error {
+	cause := fail.cause
 	if cause == causeCursor && r.Single { // The receiver has no cursor.
 		cause = causeRejected
 	}
-	if n := r.state.cutAt(resp.cursor()); cause == causeCursor && n > 0 {
+	if n := r.state.cutAt(fail.cursor); cause == causeCursor && n > 0 {
 		// The receiver has committed that page, and its response was lost.
 		committed := r.state.page(n)
 		return r.accepted(&committed)
 	}
-	pause := max(r.planRetry(m, cause), resp.retryAfter())
-	r.logFailure(m, cause, resp, pause)
+	pause := max(r.planRetry(m, cause), fail.retryAfter)
+	r.logFailure(m, cause, fail, pause)
 	r.metrics.failures.WithLabelValues(cause.name).Inc()
 	return r.wait(ctx, pause)
 }
@@ -109,22 +107,22 @@ func (r *relay) nextMessage() message {
 	return s.page(s.fit(r.MaxEvents, r.size.bytes))
 }
 
-// adaptSize sets the size of the next pages after the receiver has responded to m with 2xx.
+// adaptSize sets the size of the next pages after the destination has accepted m.
 func (r *relay) adaptSize(m *message, took time.Duration) {
 	switch {
 	case r.failures.blameSize(m):
 		r.size.keep()
 	case r.failures.count > 0:
 		r.size.release()
-	case took < r.Receiver.timeout/4: // Twice the size then still leaves a margin.
-		r.size.grow(len(m.body))
+	case took < r.traits.timeout/4: // Twice the size then still leaves a margin.
+		r.size.grow(m.size())
 	}
 }
 
-// accepted removes the items of a message that the receiver has committed.
+// accepted removes the items of a message that the destination has committed.
 func (r *relay) accepted(m *message) error {
 	if r.failures.count > 0 {
-		r.Logger.Info("webhook delivered", "id", m.id, "events", len(m.events), "attempt", r.failures.count+1)
+		r.Logger.Info("delivery succeeded", "id", m.id, "events", len(m.events), "attempt", r.failures.count+1)
 	}
 	if err := r.removeFiles(r.state.Pending[:m.items]); err != nil {
 		return err
@@ -142,32 +140,36 @@ func (r *relay) accepted(m *message) error {
 // The relay first divides the page until one event is left. If that fails too, the receiver may
 // have committed a larger page whose response was lost, and then rejects every other page because
 // of its cursor. So the relay goes through all cuts, the largest first, until one is accepted.
+// Kafka has no cursor, so larger pages would only fill its other partitions with repetitions.
 func (r *relay) planRetry(m *message, cause *cause) time.Duration {
 	cuts := r.state.Cuts
 	f := &r.failures
 	f.add(m, cause)
 	if cause == causeTimeout {
-		r.size.shrink(len(m.body))
+		r.size.shrink(m.size())
 	}
 	if r.Single {
-		return f.backOff()
+		return f.backOff(r.traits.maxPause)
 	}
 	if i := slices.Index(cuts, m.items); i > 0 { // Go on to the next smaller cut.
 		r.repeat = cuts[i-1]
 		if cause.content {
 			return dividePause
 		}
-		return f.backOff()
+		return f.backOff(r.traits.maxPause)
 	}
 	// Most failures pass, so an undivided page is first repeated with the same ID.
 	repeatFirst := f.count == 1 && len(cuts) == 1 && cause != causeTooLarge
 	if cause.content && m.items > 1 && !repeatFirst { // Divide the smallest cut.
-		r.size.shrink(len(m.body))
+		r.size.shrink(m.size())
 		r.repeat = 0
 		return dividePause
 	}
-	r.repeat = cuts[len(cuts)-1] // Begin again with the largest cut.
-	return f.backOff()
+	r.repeat = m.items
+	if r.traits.checksCursor {
+		r.repeat = cuts[len(cuts)-1] // Begin again with the largest cut.
+	}
+	return f.backOff(r.traits.maxPause)
 }
 
 // passEmptyPage plans a page that ends with the first event, if only pages without events have
@@ -179,21 +181,21 @@ func (r *relay) passEmptyPage() {
 	}
 }
 
-func (r *relay) logFailure(m *message, cause *cause, resp *response, pause time.Duration) {
-	log := r.Logger.With("id", m.id, "events", len(m.events), "bytes", len(m.body), "attempt", r.failures.count,
-		"reason", cause.name, "error", resp.err, "retry_in", pause.Round(time.Millisecond), "advice", cause.advice)
+func (r *relay) logFailure(m *message, cause *cause, fail *failure, pause time.Duration) {
+	log := r.Logger.With("id", m.id, "events", len(m.events), "bytes", m.size(), "attempt", r.failures.count,
+		"reason", cause.name, "error", fail.err, "retry_in", pause.Round(time.Millisecond), "advice", cause.advice)
 	switch {
 	case cause == causeCursor && len(m.events) <= 1:
-		log.Error("webhook failed; retrying; the receiver is at another cursor, so skipping does not help",
-			"receiver_cursor", cmp.Or(resp.cursor(), "unknown; send it in the header "+cursorHeader))
+		log.Error("delivery failed; retrying; the receiver is at another cursor, so skipping does not help",
+			"receiver_cursor", cmp.Or(fail.cursor, "unknown; send it in the header "+cursorHeader))
 	case cause.content && len(m.events) == 1:
-		log.Error("webhook failed; retrying; later events wait, so if only this event fails, skip it",
-			"event", m.events[0], "command", r.SkipCommand(m.events[0]))
+		log.Error("delivery failed; retrying; later events wait, so if only this event fails, skip it",
+			"event", m.events[0].ID, "command", r.SkipCommand(m.events[0].ID))
 	case cause.content && len(m.events) == 0:
-		log.Warn("webhook failed; retrying; if the receiver rejects pages without events, correct it or pass --heartbeat 0")
+		log.Warn("delivery failed; retrying; if the receiver rejects pages without events, correct it or pass --heartbeat 0")
 	case r.repeat == 0 && !r.Single:
-		log.Warn("webhook failed; sending a smaller page")
+		log.Warn("delivery failed; sending a smaller page")
 	default:
-		log.Warn("webhook failed; retrying")
+		log.Warn("delivery failed; retrying")
 	}
 }

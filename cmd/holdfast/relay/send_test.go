@@ -198,7 +198,7 @@ func TestPagesAreLargeAfterAnOutage(t *testing.T) {
 				accepted++
 				accept(w, d)
 			}
-			f.mustRun(10*time.Minute + maxSendPause + DefaultTimeout)
+			f.mustRun(10*time.Minute + maxWebhookPause + DefaultTimeout)
 			f.wantAllApplied()
 			if accepted > 15 {
 				t.Errorf("%s: the backlog took %d pages", name, accepted)
@@ -232,7 +232,7 @@ func TestMisconfiguredTLS(t *testing.T) {
 			t.Fatal(err)
 		}
 		r.transport.Load().TLSClientConfig.ServerName = c.host
-		if resp := r.post(t.Context(), &message{body: []byte("{}")}); resp.cause() != c.want {
+		if resp := r.post(t.Context(), &message{head: "{}"}); resp.cause() != c.want {
 			t.Errorf("%s: %v is %s, want %s", name, resp.err, resp.cause().name, c.want.name)
 		}
 	}

@@ -53,7 +53,14 @@ type item struct {
 	// HasFile is set for a resent event. Its file stays until the receiver has accepted it.
 	HasFile bool `json:"has_file,omitempty"`
 
-	event []byte // JSON in one line; empty for a heartbeat and for a skipped event
+	event  []byte // JSON in one line; empty for a heartbeat and for a skipped event
+	labels labels
+}
+
+// labels are the fields of an event that a Kafka record repeats outside its value.
+type labels struct {
+	SKU  string `json:"sku"`
+	Type string `json:"type"`
 }
 
 func (e item) hasEvent() bool { return len(e.event) > 0 }
@@ -62,7 +69,8 @@ func (e item) hasEvent() bool { return len(e.event) > 0 }
 func newItem(e *client.Event) item {
 	event, _ := e.MarshalJSON() // returns the bytes as received
 	// A line break in JSON is never a part of a string.
-	return item{ID: e.ID, Time: e.Timestamp.UnixMilli(), event: bytes.ReplaceAll(event, []byte("\n"), nil)}
+	event = bytes.ReplaceAll(event, []byte("\n"), nil)
+	return item{ID: e.ID, Time: e.Timestamp.UnixMilli(), event: event, labels: labels{SKU: e.SKU, Type: e.Type}}
 }
 
 // add appends the events of a page of the feed.
@@ -174,7 +182,7 @@ func (s *state) decode(content []byte) (ok bool) {
 	for i := range s.Pending {
 		e := &s.Pending[i]
 		e.event = lines[i+1]
-		if e.hasEvent() && !json.Valid(e.event) {
+		if e.hasEvent() && json.Unmarshal(e.event, &e.labels) != nil {
 			return false
 		}
 	}

@@ -94,10 +94,23 @@ waitingRoom:
 relay:
   enabled: false
   url: ""
-  # Has hook.secret, and relay.key with the role read.
+  # Has relay.key with the role read, and hook.secret for url.
   secretName: holdfast-relay
   # A private CA of the receiver, in that Secret.
   receiverCaKey: ""
+  # Instead of url.
+  kafka:
+    # Each as host:port.
+    brokers: []
+    topic: holdfast.events
+    tls: true
+    # A private CA of the brokers, in that Secret.
+    caKey: ""
+    # Needs kafka.crt and kafka.key in that Secret.
+    clientCertificate: false
+    # plain, scram-sha-256 or scram-sha-512. Needs kafka.password in that Secret.
+    sasl: ""
+    user: ""
   # Further flags of "holdfast feed relay", for example [--cursor=start].
   args: []
   resources:

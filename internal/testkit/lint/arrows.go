@@ -190,6 +190,8 @@ var contained = []containment{
 	{"golang.org/x/text/unicode/norm", []string{"stock", "cmd"}, nil},
 	{"golang.org/x/term", []string{"cmd"}, nil},
 	{"github.com/standard-webhooks/standard-webhooks/libraries", []string{"client", "cmd", relay}, []string{example, "sdk"}},
+	{"github.com/twmb/franz-go", []string{relay}, []string{"internal/testkit/kafkatest", "cmd"}},
+	{"github.com/twmb/franz-go/pkg/kfake", nil, []string{relay, "cmd"}},
 	{"github.com/chromedp", nil, []string{"internal/testkit/browsertest", "cmd"}},
 	{"go.uber.org/goleak", nil, anyTest},
 	{"pgregory.net/rapid", nil, anyTest},

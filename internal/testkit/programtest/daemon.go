@@ -77,7 +77,7 @@ func (d *Daemon) Launch(t testing.TB, ready string, command func() *exec.Cmd) {
 	anyPort := d.port == ""
 	launch := func() {
 		if anyPort {
-			d.port = freePort(t)
+			d.port = FreePort(t)
 		}
 		d.spawn(t, command())
 	}
@@ -96,7 +96,8 @@ func (d *Daemon) Launch(t testing.TB, ready string, command func() *exec.Cmd) {
 	})
 }
 
-func freePort(t testing.TB) string {
+// FreePort returns a port of 127.0.0.1 that is unused at the moment.
+func FreePort(t testing.TB) string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
 	must(t, l.Close())

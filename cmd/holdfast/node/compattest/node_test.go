@@ -230,7 +230,7 @@ func (s *server) relay(dir string, accept func(message) bool) {
 	check(t, err)
 	err = relay.Run(waittest.Context(t), relay.Config{
 		Nodes: func() []*client.Client { return []*client.Client{c} },
-		Query: client.FeedQuery{Cursor: "start"}, Receiver: receiver,
+		Query: client.FeedQuery{Cursor: "start"}, Destination: receiver,
 		MaxEvents: 20, MaxBytes: 1 << 20, StateFile: filepath.Join(dir, "relay.state"), FS: vfs.OS{}, Logger: s.cfg.Logger,
 		WithHint: func(err error) error { return err }, SkipCommand: func(id string) string { return id },
 	})

@@ -32,8 +32,11 @@
 {{- if regexMatch $password $v.relay.url }}
   {{- fail "relay.url contains a password, which everyone who can list pods could read: remove it, and let the receiver verify the signature; write any other @ as %40" }}
 {{- end }}
-{{- if and $v.relay.enabled (not $v.relay.url) }}
-  {{- fail "the relay has no receiver: set relay.url" }}
+{{- if and $v.relay.enabled (eq (empty $v.relay.url) (empty $v.relay.kafka.brokers)) }}
+  {{- fail "the relay needs exactly one destination: set relay.url or relay.kafka.brokers" }}
+{{- end }}
+{{- if ne (empty $v.relay.kafka.sasl) (empty $v.relay.kafka.user) }}
+  {{- fail "set relay.kafka.sasl and relay.kafka.user together" }}
 {{- end }}
 {{- if and $v.relay.enabled (hasPrefix "http:" $v.relay.url) (not (has "--allow-http" $v.relay.args)) }}
   {{- fail "relay.url would send user names unencrypted: use https, or add --allow-http to relay.args" }}

@@ -1,5 +1,14 @@
 {{- if .Values.relay.enabled }}
 {{- $relay := .Values.relay }}
+{{- $kafka := $relay.kafka }}
+{{- /* The flags that name a file, and the key of each file in the relay's Secret. */}}
+{{- $files := dict "secret-file" "hook.secret" "receiver-ca" $relay.receiverCaKey }}
+{{- if $kafka.brokers }}
+  {{- $files = dict "kafka-ca" $kafka.caKey "kafka-password-file" (and $kafka.sasl "kafka.password") }}
+  {{- if $kafka.clientCertificate }}
+    {{- $files = merge $files (dict "kafka-cert" "kafka.crt" "kafka-key" "kafka.key") }}
+  {{- end }}
+{{- end }}
 {{- $nodes := list }}
 {{- range slice (include "holdfast.seeds" . | fromYamlArray) 0 (min 3 .Values.replicas) }}
   {{- $nodes = append $nodes (printf "https://%s:8081" .) }}
@@ -27,13 +36,24 @@ spec:
           args:
             - feed
             - relay
+            {{- if $kafka.brokers }}
+            - {{ print "--kafka-brokers=" (join "," $kafka.brokers) | quote }}
+            - --kafka-topic={{ $kafka.topic }}
+            - --kafka-tls={{ $kafka.tls }}
+            {{- with $kafka.sasl }}
+            - --kafka-sasl={{ . }}
+            - {{ print "--kafka-user=" $kafka.user | quote }}
+            {{- end }}
+            {{- else }}
             - {{ print "--url=" $relay.url | quote }}
+            {{- end }}
             - --admin-addr={{ join "," $nodes }}
             - --ca=/run/holdfast/ca.crt
             - --api-key-file=/run/holdfast/relay.key
-            - --secret-file=/run/holdfast/hook.secret
-            {{- if $relay.receiverCaKey }}
-            - --receiver-ca=/run/holdfast/receiver-ca.crt
+            {{- range $flag, $key := $files }}
+            {{- if $key }}
+            - --{{ $flag }}=/run/holdfast/{{ $flag }}
+            {{- end }}
             {{- end }}
             - --state-file=/var/lib/holdfast/relay.state
             - --metrics-addr=0.0.0.0:8084
@@ -62,8 +82,9 @@ spec:
                   name: {{ quote $relay.secretName }}
                   items:
                     - {key: relay.key, path: relay.key}
-                    - {key: hook.secret, path: hook.secret}
-                    {{- with $relay.receiverCaKey }}
-                    - {key: {{ quote . }}, path: receiver-ca.crt}
+                    {{- range $flag, $key := $files }}
+                    {{- if $key }}
+                    - {key: {{ quote $key }}, path: {{ $flag }}}
+                    {{- end }}
                     {{- end }}
 {{- end }}
