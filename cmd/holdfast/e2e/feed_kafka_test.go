@@ -26,7 +26,7 @@ import (
 
 var saslMechanisms = []string{"PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"}
 
-// kafkaRelay is a relay process with its files and metrics.
+// kafkaRelay is a relay process and the address of its metrics.
 type kafkaRelay struct {
 	*relayProcess
 	metrics string
@@ -142,7 +142,6 @@ func checkKafkaMistakes(t *testing.T, broker *kafkatest.Broker) {
 		t.Run(name, func(t *testing.T) {
 			r := launchKafkaRelay(t, t.TempDir(), n.Ready.Admin, mistake.addr, "secure", mistake.args...)
 			r.awaitLog(t, "advice=")
-			t.Log(&r.log)
 			benchtest.MustContain(t, r.log.String(), mistake.advice)
 		})
 	}
@@ -153,9 +152,9 @@ func checkKafkaMistakes(t *testing.T, broker *kafkatest.Broker) {
 	})
 	t.Run("large event", func(t *testing.T) {
 		broker.CreateTopic(t, "small", 4)
-		broker.SetMaxMessageBytes(t, "small", 200)
+		broker.Configure(t, "small", "max.message.bytes", 200)
 		launchKafkaRelay(t, t.TempDir(), n.Ready.Admin, broker.Addr, "small").awaitLog(t, "holdfast feed skip")
-		broker.SetMaxMessageBytes(t, "small", 1<<20)
+		broker.Configure(t, "small", "max.message.bytes", 1<<20)
 		compareTopicWithFeed(t, broker.Cluster, "small", c)
 	})
 }
@@ -202,7 +201,6 @@ func checkKafkaUnderKills(t *testing.T, broker *kafkatest.Broker) {
 	f.AwaitSettled()
 	broker.Read(t, "events", orders+len(skus))
 	compareTopicWithFeed(t, broker.Cluster, "events", other.Retrying)
-	t.Log(&relay.log)
 }
 
 // placeOrders places n orders, with numbers from first on.
@@ -240,8 +238,8 @@ func sellCarts(t *testing.T, c *client.Client) {
 	}
 }
 
-// compareTopicWithFeed waits until the topic, without its repetitions, has exactly the feed's events
-// under their SKUs and in their order. It also requires one key for all events of an order.
+// compareTopicWithFeed waits until the topic, without its repetitions, has exactly the feed's
+// events under their SKUs and in their order. It also requires one key for all events of an order.
 func compareTopicWithFeed(t *testing.T, kafka kafkatest.Cluster, topic string, c *client.Client) {
 	t.Helper()
 	// The feed can still grow, for example by the last steps of a cart.

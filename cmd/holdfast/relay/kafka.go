@@ -28,7 +28,7 @@ const (
 	// to a whole page if all its events have one SKU.
 	DefaultKafkaPageBytes = 1_000_000
 	// maxKafkaPause is short, because restarting a broker is routine.
-	maxKafkaPause = 30 * time.Second
+	maxKafkaPause = 10 * time.Second
 )
 
 // KafkaConfig configures Kafka.
@@ -102,8 +102,11 @@ func (k *Kafka) LogStatus(ctx context.Context, log *slog.Logger) {
 	defer cancel()
 	p, err := k.connect(attempt, k.credentials.Load())
 	if err == nil {
-		p.client.Close()
+		defer p.client.Close()
 		log.Info("connected to Kafka", "topic", k.cfg.Topic, "tls", k.cfg.TLS)
+		if p.isCompacted(attempt, k.cfg.Topic) {
+			log.Warn("the topic is compacted, so Kafka keeps only the last event of each SKU; unless you only mirror the stock, set cleanup.policy=delete")
+		}
 	} else if ctx.Err() == nil {
 		fail := k.failure(err)
 		log.Error("cannot use Kafka; events will be retried", "reason", fail.cause.name, "error", fail.err, "advice", fail.cause.advice)

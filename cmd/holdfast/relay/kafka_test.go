@@ -202,7 +202,7 @@ func TestKafkaLargeEventIsNotOvertaken(t *testing.T) {
 		noise := make([]byte, 20_000)
 		rand.Read(noise)
 		f.notes = map[int]string{large: fmt.Sprintf("%x", noise)}
-		f.SetMaxMessageBytes(t, topic, len(noise))
+		f.Configure(t, topic, "max.message.bytes", len(noise))
 		f.start(KafkaConfig{})
 		f.awaitLog("skip "+eventID(large), 2)
 		// Between two attempts with that event, the relay sends no larger page.
@@ -213,7 +213,7 @@ func TestKafkaLargeEventIsNotOvertaken(t *testing.T) {
 	}
 	t.Run("the limit is raised", func(t *testing.T) {
 		f := block(t)
-		f.SetMaxMessageBytes(t, topic, 1<<20)
+		f.Configure(t, topic, "max.message.bytes", 1<<20)
 		f.wantRecords()
 	})
 	t.Run("the event is skipped and resent", func(t *testing.T) {
@@ -222,12 +222,27 @@ func TestKafkaLargeEventIsNotOvertaken(t *testing.T) {
 			t.Fatal(err)
 		}
 		f.wantRecords(large)
-		f.SetMaxMessageBytes(t, topic, 1<<20)
+		f.Configure(t, topic, "max.message.bytes", 1<<20)
 		if err := Resend(f.fs, stateFile, eventID(large)); err != nil {
 			t.Fatal(err)
 		}
 		f.Read(t, topic, kafkaEvents)
 	})
+}
+
+func TestKafkaWarnsOfCompaction(t *testing.T) {
+	f := newKafkaFixture(t)
+	k, err := NewKafka(KafkaConfig{Brokers: []string{f.Addr}, Topic: topic, Timeout: waittest.Patience})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for warnings, policy := range []string{"delete", "compact"} {
+		f.Configure(t, topic, "cleanup.policy", policy)
+		k.LogStatus(t.Context(), f.cfg.Logger)
+		if strings.Count(f.journal.String(), "is compacted") != warnings {
+			t.Errorf("%s: %s", policy, &f.journal)
+		}
+	}
 }
 
 func TestKafkaUsesTLSOutsideLoopback(t *testing.T) {

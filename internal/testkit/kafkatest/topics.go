@@ -1,7 +1,7 @@
 package kafkatest
 
 import (
-	"strconv"
+	"fmt"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -34,16 +34,16 @@ func (c Cluster) CreateTopic(t testing.TB, topic string, partitions int) {
 	must(t, kerr.ErrorForCode(resp.Topics[0].ErrorCode))
 }
 
-// SetMaxMessageBytes sets a topic's limit for a compressed record batch.
-func (c Cluster) SetMaxMessageBytes(t testing.TB, topic string, bytes int) {
+// Configure changes one setting of a topic.
+func (c Cluster) Configure(t testing.TB, topic, name string, value any) {
 	t.Helper()
 	client := c.connect(t)
 	defer client.Close()
 	req := kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
 		ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic,
-		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: "max.message.bytes", Value: new(strconv.Itoa(bytes))}},
+		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: name, Value: new(fmt.Sprint(value))}},
 	}}}
-	waittest.UntilNil(t, "the topic has its limit", func() error { // A new topic is not known at once.
+	waittest.UntilNil(t, "the new topic is known", func() error {
 		resp, err := req.RequestWith(waittest.Context(t), client)
 		must(t, err)
 		return kerr.ErrorForCode(resp.Resources[0].ErrorCode)
