@@ -84,13 +84,16 @@ func (r *refundSet) set(k stock.RefundSKU) {
 	r.skus.Set(k)
 }
 
-// findRefunds answers from what the actors have published. When a term opens, a hot SKU's actor may
-// still be applying the previous leader's entries. The sender then retries.
-func (s *shardActor) findRefunds(q *ledger.FindRefunds) stock.Outcome {
+// find answers a query for the whole shard, from indexes that hot SKUs update too. When a term
+// opens, their actors may still be applying the previous leader's entries. The sender then retries.
+func (s *shardActor) find(q ledger.ShardQuery) stock.Outcome {
 	if s.r.Applied() < s.openedAt {
 		return stock.Outcome{Code: stock.NoLeader}
 	}
-	r := s.r.directory.refundSet()
+	return q.AnswerShard(s.book, s.r.directory.refundSet().answer)
+}
+
+func (r *refundSet) answer(q *ledger.FindRefunds) stock.Outcome {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.skus.Answer(q)

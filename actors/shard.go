@@ -137,7 +137,7 @@ func (s *shardActor) handlePriority(ctx actor.Context, msg any) {
 // request admits a request for a cold or unknown SKU, or passes it to the hot SKU's actor.
 func (s *shardActor) request(ctx actor.Context, p *pending, clock stock.Time) {
 	owner := s.book.Owner(p.flight.Req)
-	find, isFind := p.flight.Req.(*ledger.FindRefunds)
+	find, isFind := p.flight.Req.(ledger.ShardQuery)
 	switch {
 	case owner.Detached():
 		s.hot[owner.Number].forward(ctx, p)
@@ -150,7 +150,7 @@ func (s *shardActor) request(ctx actor.Context, p *pending, clock stock.Time) {
 	case s.term == 0, p.group.readIndex != nil:
 		p.finish(stock.Outcome{Code: stock.NoLeader})
 	case isFind:
-		s.output.reply(p, s.findRefunds(find), s.term)
+		s.output.reply(p, s.find(find), s.term)
 	case ledger.TraitsOf(p.flight.Req).Broadcast(), ledger.TraitsOf(p.flight.Req).NeedsLedgers:
 		s.output.propose(p.flight.Req.(ledger.Command), p, s.term)
 	default:

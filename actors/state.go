@@ -280,3 +280,11 @@ func (s *Slot) History(ctx context.Context) (evicted, index uint64, known bool, 
 	evicted, err = s.Evicted(ctx)
 	return evicted, r.Applied(), err == nil, err
 }
+
+// Changes returns a running count of the rows that have changed in the local replicas.
+func (g *Gateway) Changes() (n int64) {
+	for _, r := range g.Replicas() {
+		n += r.progress.changes.Load()
+	}
+	return n
+}

@@ -19,7 +19,7 @@ const (
 	MaxRefundBytes = 768
 )
 
-// Page is the result of ListOrders, ListVariants, ListRefunds or FindRefunds.
+// Page is the result of ListOrders, FindOrders, ListVariants, ListRefunds or FindRefunds.
 type Page struct {
 	// SKU and Number identify the ledger that was read.
 	SKU    string
@@ -31,6 +31,7 @@ type Page struct {
 	Refunds  []DueRefund
 	SKUs     []RefundSKU
 	Variants []Variant
+	Found    *Found
 }
 
 // DueRefund is an unpaid refund and its position among the refund records of its SKU.
@@ -48,7 +49,7 @@ type RefundSKU struct {
 
 // Page encodes or decodes a page of a listing.
 func (c *Codec) Page(p *Page) {
-	c.Array(7)
+	c.Array(8)
 	c.SKUName(&p.SKU)
 	Uint(c, &p.Number, math.MaxUint32)
 	Uint(c, &p.Next, math.MaxUint64)
@@ -68,6 +69,9 @@ func (c *Codec) Page(p *Page) {
 	}
 	for i := range Slice(c, &p.Variants, MaxPageSize) {
 		c.Variant(&p.Variants[i])
+	}
+	if Present(c, &p.Found) {
+		c.found(p.Found)
 	}
 }
 

@@ -106,10 +106,10 @@ func (l *ledgers) Do(ctx context.Context, r ledger.Request) stock.Outcome {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if q, ok := r.(*ledger.FindRefunds); ok {
+	if q, ok := r.(ledger.ShardQuery); ok {
 		var skus ledger.RefundSKUs
 		c.book.Each(func(l *ledger.Ledger) { skus.Set(l.RefundSKU()) })
-		return skus.Answer(q)
+		return q.AnswerShard(c.book, skus.Answer)
 	}
 	command, isCommand := r.(ledger.Command)
 	if isCommand && command.Head() == nil { // A leader proposes it without admission.

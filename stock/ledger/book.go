@@ -95,7 +95,7 @@ func (b *Book) slotsIn(r Reach) []*slot {
 func NewBook() *Book {
 	return &Book{
 		level: stock.FirstLevel, settings: new(stock.DefaultSettings()), byName: make(map[string]*slot),
-		journal: &Journal{max: DefaultJournalRows},
+		journal: &Journal{max: DefaultJournalRows, users: new(userIndex)},
 	}
 }
 
@@ -148,6 +148,9 @@ func (b *Book) Owner(r Request) Owner {
 		return b.ownerOfOrder(target.Order)
 	case target.IsSKU():
 		return b.ownerOfSKU(target.SKU, r)
+	}
+	if q, ok := r.(*FindOrders); ok {
+		return b.ownerOfSearch(q)
 	}
 	return Owner{}
 }

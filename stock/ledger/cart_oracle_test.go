@@ -219,7 +219,7 @@ func (a *cartAudit) run(steps []stocktest.Step) {
 		}
 	}
 	a.checkSettled()
-	if diff := cmp.Or(stocktest.CompareOrders(before, a.orders()), compareState(a.oracle, a.book)); diff != "" {
+	if diff := cmp.Or(stocktest.CompareOrders(before, a.orders()), compareState(a.oracle, a.book), compareSearches(a.oracle, a.book)); diff != "" {
 		a.failf("after all copies: %s", diff)
 	}
 }

@@ -244,7 +244,6 @@ func (l *Ledger) reserve(d *demand, user string, vote record) {
 	if !d.known {
 		d.user = l.newUser(user)
 		d.known = true
-		l.linkOrder(d.user, 0) // Every user has a list of orders, which is empty until the Resolve.
 	}
 	before := l.takeRecord(d.order)
 	firstUnits := !d.rise && d.units > 0 && !vote.Late

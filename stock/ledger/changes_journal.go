@@ -32,6 +32,8 @@ type Journal struct {
 	noReply bool
 	// lastCart is here because the ledgers of one actor share their journal.
 	lastCart cartCache
+	// users is the same in all journals of a shard.
+	users *userIndex
 	// In a detached ledger's journal: the log index and the parent's resets at the fork.
 	forkIndex  uint64
 	forkResets int
@@ -226,7 +228,7 @@ func (j *Journal) rebuild(since uint64, all func(func(*Ledger))) {
 // fork returns the journal for a ledger that is detached at index. If scanning the ledger's rows is
 // cheaper than scanning this journal, the fork starts empty and is rebuilt on demand.
 func (j *Journal) fork(number uint32, rows, index uint64) *Journal {
-	o := &Journal{from: index, max: j.max, forkIndex: index, forkResets: j.resets, events: j.events.fork()}
+	o := &Journal{from: index, max: j.max, forkIndex: index, forkResets: j.resets, events: j.events.fork(), users: j.users}
 	if uint64(j.changes.n) > rows {
 		return o
 	}

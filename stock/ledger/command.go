@@ -49,6 +49,15 @@ type query interface {
 	answer(*Admission, *Ledger, stock.Time, *Flight) (Action, stock.Outcome)
 }
 
+// ShardQuery reads a whole shard on the leader.
+type ShardQuery interface {
+	Request
+	// AnswerShard returns the outcome. refunds is RefundSKUs.Answer of the shard's set.
+	AnswerShard(b *Book, refunds func(*FindRefunds) stock.Outcome) stock.Outcome
+	// forShadow reports whether the query reads shadow SKUs instead of real ones.
+	forShadow() bool
+}
+
 // previewer is a command that can save its log entry. The method is optional, because apply reaches
 // the same outcome.
 type previewer interface {

@@ -66,6 +66,7 @@ const (
 	kindListRefunds  Kind = 112
 	kindListVariants Kind = 113
 	kindGetSupply    Kind = 114
+	kindFindOrders   Kind = 115
 )
 
 // kinds has a row for each Kind. A row does not compile unless its type has the methods that its
@@ -124,6 +125,8 @@ var kinds = [math.MaxUint8 + 1]Traits{
 	kindListVariants: forQuery[ListVariants](Traits{Class: Catalogue}),
 	// No ledger answers FindRefunds; see RefundSKUs.
 	kindFindRefunds: define[FindRefunds](Traits{Class: Catalogue}, toShard),
+	// Only a detached ledger answers FindOrders itself; see Book.ownerOfSearch.
+	kindFindOrders: define[FindOrders](Traits{Class: Catalogue}, toShard),
 }
 
 // Traits are the facts about one kind of request. They are read-only.

@@ -68,6 +68,10 @@ func MakeValid(v any) {
 		v.Wave, v.Result = "near", stock.ResultLost
 	case *stock.Entry:
 		v.Wave = "far"
+	case *stock.Match:
+		v.Size = 106
+	case *stock.Found:
+		v.Work = 107
 	case *stock.Status:
 		v.State, v.Lines = stock.StateReturned, 99
 	}

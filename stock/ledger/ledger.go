@@ -127,6 +127,8 @@ type tables struct {
 	refundsOf  map[uint64][]uint64 // counter -> ascending positions in refunds
 	unpaid     map[uint32]int32    // user number -> open and held orders, for Spec.MaxUnpaid
 	refundsDue int64               // unpaid refunds
+	// crowd counts the users from indexedUsers on who have rows.
+	crowd int
 	// cartRows has the reservation of each order that the ledger participates in.
 	cartRows map[stock.OrderID]uint32
 	// carts is nil until the ledger has a row of an order with several SKUs.

@@ -180,6 +180,9 @@ func compareState(o *stocktest.Oracle, b *ledger.Book) string {
 	if pending := b.Erasures(); diff == "" && !slices.Equal(o.Erasures(), pending) {
 		diff = fmt.Sprintf("erasures: want %+v, got %+v", o.Erasures(), pending)
 	}
+	if n := b.SurplusIndexEntries(); diff == "" && n != 0 {
+		diff = fmt.Sprintf("the user index has %d surplus entries", n)
+	}
 	if diff == "" {
 		diff = stocktest.CompareOrders(o.Orders(), got)
 	}

@@ -43,6 +43,8 @@ func (l *Ledger) linkOrder(user, counter uint32) {
 	if *newest != 0 {
 		l.rows.mutLink(*newest).newer = counter
 		l.rows.mutLink(counter).older = *newest
+	} else {
+		l.indexUser(user)
 	}
 	*newest = counter
 }
@@ -57,6 +59,9 @@ func (l *Ledger) unlinkOrder(user, counter uint32) {
 		l.rows.mutLink(link.newer).older = link.older
 	} else {
 		l.users.mutSlot(user).newest = link.older
+	}
+	if link == (orderLink{}) {
+		l.unindexUser(user)
 	}
 }
 

@@ -24,16 +24,16 @@ func MaxPageBytes(r Request) int {
 	return 0
 }
 
-// maxPageLines is the number of lines above which a page of up to limit orders ends early.
+// MaxPageLines is the number of lines above which a page of up to limit orders ends early.
 // Without it, a page of large carts would exceed a frame.
-func maxPageLines(limit int) int { return 8*limit + stock.MaxLines }
+func MaxPageLines(limit int) int { return 8*limit + stock.MaxLines }
 
-// maxOrderPageBytes includes the largest cart, which may be the order that exceeds maxPageLines.
-func maxOrderPageBytes(limit int) int {
-	return limit*stock.MaxOrderBytes + (maxPageLines(limit)+stock.MaxContentsSize)*stock.MaxLineBytes
+// MaxOrderPageBytes includes the largest cart, which may be the order that exceeds MaxPageLines.
+func MaxOrderPageBytes(limit int) int {
+	return limit*stock.MaxOrderBytes + (MaxPageLines(limit)+stock.MaxContentsSize)*stock.MaxLineBytes
 }
 
-// list adds the order of a row to a page, and returns its Contents.Size for maxPageLines. For
+// list adds the order of a row to a page, and returns its Contents.Size for MaxPageLines. For
 // a reservation, it adds only the ID, and the entry node reads the order from its coordinator.
 func (l *Ledger) list(page *stock.Page, counter uint64, r *row) (lines int) {
 	if r.participant() {
@@ -92,7 +92,7 @@ func (q *ListOrders) fields(codec *stock.Codec) {
 	stock.Uint(codec, &q.From, math.MaxUint64)
 }
 
-func (q *ListOrders) maxPageBytes() int { return maxOrderPageBytes(q.Limit) }
+func (q *ListOrders) maxPageBytes() int { return MaxOrderPageBytes(q.Limit) }
 
 func (q *ListOrders) answer(_ *Admission, l *Ledger, _ stock.Time, _ *Flight) (Action, stock.Outcome) {
 	page := &stock.Page{SKU: l.spec.SKU, Number: l.number}
@@ -111,7 +111,7 @@ func (q *ListOrders) answer(_ *Admission, l *Ledger, _ stock.Time, _ *Flight) (A
 		}
 		// A placement, a stub and an order that has removed this SKU have no units.
 		if r.qty > 0 && q.mayRead(l, r.caller) {
-			if len(page.Orders) == q.Limit || lines > maxPageLines(q.Limit) {
+			if len(page.Orders) == q.Limit || lines > MaxPageLines(q.Limit) {
 				break
 			}
 			lines += l.list(page, uint64(counter), &r)
@@ -150,6 +150,13 @@ func (q *FindRefunds) fields(codec *stock.Codec) {
 }
 
 func (q *FindRefunds) caller() string { return q.Caller }
+
+func (q *FindRefunds) forShadow() bool { return q.Shadow }
+
+// AnswerShard implements [ShardQuery].
+func (q *FindRefunds) AnswerShard(_ *Book, refunds func(*FindRefunds) stock.Outcome) stock.Outcome {
+	return refunds(q)
+}
 
 func (*FindRefunds) maxPageBytes() int { return stock.MaxRefundSKUs * maxRefundSKUBytes }
 

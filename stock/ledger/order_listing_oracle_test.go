@@ -1,6 +1,7 @@
 package ledger_test
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"testing"
@@ -40,7 +41,45 @@ func compareListings(o *stocktest.Oracle, b *ledger.Book) (diff string) {
 			}
 		}
 	})
-	return diff
+	return cmp.Or(diff, compareSearches(o, b))
+}
+
+// compareSearches searches for the values of the oracle's orders and refunds.
+func compareSearches(o *stocktest.Oracle, b *ledger.Book) string {
+	orders, refunds := o.Orders(), o.Refunds()
+	searches := map[ledger.FindOrders]bool{}
+	add := func(id stock.OrderID, caller string, filters ...stock.OrderFilter) {
+		for _, f := range filters {
+			searches[ledger.FindOrders{Reader: ledger.Reader{Caller: caller}, Filter: f, Shadow: id.Shadow()}] = true
+			searches[ledger.FindOrders{Reader: ledger.Reader{Admin: true}, Filter: f, Shadow: id.Shadow()}] = true
+		}
+	}
+	for _, x := range orders {
+		sku := x.Lines()[len(x.Lines())-1].SKU
+		add(x.ID, x.Caller, []stock.OrderFilter{
+			{User: x.User}, {SKU: sku}, {PaymentID: x.PaymentID}, {ClientRef: x.ClientRef}, {User: x.User, SKU: x.SKU, State: x.State},
+		}...)
+	}
+	for _, f := range refunds {
+		add(f.Order, f.Owner, stock.OrderFilter{PaymentID: f.PaymentID})
+	}
+	for q := range searches {
+		var want []stock.OrderID
+		for _, x := range orders {
+			paid := cmp.Or(q.Filter.PaymentID, x.PaymentID) == x.PaymentID || slices.ContainsFunc(refunds, func(f stock.Refund) bool {
+				return f.Order == x.ID && f.PaymentID == q.Filter.PaymentID && (q.Admin || f.Owner == q.Caller)
+			})
+			visible := x.ID.Shadow() == q.Shadow && (q.Admin || x.Caller == q.Caller)
+			if paid && visible && q.Filter.StillMatches(&x) && cmp.Or(q.Filter.ClientRef, x.ClientRef) == x.ClientRef {
+				want = append(want, x.ID)
+			}
+		}
+		slices.SortFunc(want, stock.OrderID.Compare)
+		if got := b.FindAll(q); !slices.Equal(want, got) {
+			return fmt.Sprintf("search %+v: want %v, got %v", q, want, got)
+		}
+	}
+	return ""
 }
 
 func listOrders(l *ledger.Ledger, r ledger.Reader, user string) (all []stock.Order) {

@@ -227,6 +227,19 @@ func (b packedRow) caller() uint32 {
 	return uint32(v)
 }
 
+// searchFields reads only what a search compares. It skips fields in the order of unpack.
+func (b packedRow) searchFields(base *rowBase) (clientRef, paymentID packedtext.Text, created stock.Time) {
+	u := unpacker{b: b.key(), head: uint16(b[0]) | uint16(b[1])<<8}
+	_, u.at = packedtext.Text(u.b).Span()
+	u.optional(packedCaller)
+	u.uvarint() // the user
+	clientRef = u.packedText(packedRef)
+	paymentID = u.packedText(packedPayment)
+	u.optional(packedQty)
+	u.optional(packedReturned)
+	return clientRef, paymentID, base.created + stock.Time(u.varint())
+}
+
 type unpacker struct {
 	b    []byte
 	at   int
@@ -240,6 +253,19 @@ func (u *unpacker) uvarint() (v uint64) {
 
 func (u *unpacker) text(p *packedtext.Prefix, texts *packedtext.Buffer) []byte {
 	return texts.Next(u.b, &u.at, p)
+}
+
+var emptyText = packedtext.Text{0}
+
+// packedText returns an optional text without unpacking it.
+func (u *unpacker) packedText(bit uint16) packedtext.Text {
+	if u.head&bit == 0 {
+		return emptyText
+	}
+	text := packedtext.Text(u.b[u.at:])
+	_, size := text.Span()
+	u.at += size
+	return text
 }
 
 // optional returns 0 if the field is absent.

@@ -37,6 +37,9 @@ type rowPage struct {
 	used, live, pending int32
 	// Rows start at multiples of 1<<shift. It is 0 unless the page is too large for 16-bit offsets.
 	shift uint8
+	// These let a search skip the page. They cover all its rows, and may also cover dropped ones.
+	hasCarts       bool
+	oldest, newest stock.Time // of row.created
 }
 
 // minRowBytes is a page's first capacity. It is small because most SKUs have few orders.
@@ -126,6 +129,7 @@ func (p *rows) push(r *row) uint64 {
 	pg := p.writable(i / paged.PageRows)
 	if pg.live == 0 {
 		pg.base = baseOf(r)
+		pg.oldest = r.created
 	}
 	pg.at = append(pg.at, 0)
 	p.write(pg, i%paged.PageRows, r)
@@ -153,6 +157,9 @@ func (p *rows) write(pg *rowPage, k uint64, r *row) {
 		pg.rewrite(len(p.buf) + int(pg.used)/4)
 	}
 	pg.put(k, p.buf)
+	pg.oldest = min(pg.oldest, r.created)
+	pg.newest = max(pg.newest, r.created)
+	pg.hasCarts = pg.hasCarts || r.coordinator()
 	pg.used += int32(len(p.buf))
 	p.bytes += int64(len(p.buf))
 	if r.state.Pending() {

@@ -131,7 +131,7 @@ func (q *GetShortfall) fields(codec *stock.Codec) {
 	codec.Text(&q.Variant, stock.MaxNameBytes)
 }
 
-func (*GetShortfall) maxPageBytes() int { return maxOrderPageBytes(MaxShortfallOrders) }
+func (*GetShortfall) maxPageBytes() int { return MaxOrderPageBytes(MaxShortfallOrders) }
 
 // answer runs in the actor that sells the SKU, so it skips the pages without unpaid orders. It then
 // scans at most one page for each held order of the SKU.
@@ -159,7 +159,7 @@ func (q *GetShortfall) answer(_ *Admission, l *Ledger, _ stock.Time, _ *Flight) 
 			uncovered -= units
 			lines += l.list(page, counter, &r)
 		}
-		if lines > maxPageLines(MaxShortfallOrders) {
+		if lines > MaxPageLines(MaxShortfallOrders) {
 			break
 		}
 	}

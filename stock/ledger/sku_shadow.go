@@ -23,8 +23,8 @@ func (l *Ledger) Shadow() bool { return stock.IsShadowNumber(l.number) }
 
 // IsShadowRequest reports whether a request concerns only shadow SKUs.
 func IsShadowRequest(r Request) bool {
-	if q, ok := r.(*FindRefunds); ok {
-		return q.Shadow
+	if q, ok := r.(ShardQuery); ok {
+		return q.forShadow()
 	}
 	return r.Target().Shadow()
 }
@@ -108,6 +108,7 @@ func (c *Delete) applyToShadow(l *Ledger) stock.Outcome {
 // dropShadow leaves an empty deleted ledger that only remembers administrative outcomes (R5). A
 // flush mark removes it once they have expired.
 func (l *Ledger) dropShadow() {
+	l.unindexUsers()
 	var kept outcomeCache
 	for _, r := range l.outcomes.list {
 		if r.Key.Space == spaceAdmin && r.Until > l.now {
@@ -184,5 +185,12 @@ func (c *Upsert) toShadow() { c.SKU = stock.ShadowName(c.SKU) }
 func (c *Return) toShadow() {
 	if c.SKU != "" {
 		c.SKU = stock.ShadowName(c.SKU)
+	}
+}
+
+func (q *FindOrders) toShadow() {
+	q.Shadow = true
+	if q.Filter.SKU != "" {
+		q.Filter.SKU = stock.ShadowName(q.Filter.SKU)
 	}
 }

@@ -80,6 +80,7 @@ func (c *EraseUser) applyToShard(b *Book, at stock.Position) stock.Outcome {
 // eraseName leaves the user's number and totals, which the orders need when they end. A broken
 // ledger erases the name too, because that builds on no counter (R8).
 func (l *Ledger) eraseName(user uint32, name string) {
+	l.unindexName(user)
 	l.names.Remove(nameHash(xxhash.Sum64String(name)), user+1)
 	l.hash -= l.users.hash(user)
 	l.users.erase(user)
