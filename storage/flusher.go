@@ -154,6 +154,7 @@ type Flusher struct {
 	metrics   *metrics
 	events    *eventLog
 	postponer *postponer
+	searching chan struct{} // has an element during a Search
 
 	ctx      context.Context // parent of the shards' contexts
 	cancel   context.CancelFunc
@@ -171,7 +172,7 @@ type Flusher struct {
 // (ErrForeignFile, ErrNewerSchema, ErrOldSchema, ErrOtherCluster). An unreachable sink is retried
 // instead.
 func Open(c Config) (_ *Flusher, err error) {
-	f := &Flusher{draining: make(chan struct{})}
+	f := &Flusher{draining: make(chan struct{}), searching: make(chan struct{}, 1)}
 	f.cfg, err = c.withDefaults()
 	if err != nil {
 		return nil, err
