@@ -169,7 +169,7 @@ func TestReservationCannotBeAddressed(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
 	placed := s.postCart("k", `[{"sku":"shoe"},{"sku":"cap"}]`)
-	if listed := s.public("GET /v1/orders?sku=shoe&user=ann", "").body; listed != `{"orders":[`+placed.body+`]}` {
+	if listed := s.public("GET /v1/orders?sku=shoe&user=ann", "").body; listed != `{"orders":[`+placed.body+`],"source":"memory"}` {
 		t.Errorf("the list is %s, want %s", listed, placed.body)
 	}
 	// In another shop, the first order of the shoe gets the ID that the reservation would have.

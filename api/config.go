@@ -20,6 +20,7 @@ import (
 	"holdfast/api/monitor/audit"
 	"holdfast/api/transport"
 	"holdfast/cluster/cart"
+	"holdfast/cluster/search"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 )
@@ -86,6 +87,8 @@ type Config struct {
 	Feed         Feed
 	MaxFeedWaits int
 	FeedAge      time.Duration
+	// Search configures the search for orders. The server sets its Registerer.
+	Search search.Config
 	// Ready returns the node's readiness checks.
 	Ready func() []Check
 	// CutOff reports whether the node may have missed a change of the ticket key. It may be nil.
@@ -209,7 +212,9 @@ const (
 	boundSKUBatches = "sku-batches"
 	boundQuotes     = "quotes"
 
-	boundVariantViews = "variant-availability"
+	boundSearches       = "searches"
+	boundSearchDatabase = "search-database"
+	boundVariantViews   = "variant-availability"
 
 	boundShadowRate    = "shadow_rate"
 	boundShadowPending = ledger.BoundShadowPending

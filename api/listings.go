@@ -1,5 +1,5 @@
-// This file serves the lists of the public listener: a user's orders, the refunds that are due, and
-// the availability of many SKUs.
+// This file serves the lists of the public listener: the refunds that are due, and the availability
+// of many SKUs. search.go has the list of orders.
 
 package api
 
@@ -26,8 +26,7 @@ const (
 
 func listingRoutes() []*route {
 	return []*route{
-		newRoute(query, "GET /v1/orders", (*request).listOrders).withQuery("sku", "user", "limit", "cursor").
-			forShadow(shadowOpen),
+		newRoute(query, "GET /v1/orders", (*request).listOrders).withQuery(orderQuery...).forShadow(shadowOpen),
 		newRoute(query, "GET /v1/refunds", (*request).listRefunds).withQuery("limit", "cursor").forShadow(shadowOpen),
 		newRoute(query, "POST /v1/availability:batch", (*request).getAvailabilities).forShadow(shadowOpen),
 	}
@@ -83,47 +82,6 @@ func (req *request) writeList(b []byte, next *listCursor) *problem {
 
 func (req *request) reader() ledger.Reader {
 	return ledger.Reader{Caller: req.caller.Name, Admin: req.isAdmin()}
-}
-
-// requiredText returns a query parameter, or the problem that check finds.
-func (req *request) requiredText(name string, check func(string) string) (string, *problem) {
-	if !req.query.Has(name) {
-		return "", fieldProblem(missingField, name, "")
-	}
-	text := req.query.Get(name)
-	return text, invalidIf(name, check(text))
-}
-
-func (req *request) listOrders() *problem {
-	q := &ledger.ListOrders{Reader: req.reader()}
-	var from *listCursor
-	var problems [3]*problem
-	q.SKU, problems[0] = req.requiredText("sku", stock.CheckSKU)
-	q.User, problems[1] = req.requiredText("user", func(s string) string { return stock.CheckText(s, 1, stock.MaxUserBytes) })
-	from, q.Limit, problems[2] = req.parseListQuery(defaultPageSize, maxPageSize)
-	if p := cmp.Or(problems[:]...); p != nil {
-		return p
-	}
-	if from != nil {
-		if from.Shard != ordersCursor || from.Number == 0 || from.From == 0 {
-			return foreignCursor()
-		}
-		q.Number = from.Number
-		q.From = uint64(from.From)
-	}
-	// The leader holds the page before this node has it, so the memory is reserved first.
-	if !req.reserve(int64(ledger.MaxPageBytes(q))) {
-		return req.outOfMemory()
-	}
-	out := req.do(q)
-	if p := outcomeProblem(&out, out.Page != nil); p != nil {
-		return p
-	}
-	var next *listCursor
-	if out.Page.Next != 0 {
-		next = &listCursor{ordersCursor, out.Page.Number, uint32(out.Page.Next)}
-	}
-	return req.writeList(appendArray(append(req.out, `{"orders":`...), out.Page.Orders, appendOrder), next)
 }
 
 // listRefunds returns one page, sorted by shard, SKU number and position. It takes two round trips

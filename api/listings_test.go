@@ -61,6 +61,16 @@ func TestListsShowOnlyTheCallersRecords(t *testing.T) {
 		if !slices.Equal(orders, want.orders) || !slices.Equal(refunds, want.refunds) {
 			t.Errorf("key %s sees the orders %v and the refunds %v", key, orders, refunds)
 		}
+		for query, want := range map[string][]string{
+			"": want.orders, "user=ann": want.orders, "sku=shoe": want.orders, "payment_id=second": want.refunds,
+			"id=" + ids[1]: slices.DeleteFunc([]string{ids[1]}, func(string) bool { return key == "one" }),
+		} {
+			found, _ := s.list("GET /v1/orders?limit=1&"+query, "orders", "id")
+			slices.Sort(found)
+			if !slices.Equal(found, slices.Sorted(slices.Values(want))) {
+				t.Errorf("key %s finds %v with %q, want %v", key, found, query, want)
+			}
+		}
 		single := s.want(s.public(postOrder, `{"sku":"shoe","user":"ann"}`, "Idempotency-Key: more"), 409, "limit_exceeded")
 		batch := s.want(s.public(postBatch, `{"orders":[{"key":"more","sku":"shoe","user":"ann"}]}`), 200, "")
 		item := batch["results"].([]any)[0].(jsonObject)["problem"].(jsonObject)
@@ -86,8 +96,15 @@ func TestListsRejectBadQueries(t *testing.T) {
 	s.sku("shoe", `{"stock":9}`)
 	const orders = "GET /v1/orders?sku=shoe&user=ann&"
 	for call, want := range map[string]string{
-		"GET /v1/orders":                     "missing_field sku",
-		"GET /v1/orders?sku=shoe":            "missing_field user",
+		"GET /v1/orders?state=paid":          "invalid_value state",
+		"GET /v1/orders?payment_id=":         "invalid_value payment_id",
+		"GET /v1/orders?client_ref=%00":      "invalid_value client_ref",
+		"GET /v1/orders?id=7":                "invalid_value id",
+		"GET /v1/orders?id=h0000000100":      "invalid_value id",
+		orders + "id=hmmk7m2q111":            "invalid_value id",
+		"GET /v1/orders?source=disk":         "invalid_value source",
+		"GET /v1/orders?source=database":     "invalid_value source",
+		"GET /v1/orders?cursor=AAAA":         "invalid_value cursor",
 		"GET /v1/orders?sku=shoe&user=":      "invalid_value user",
 		"GET /v1/orders?sku=&user=ann":       "invalid_value sku",
 		orders + "limit=1001":                "invalid_value limit",

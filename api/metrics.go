@@ -55,7 +55,7 @@ var overloadBounds = []string{
 	ledger.BoundDeletedPerName,
 	boundMemory, boundBatchWait, boundAudit, boundBackup, boundExplain, boundLimited, boundReject, boundPayments,
 	boundWaitingRoom, boundQueuePolls, boundFeedWaits, boundAdminReads, boundSKUBatches, boundQuotes,
-	boundVariantViews, waitingroom.BoundQueues, "other",
+	boundSearches, boundSearchDatabase, boundVariantViews, waitingroom.BoundQueues, "other",
 }
 
 // metricFactory creates and registers metrics.

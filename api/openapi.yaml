@@ -107,15 +107,32 @@ paths:
          entries_waiting, wave_sold_out, variant_not_found, price_changed]
     get:
       operationId: listOrders
-      summary: List a user's orders of a SKU
+      summary: Find orders
       description: |
-        Lists the orders in memory, newest first. A key sees only the orders of its name, and an admin
-        key all. A page examines at most 4,096 orders, so it may be short or empty. Continue until
-        next_cursor is absent.
+        Lists the orders that match all given filters exactly. A key of the role order sees only the
+        orders of its name. The work of a page is bounded, so it may be short or empty. Continue with
+        the same filters until next_cursor is absent. A search with user uses an index. Other searches
+        scan, and are slowed down during a sale. With only sku and user, the SKU must exist.
       tags: [orders]
       parameters:
-        - {name: sku, in: query, required: true, schema: {$ref: '#/components/schemas/SkuName'}}
-        - {name: user, in: query, required: true, schema: {$ref: '#/components/schemas/Name'}}
+        - {name: user, in: query, schema: {$ref: '#/components/schemas/Name'}}
+        - {name: sku, in: query, description: The SKU of any line., schema: {$ref: '#/components/schemas/SkuName'}}
+        - {name: state, in: query, schema: {$ref: '#/components/schemas/OrderState'}}
+        - name: payment_id
+          in: query
+          description: The payment that bought the order, or the payment of one of its refunds.
+          schema: {$ref: '#/components/schemas/Name'}
+        - {name: client_ref, in: query, schema: {$ref: '#/components/schemas/ClientRef'}}
+        - name: id
+          in: query
+          description: Finds one order, also after it has left memory. It excludes the other filters.
+          schema: {$ref: '#/components/schemas/OrderIdInput'}
+        - name: source
+          in: query
+          description: >-
+            By default, the search reads memory. If it finds nothing there for an id, or for a payment_id
+            or client_ref without a user, it continues in the database.
+          schema: {$ref: '#/components/schemas/OrderSource'}
         - $ref: '#/components/parameters/limit'
         - $ref: '#/components/parameters/cursor'
       responses:
@@ -129,7 +146,7 @@ paths:
               schema: {$ref: '#/components/schemas/OrderPage'}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
-      x-problem-codes: [missing_field, sku_not_found]
+      x-problem-codes: [sku_not_found]
 
   /v1/orders:batch:
     servers: *public
@@ -3581,11 +3598,26 @@ components:
       properties:
         status: {type: integer, const: 200}
         availability: {$ref: '#/components/schemas/Availability'}
+    OrderSource:
+      description: >-
+        Orders from memory are current, and sorted newest first. The database also has the evicted
+        orders, but it may lag, and is not sorted by time.
+      type: string
+      enum: [memory, database]
     OrderPage:
       type: object
-      required: [orders]
+      required: [orders, source]
       properties:
         orders: {type: array, maxItems: 1000, items: {$ref: '#/components/schemas/Order'}}
+        source: {$ref: '#/components/schemas/OrderSource'}
+        partial:
+          description: Present if the search has not yet examined all orders, so later pages may have newer ones.
+          type: boolean
+        older_in_database:
+          description: >-
+            Present if orders may have left memory, which source=database finds. A search by id, or with
+            only sku and user, never has it.
+          type: boolean
         next_cursor: {type: string, description: Absent on the last page.}
     RefundPage:
       type: object

@@ -213,7 +213,9 @@ func TestShadowScopeOfCursors(t *testing.T) {
 			}
 		}
 	}
-	for _, list := range []string{"GET /v1/orders?sku=shoe&user=ann&limit=1", "GET /v1/refunds?limit=1"} {
+	for _, list := range []string{
+		"GET /v1/orders?sku=shoe&user=ann&limit=1", "GET /v1/orders?sku=shoe&limit=1", "GET /v1/orders?user=ann&limit=1", "GET /v1/refunds?limit=1",
+	} {
 		for key, other := range otherKey {
 			s := twins.using(key)
 			next := list + "&cursor=" + url.QueryEscape(s.want(s.public(list, ""), 200, "")["next_cursor"].(string))

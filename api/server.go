@@ -35,6 +35,7 @@ import (
 	"holdfast/api/transport"
 	"holdfast/cluster/cart"
 	"holdfast/cluster/meta"
+	"holdfast/cluster/search"
 	"holdfast/internal/share"
 )
 
@@ -64,6 +65,7 @@ type Server struct {
 	explains       share.Pool // the running calls of Monitor.Explain
 	promotions     promotionCache
 	variantViews   *variantViews
+	searcher       *search.Searcher
 	readTurns      readTurns
 	backingUp      atomic.Bool
 	draining       atomic.Bool
@@ -90,6 +92,8 @@ func New(cfg Config) (*Server, error) {
 	s.metrics = s.real.metrics
 	s.limiter.Store(&limiter{Limits: meta.DefaultLimits()})
 	s.variantViews = newVariantViews(&s.cfg)
+	cfg.Search.Registerer = cfg.Registry
+	s.searcher = search.New(cfg.Search)
 	s.diversion = newDiversion()
 	s.requestLog = newRequestLogger(&cfg)
 	s.anonymousSpans = rate.NewLimiter(anonymousSpansPerSecond, anonymousSpansPerSecond)

@@ -198,12 +198,20 @@ func (c *Client) Availabilities(ctx context.Context, skus []string) ([]Availabil
 	return got.Results, err
 }
 
-// Orders returns a page of a user's orders of a SKU that are in memory, newest first. An empty
-// cursor selects the first page, and limit 0 selects 100 orders.
-func (c *Client) Orders(ctx context.Context, sku, user, cursor string, limit int) (OrderPage, error) {
+// Orders returns a page of the orders that match a filter. An empty cursor selects the first page,
+// and limit 0 selects 100 orders.
+func (c *Client) Orders(ctx context.Context, f OrderFilter, cursor string, limit int) (OrderPage, error) {
 	query := pageQuery(cursor, limit)
-	query.Set("sku", sku)
-	query.Set("user", user)
+	for name, value := range map[string]string{
+		"sku": f.SKU, "state": f.State, "payment_id": f.PaymentID, "client_ref": f.ClientRef, "id": f.ID, "source": f.Source,
+	} {
+		if value != "" {
+			query.Set(name, value)
+		}
+	}
+	if f.User != "" || !f.AllUsers {
+		query.Set("user", f.User)
+	}
 	return do[OrderPage](ctx, c, c.public.call("GET", "/v1/orders?"+query.Encode(), nil))
 }
 

@@ -123,10 +123,31 @@ type AvailabilityResult struct {
 	Problem      *Problem      `json:"problem,omitempty"`
 }
 
+// OrderFilter selects the orders that match all its fields that are not empty.
+type OrderFilter struct {
+	// User is required unless AllUsers is set, so that an unset variable cannot show a buyer the
+	// orders of others.
+	User     string
+	AllUsers bool
+	// SKU matches any line. PaymentID also matches the payments of an order's refunds.
+	SKU, State, PaymentID, ClientRef string
+	// ID finds one order, also after it has left memory. It needs AllUsers, and no other filter.
+	ID string
+	// Source is "memory" or "database". By default, a search reads memory. If it finds nothing
+	// there for an ID, or for a PaymentID or ClientRef of all users, it continues in the database.
+	Source string
+}
+
 // OrderPage is one page of orders. It may be short or empty; only the last has no NextCursor.
 type OrderPage struct {
-	Orders     []Order `json:"orders"`
-	NextCursor string  `json:"next_cursor,omitempty"`
+	Orders []Order `json:"orders"`
+	// Source is "memory" for current orders, newest first, or "database" for orders that may lag.
+	Source string `json:"source"`
+	// Partial is set if later pages examine further orders, which may be newer.
+	Partial bool `json:"partial,omitempty"`
+	// OlderInDatabase is set if orders may have left memory.
+	OlderInDatabase bool   `json:"older_in_database,omitempty"`
+	NextCursor      string `json:"next_cursor,omitempty"`
 }
 
 // RefundPage is one page of refunds. It may be short or empty; only the last has no NextCursor.

@@ -36,6 +36,7 @@ const (
 	KindReadIndex                    // the position of a leader, for a follower that refuses orders
 	KindRefusals                     // orders that a follower may refuse, but never executes
 	KindVariants                     // the availability of a SKU's variants
+	KindSearch                       // a step of a search in a SQLite file
 )
 
 // Request is a request from one node to another.

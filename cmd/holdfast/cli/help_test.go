@@ -267,9 +267,10 @@ func TestHelpOfAllCommandsIsWordedAlike(t *testing.T) {
 			if !name.MatchString(f.Name) || unusual.MatchString(f.Usage) {
 				t.Errorf("%s --%s: %q", path, f.Name, f.Usage)
 			}
+			meaning := strings.TrimSuffix(f.Usage, " (required)")
 			if other, ok := shared[f.Name]; ok && other == "" {
-				shared[f.Name] = f.Usage
-			} else if ok && other != f.Usage {
+				shared[f.Name] = meaning
+			} else if ok && other != meaning {
 				t.Errorf("%s --%s: %q, but elsewhere %q", path, f.Name, f.Usage, other)
 			}
 		})

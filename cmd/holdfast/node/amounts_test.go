@@ -75,7 +75,7 @@ func TestAmountsInResponsesEventsAndSQL(t *testing.T) {
 			}
 		}
 	}
-	page, err := s.api.Orders(ctx, "cap", "ann", "", 0)
+	page, err := s.api.Orders(ctx, client.OrderFilter{SKU: "cap", User: "ann"}, "", 0)
 	if err != nil || len(page.Orders) != 1 {
 		t.Fatalf("the list has %+v: %v", page.Orders, err)
 	}

@@ -40,7 +40,7 @@ func TestListsOnEveryNode(t *testing.T) {
 			t.Errorf("%s lists refunds for %v, want %v", id, got, paid)
 		}
 		for i, sku := range skus {
-			page, err := c.Orders(ctx, sku, "ann", "", 0)
+			page, err := c.Orders(ctx, client.OrderFilter{SKU: sku, User: "ann"}, "", 0)
 			if err != nil || len(page.Orders) != 2 || page.Orders[0].ID != held[i] || page.Orders[1].ID != paid[i] {
 				t.Errorf("%s lists %+v, %v", id, page, err)
 			}

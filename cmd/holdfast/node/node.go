@@ -37,6 +37,7 @@ import (
 	"holdfast/cluster/meta"
 	"holdfast/cluster/peer"
 	"holdfast/cluster/raftgroup"
+	"holdfast/cluster/search"
 	"holdfast/internal/platform"
 	"holdfast/internal/secrets"
 	"holdfast/internal/vfs"
@@ -78,6 +79,7 @@ type Node struct {
 	backups    *backup.Backups
 	monitor    *monitor.Monitor
 	reader     *feedreader.Reader
+	database   *search.Database // nil without a sink
 	tracing    *tracing.Exporter
 	server     *api.Server
 
@@ -336,11 +338,30 @@ func (n *Node) startCluster() error {
 		Feed: n.feed, Fault: n.replicaFault, RefusalEntries: c.RefusalEntries, MaxStandbyLag: c.MaxStandbyLag,
 	})
 	n.openFeedReader()
+	n.serveSearches()
 	n.port.ServeJoin(n.serveJoin)
 	close(n.started)
 	n.wg.Go((&maintainer{Node: n, shards: make([]sinkState, n.id.Shards+1)}).run)
 	n.wg.Go(n.duplicates.run)
 	return nil
+}
+
+// serveSearches opens the sink to the searches of this node and of others.
+func (n *Node) serveSearches() {
+	if n.cfg.Sink == "none" {
+		return
+	}
+	peers := func() map[string]string {
+		addresses := make(map[string]string)
+		for _, other := range n.members.Nodes() {
+			if other.Reachable && other.Node != n.cfg.NodeID {
+				addresses[other.Node] = n.members.AddressOf(other.Node)
+			}
+		}
+		return addresses
+	}
+	n.database = &search.Database{Local: n.flusher, ShardOf: n.gateway.ShardOf, Peers: peers, Call: n.port.Call}
+	n.port.Handle(peer.KindSearch, n.database.ServePeer)
 }
 
 func (n *Node) startAPI() (err error) {
@@ -360,7 +381,7 @@ func (n *Node) startAPI() (err error) {
 	proxies, _ := transport.ParseProxies(c.TrustedProxies) // validated by check
 	n.server, err = api.New(api.Config{
 		Core: core{n.carts, reads{n.forwarder}}, Cluster: n.members, Monitor: n.monitor, Backup: n.streamBackup, Ready: n.Ready,
-		PublicAddr: n.publicAddr, Voters: n.voterAddrs,
+		PublicAddr: n.publicAddr, Voters: n.voterAddrs, Search: search.Config{Database: n.database, Changes: n.gateway.Changes},
 		CutOff: n.cutOff, Feed: n.reader, MaxFeedWaits: c.MaxFeedWaits, FeedAge: c.FeedAge,
 		Keys: n.keys, Certificate: n.certificate, Audit: n.audit,
 		MaxBodyBytes: c.MaxBodyBytes, MaxBatchBytes: c.MaxBatchBytes, MaxBodyMemoryBytes: c.MaxBodyMemoryBytes,

@@ -86,6 +86,7 @@ var restrictions = []restriction{
 	{"cluster/meta", []string{"stock", "cluster/meta"}},
 	{"cluster/membership", []string{"stock", "cluster"}},
 	{"cluster/forward", []string{"stock", "cluster"}},
+	{"cluster/search", []string{"stock", "cluster/peer", "storage"}},
 	{"cluster/feedreader", []string{"stock", "cluster/peer", "storage/feed"}},
 
 	// Raft is behind the interface actors.Log.
@@ -93,7 +94,7 @@ var restrictions = []restriction{
 	{"api/monitor", []string{"stock", "cluster", "storage/feed", "actors", "api/monitor"}},
 	// The API takes only types from below. The node passes in the implementations.
 	{"api", []string{
-		"client", "stock", "stock/pricing", "storage/feed", "cluster/cart", "cluster/feedreader", "cluster/meta",
+		"client", "stock", "stock/pricing", "storage/feed", "cluster/cart", "cluster/feedreader", "cluster/meta", "cluster/search",
 		"api", "api/monitor/audit", "api/monitor/explain", "api/monitor/watch",
 	}},
 	// Connections do not depend on routes or orders.

@@ -2,6 +2,10 @@ package mutants
 
 // domain lists the bugs of the state machine.
 var domain = []mutant{
+	{"crowded-sku-is-not-searched", "the late buyers of a large sale do not see their orders",
+		"stock/ledger", "setCrowded(l.number, true)", "setCrowded(l.number, false)", "stock/ledger", "TestUserIndexAtItsLimits"},
+	{"search-ignores-refunds", "support cannot find a double charge by its second payment",
+		"stock/ledger", " && !s.hasRefund(l, counter)", "", "api", "TestListsShowOnlyTheCallersRecords"},
 	{"one-too-many", "sells one unit more than the stock",
 		"stock/ledger", "l.balanceOf(d.variant).Takeable() >= units {",
 		"l.balanceOf(d.variant).Takeable() >= units-1 {",

@@ -14,6 +14,8 @@ var scopes = []mutant{
 		"api", "r.shadow == shadowClosed", "false", "api", "TestShadowScope$"},
 	{"shadow-key-lists-real-skus", "a rehearsal's key reads the real catalogue",
 		"api", "filter.Shadow = true", "", "api", "TestShadowScope$"},
+	{"shadow-key-finds-real-orders", "a rehearsal's key lists the orders of real buyers",
+		"stock/ledger", "r.Last |= stock.ShadowBit", "r.First = 0", "api", "TestShadowScopeOfCursors"},
 	{"shadow-order-is-diverted", "a rehearsal buys the stock of the overflow cluster",
 		"api", `l.DivertURL != "" && !req.scope.shadow`, `l.DivertURL != ""`, "api", "TestShadowOrdersGetOnlySpareRate"},
 }

@@ -70,7 +70,10 @@ func (k *call) runPublic(ctx context.Context, c *client.Client) (any, error) {
 	case "get_order":
 		return c.Order(ctx, k.OrderID)
 	case "list_orders":
-		page, err := c.Orders(ctx, k.SKU, k.User, "", 0)
+		filter := client.OrderFilter{
+			User: k.User, AllUsers: true, SKU: k.SKU, State: k.State, PaymentID: k.PaymentID, ClientRef: k.ClientRef, Source: k.Source,
+		}
+		page, err := c.Orders(ctx, filter, "", 0)
 		return page.Orders, err
 	case "change_order":
 		return withBody(k, func(p client.OrderPatch) (any, error) { return c.UpdateOrder(ctx, k.OrderID, p) })

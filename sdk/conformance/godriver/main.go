@@ -35,6 +35,8 @@ type call struct {
 	Key, SKU, User, Ticket, Prefix string
 	OrderID                        string `json:"order_id"`
 	PaymentID                      string `json:"payment_id"`
+	ClientRef                      string `json:"client_ref"`
+	State, Source                  string
 	Amount                         *int64
 	Revision                       int64
 	Retry, Refunded                bool

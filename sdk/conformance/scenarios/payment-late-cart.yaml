@@ -18,6 +18,8 @@ steps:
     with: {order_id: $bob.order.id, payment_id: pay-2, amount: 100, refunded: false, refund_fails: false}
     want: {value: {result: refunded, refunds: [pay-2]}}
   - {call: list_orders, with: {sku: $shade, user: bob}, want: {value: [{id: $bob.order.id, lines: [{sku: $lamp}, {variant: red}]}]}}
+  - {call: list_orders, with: {sku: $shade, payment_id: pay-2}, want: {value: [{id: $bob.order.id}]}}
+  - {call: list_orders, with: {sku: $lamp, state: confirmed, source: memory}, want: {value: [{id: $ada.order.id}]}}
   - {call: get_order, with: {order_id: $bob.order.id}, want: {value: {state: expired}}}
 ledger:
   lamp: {available: 1, sold: 1}

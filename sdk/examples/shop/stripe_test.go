@@ -21,7 +21,7 @@ import (
 
 func (v *visitor) lastOrder(s *shop, sku string) client.Order {
 	v.t.Helper()
-	list, err := s.admin.Orders(waittest.Context(v.t), sku, v.user(), "", 1)
+	list, err := s.admin.Orders(waittest.Context(v.t), client.OrderFilter{SKU: sku, User: v.user()}, "", 1)
 	if err != nil || len(list.Orders) != 1 {
 		v.t.Fatalf("the user's orders: %+v, %v", list, err)
 	}

@@ -65,7 +65,11 @@ REQUESTS = {
     "unfreeze": lambda h, c: (h.skus.unfreeze, [c["sku"]], {}),
 }
 LISTS = {
-    "list_orders": lambda h, c: (h.orders.list, [], {"sku": c["sku"], "user": c["user"]}),
+    "list_orders": lambda h, c: (
+        h.orders.list,
+        [],
+        {k: c[k] for k in ("user", "sku", "state", "payment_id", "client_ref", "source") if k in c},
+    ),
     "list_refunds": lambda h, c: (h.payments.list_refunds, [], {}),
     "list_variants": lambda h, c: (h.skus.list_variants, [c["sku"]], {"limit": c.get("limit")}),
     "list_skus": lambda h, c: (h.skus.list, [], {"prefix": c["prefix"]}),

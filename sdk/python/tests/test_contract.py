@@ -122,7 +122,18 @@ def docstring(schema, indent):
 ID = "hmmk7m2q111"
 CALLS = {
     "placeOrder": lambda h: h.orders.place(LAMP),
-    "listOrders": lambda h: next(h.orders.list(sku="lamp", user="ada", limit=1)),
+    "listOrders": lambda h: next(
+        h.orders.list(
+            sku="lamp",
+            user="ada",
+            state="held",
+            payment_id="pay-1",
+            client_ref="cart-1",
+            order_id="hmmk7m2q111",
+            source="memory",
+            limit=1,
+        )
+    ),
     "placeBatch": lambda h: h.orders.place_batch([{"key": "k", **LAMP}]),
     "createQuote": lambda h: h.quotes.create(
         {"user": "ada", "lines": [{"sku": "lamp", "unit_price": 1}]}

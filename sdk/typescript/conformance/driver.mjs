@@ -41,7 +41,7 @@ const calls = {
     })),
   quote: (h, c, o) => h.quotes.create(c.body, o),
   get_order: (h, c, o) => h.orders.get(c.order_id, o),
-  list_orders: (h, c, o) => collect(h.orders.list({ sku: c.sku, user: c.user }, o)),
+  list_orders: (h, c, o) => collect(h.orders.list(orderFilter(c), o)),
   change_order: (h, c, o) => h.orders.update(c.order_id, c.body, o),
   confirm: (h, c, o) => h.payments.confirm(c.order_id, c.body, o),
   report_payment: (h, c, o) => h.payments.report(c.order_id, c.body, o),
@@ -105,6 +105,11 @@ async function follow(client, { cursor, sku, limit, until }, { signal }) {
     if (page.events.some((event) => event.type === until)) return { events, cursor: page.next_cursor };
   }
   throw new Error('the feed ended');
+}
+
+function orderFilter(call) {
+  const names = ['user', 'sku', 'state', 'payment_id', 'client_ref', 'source'];
+  return Object.fromEntries(Object.entries(call).filter(([name]) => names.includes(name)));
 }
 
 async function collect(items) {

@@ -22,6 +22,7 @@ import type {
   KeyOptions,
   NewLine,
   Order,
+  OrderFilter,
   OrderState,
   Outcome,
   PlaceOrder,
@@ -122,8 +123,16 @@ export class Orders {
     return this.#retrier.read({ method: 'GET', ...orderRoute(id), expect: 'state' }, options);
   }
 
-  /** Iterates over a user's orders of a SKU, newest first. `limit` is the size of a page. */
-  list(params: { sku: string; user: string; limit?: number }, options: CallOptions = {}): AsyncGenerator<Order, void> {
+  /**
+   * Iterates over the orders that match all filters. `limit` is the size of a page. Orders in memory
+   * are current and come newest first. `source: 'database'` also finds evicted orders, but may lag.
+   *
+   * @throws if `user` is present but undefined, because that would list the orders of all users.
+   */
+  list(params: OrderFilter = {}, options: CallOptions = {}): AsyncGenerator<Order, void> {
+    if ('user' in params && typeof params.user !== 'string') {
+      throw invalidArgument('user must be a string. To list the orders of all users, omit it.');
+    }
     return this.#retrier.list({ method: 'GET', path: '/v1/orders', expect: 'orders' }, params, options);
   }
 

@@ -19,10 +19,11 @@ export interface paths {
             cookie?: never;
         };
         /**
-         * List a user's orders of a SKU
-         * @description Lists the orders in memory, newest first. A key sees only the orders of its name, and an admin
-         *     key all. A page examines at most 4,096 orders, so it may be short or empty. Continue until
-         *     next_cursor is absent.
+         * Find orders
+         * @description Lists the orders that match all given filters exactly. A key of the role order sees only the
+         *     orders of its name. The work of a page is bounded, so it may be short or empty. Continue with
+         *     the same filters until next_cursor is absent. A search with user uses an index. Other searches
+         *     scan, and are slowed down during a sale. With only sku and user, the SKU must exist.
          */
         get: operations["listOrders"];
         put?: never;
@@ -2461,8 +2462,18 @@ export interface components {
             status: 200;
             availability: components["schemas"]["Availability"];
         };
+        /**
+         * @description Orders from memory are current, and sorted newest first. The database also has the evicted orders, but it may lag, and is not sorted by time.
+         * @enum {string}
+         */
+        OrderSource: "memory" | "database";
         OrderPage: {
             orders: components["schemas"]["Order"][];
+            source: components["schemas"]["OrderSource"];
+            /** @description Present if the search has not yet examined all orders, so later pages may have newer ones. */
+            partial?: boolean;
+            /** @description Present if orders may have left memory, which source=database finds. A search by id, or with only sku and user, never has it. */
+            older_in_database?: boolean;
             /** @description Absent on the last page. */
             next_cursor?: string;
         };
@@ -3964,9 +3975,18 @@ export type $defs = Record<string, never>;
 export interface operations {
     listOrders: {
         parameters: {
-            query: {
-                sku: components["schemas"]["SkuName"];
-                user: components["schemas"]["Name"];
+            query?: {
+                user?: components["schemas"]["Name"];
+                /** @description The SKU of any line. */
+                sku?: components["schemas"]["SkuName"];
+                state?: components["schemas"]["OrderState"];
+                /** @description The payment that bought the order, or the payment of one of its refunds. */
+                payment_id?: components["schemas"]["Name"];
+                client_ref?: components["schemas"]["ClientRef"];
+                /** @description Finds one order, also after it has left memory. It excludes the other filters. */
+                id?: components["schemas"]["OrderIdInput"];
+                /** @description By default, the search reads memory. If it finds nothing there for an id, or for a payment_id or client_ref without a user, it continues in the database. */
+                source?: components["schemas"]["OrderSource"];
                 /** @description Page size. */
                 limit?: components["parameters"]["limit"];
                 /** @description The next_cursor of the previous page. */

@@ -1,7 +1,7 @@
 // The public types. All requests and responses come from schema.ts, which "npm run generate" writes
 // from the API's contract. Fields keep their names on the wire, and times are RFC 3339 strings.
 
-import type { components } from './schema.js';
+import type { components, operations } from './schema.js';
 
 /** All schemas of the API's contract, by name. */
 export type Schemas = components['schemas'];
@@ -28,6 +28,7 @@ export type NewLine = Schemas['NewLine'];
 export type NewVariant = Schemas['NewVariant'];
 export type NewWave = Schemas['NewWave'];
 export type Order = Schemas['Order'];
+export type OrderFilter = Omit<NonNullable<operations['listOrders']['parameters']['query']>, 'cursor'>;
 export type OrderState = Schemas['OrderState'];
 export type Payment = Schemas['Payment'];
 export type PlaceOrder = Schemas['PlaceOrder'];

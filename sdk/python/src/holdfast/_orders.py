@@ -3,6 +3,7 @@
 import builtins
 from collections.abc import AsyncIterator, Mapping, Sequence
 from dataclasses import replace
+from types import EllipsisType
 from typing import Any, cast
 
 from ._blocking import Blocking, blocking, blocking_iterator
@@ -18,6 +19,7 @@ from .types import (
     CartItem,
     Order,
     OrderItem,
+    OrderSource,
     OrderState,
     Outcome,
     PlaceOrder,
@@ -111,11 +113,36 @@ class AsyncOrders:
         return cast(Order, await self._retrier.read(request, timeout))
 
     def list(
-        self, *, sku: str, user: str, limit: int | None = None, timeout: float | None = None
+        self,
+        *,
+        user: str | EllipsisType = ...,
+        sku: str | None = None,
+        state: OrderState | None = None,
+        payment_id: str | None = None,
+        client_ref: str | None = None,
+        order_id: str | None = None,
+        source: OrderSource | None = None,
+        limit: int | None = None,
+        timeout: float | None = None,
     ) -> AsyncIterator[Order]:
-        """Iterates over a user's orders of a SKU, newest first. `limit` is the size of a page."""
-        request = Request("GET", "/v1/orders", ("orders",))
-        return self._retrier.items(request, {"sku": sku, "user": user, "limit": limit}, timeout)
+        """Iterates over the orders that match all filters. `limit` is the size of a page.
+
+        Orders in memory are current and come newest first. `source="database"` also finds evicted
+        orders, but may lag. `user=None` is an error, because it would list the orders of all users.
+        """
+        if not isinstance(user, (str, EllipsisType)):
+            raise InvalidArgumentError("user must be a string. To list all users' orders, omit it.")
+        query = {
+            "sku": sku,
+            "user": user if isinstance(user, str) else None,
+            "state": state,
+            "payment_id": payment_id,
+            "client_ref": client_ref,
+            "id": order_id,
+            "source": source,
+            "limit": limit,
+        }
+        return self._retrier.items(Request("GET", "/v1/orders", ("orders",)), query, timeout)
 
     async def update(
         self,

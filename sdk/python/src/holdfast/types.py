@@ -381,8 +381,19 @@ class Problem(TypedDict):
     """One required line of each SKU that was found to fail, sorted by SKU."""
 
 
+OrderSource: TypeAlias = Literal["memory", "database"]
+"""Orders from memory are current, and sorted newest first. The database also has the evicted
+orders, but it may lag, and is not sorted by time."""
+
+
 class OrderPage(TypedDict):
     orders: list[Order]
+    source: OrderSource
+    partial: NotRequired[bool]
+    """Present if the search has not yet examined all orders, so later pages may have newer ones."""
+    older_in_database: NotRequired[bool]
+    """Present if orders may have left memory, which source=database finds. A search by id, or with
+    only sku and user, never has it."""
     next_cursor: NotRequired[str]
     """Absent on the last page."""
 
