@@ -8,7 +8,7 @@ python=${PYTHON:-/usr/bin/python3}
 public_cas=${PUBLIC_CAS:-/usr/share/ca-certificates/mozilla}
 
 check_tools() {
-	require go git goreleaser syft helm umoci jq npm "$python"
+	require go git goreleaser syft helm umoci jq npm mvn javac "$python"
 	"$python" -Ic 'import build, hatchling' 2>/dev/null ||
 		fail "$python lacks the module build or hatchling; install python3-build and python3-hatchling, or set PYTHON"
 	compgen -G "$public_cas/*.crt" >/dev/null ||
@@ -106,7 +106,7 @@ build_image() {
 # build_clients works on a copy, so that the output of earlier builds cannot get into a package.
 build_clients() {
 	local dist=$PWD/dist
-	git ls-files -z sdk/typescript sdk/python | xargs -0 cp --parents -t $stage
+	git ls-files -z sdk/typescript sdk/python sdk/java api/openapi.yaml | xargs -0 cp --parents -t $stage
 	(
 		cd $stage/sdk/typescript
 		npm ci --include=dev --ignore-scripts --no-audit --no-fund
@@ -114,6 +114,11 @@ build_clients() {
 	)
 	# Debian's hatchling lacks a dependency that only editable installations need.
 	"$python" -Im build --wheel --no-isolation --skip-dependency-check --outdir dist $stage/sdk/python
+	# The Java libraries are several files with their POMs, so they are packed as a Maven repository.
+	mvn --batch-mode --quiet --file $stage/sdk/java --activate-profiles release deploy \
+		-Dmaven.test.skip -Dmaven.install.skip -Dproject.build.outputTimestamp="$COMMIT_TIME" \
+		-DaltDeploymentRepository="stage::file://$PWD/$stage/maven"
+	stable_tar -czf "dist/holdfast-java-$RELEASE.tar.gz" --exclude='maven-metadata*' -C $stage/maven holdfast
 }
 
 check_tools

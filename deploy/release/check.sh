@@ -62,6 +62,8 @@ check_files() {
 	expect "appVersion: $VERSION" grep ^appVersion <(helm show chart "dist/holdfast-$VERSION.tgz")
 	tar -tzf "dist/holdfast-sdk-$RELEASE.tgz" package/{LICENSE,dist/index.js,dist/index.d.ts} >/dev/null
 	unzip -tq "dist/holdfast_sdk-$RELEASE-py3-none-any.whl" holdfast/__init__.py >/dev/null
+	tar -tzf "dist/holdfast-java-$RELEASE.tar.gz" "holdfast/holdfast-parent/$RELEASE/holdfast-parent-$RELEASE.pom" \
+		"holdfast/holdfast-java/$RELEASE/holdfast-java-$RELEASE"{.pom,.jar,-sources.jar,-javadoc.jar} >/dev/null
 }
 
 # start runs a node with the command in the array serve, and waits until it is ready.

@@ -19,7 +19,10 @@ var (
 	customLacks  = flag.String("lacks", "", "abilities that the client of -driver lacks: cancellation, grouping")
 )
 
-const root = "../.."
+const (
+	root        = "../.."
+	javaSources = "sdk/java/client/src/main/java/holdfast/"
+)
 
 func TestMain(m *testing.M) {
 	waittest.Overlap(12) // Many scenarios wait for the end of a Retry-After.
@@ -58,6 +61,13 @@ var languages = []language{
 		paidAmount:  mutation{"sdk/typescript/src/payments.ts", "payment_id, amount,", "payment_id,"},
 		groupKey:    mutation{"sdk/typescript/src/group.ts", "...command, key }", "...command, key: key?.repeat(2) }"},
 	},
+	{
+		name: "java", driver: javaDriver,
+		retryMark:   mutation{javaSources + "Transport.java", `builder.header("Idempotency-Retry", "true");`, ""},
+		replayCheck: mutation{javaSources + "Reply.java", ".state(currentState)", ""},
+		paidAmount:  mutation{javaSources + "PaymentService.java", ".amount(notice.amount())", ""},
+		groupKey:    mutation{javaSources + "Batch.java", "request.key)", "request.key == null ? null : request.key.repeat(2))"},
+	},
 	python("sync", "cancellation", "grouping"),
 	python("asyncio"),
 }
@@ -90,6 +100,22 @@ func typeScriptDriver(t *testing.T, m *mutation) *exec.Cmd {
 		m.apply(t, built, built)
 	}
 	return p.Command(t, "node", "conformance/driver.mjs")
+}
+
+// javaDriver compiles only the mutated file, whose classes then hide those of the shared build.
+func javaDriver(t *testing.T, m *mutation) *exec.Cmd {
+	classpath := sdktest.Java(t).Classpath(t, "client")
+	if m != nil {
+		dir := t.TempDir()
+		mutated := filepath.Join(dir, filepath.Base(m.file))
+		m.apply(t, filepath.Join(root, m.file), mutated)
+		javac := sdktest.JVM(t, "com.sun.tools.javac.Main", "-proc:none", "-cp", classpath, "-d", dir, mutated)
+		if out, err := javac.CombinedOutput(); err != nil {
+			t.Fatalf("compile the mutant: %v\n%s", err, out)
+		}
+		classpath = dir + string(os.PathListSeparator) + classpath
+	}
+	return sdktest.JVM(t, "-cp", classpath, "holdfast.ConformanceDriver")
 }
 
 func python(mode string, lacks ...string) language {

@@ -5,15 +5,19 @@ import (
 	"crypto/rand"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"holdfast/api/access"
+	"holdfast/bench/fleet"
+	"holdfast/client"
 	"holdfast/cluster/peer"
 	"holdfast/cmd/holdfast/cli"
 	"holdfast/cmd/holdfast/fleettest"
+	"holdfast/internal/testkit/waittest"
 )
 
 // Main runs the tests with a holdfast program in PATH. Call it from TestMain. The program is the
@@ -75,4 +79,33 @@ func (c *Cluster) Env() []string {
 		"TEST_WAITING_ROOM=" + c.WaitingRoom(),
 		"TEST_ORDER_KEY=" + c.OrderKey, "TEST_ADMIN_KEY=" + c.AdminKey, "TEST_IDENTITY_KEY=" + c.IdentityKey,
 	}
+}
+
+// StartDefaultNodes returns the public listeners, separated by commas, and an admin client. It does
+// not use fleettest, whose flags suit tests and not measurements. Calling stop is optional.
+func StartDefaultNodes(b *testing.B) (nodes string, admin *client.Client, stop func()) {
+	f, err := fleet.New(fleet.Config{
+		Program: "holdfast", Dir: b.TempDir(), Nodes: 3,
+		Flags: []string{"--disk-stall-exit", "1m", "--body-timeout", "1m"}, // for a busy machine
+	})
+	failOn(b, err)
+	b.Cleanup(f.Kill)
+	failOn(b, fleet.Start(waittest.Context(b), f.Nodes...))
+	var public []string
+	for _, n := range f.Nodes {
+		public = append(public, n.HTTP())
+	}
+	admin, err = client.New(client.Config{AdminAddr: f.Nodes[0].Admin()})
+	failOn(b, err)
+	b.Cleanup(admin.Close)
+	return "http://" + strings.Join(public, ",http://"), admin.Retrying(client.RetryPolicy{}), f.Kill
+}
+
+// ReportRatios reports the median and the range of a paired benchmark, instead of its time.
+func ReportRatios(b *testing.B, name string, ratios []float64) {
+	sorted := slices.Sorted(slices.Values(ratios))
+	b.ReportMetric(0, "ns/op")
+	b.ReportMetric((sorted[(len(sorted)-1)/2]+sorted[len(sorted)/2])/2, "median-"+name)
+	b.ReportMetric(sorted[0], "min-"+name)
+	b.ReportMetric(sorted[len(sorted)-1], "max-"+name)
 }

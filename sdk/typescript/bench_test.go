@@ -3,10 +3,8 @@ package typescript
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"testing"
 
-	"holdfast/bench/fleet"
 	"holdfast/client"
 	"holdfast/internal/testkit/waittest"
 	"holdfast/sdk/sdktest"
@@ -19,7 +17,7 @@ import (
 //	go test ./sdk/typescript -run '^$' -bench OrdersAgainstFetch -benchtime 7x
 func BenchmarkOrdersAgainstFetch(b *testing.B) {
 	sdk := sdktest.TypeScript(b)
-	nodes, admin := startDefaultNodes(b)
+	nodes, admin, _ := sdktest.StartDefaultNodes(b)
 	var ratios []float64
 	for b.Loop() {
 		sides := []string{"sdk", "fetch"}
@@ -44,29 +42,5 @@ func BenchmarkOrdersAgainstFetch(b *testing.B) {
 		ratios = append(ratios, rates["sdk"]/rates["fetch"])
 		b.Logf("client %.0f orders/s, fetch %.0f orders/s", rates["sdk"], rates["fetch"])
 	}
-	slices.Sort(ratios)
-	b.ReportMetric(0, "ns/op")
-	b.ReportMetric((ratios[(len(ratios)-1)/2]+ratios[len(ratios)/2])/2, "median-ratio")
-	b.ReportMetric(ratios[0], "min-ratio")
-	b.ReportMetric(ratios[len(ratios)-1], "max-ratio")
-}
-
-// startDefaultNodes returns the public listeners, separated by commas, and an admin client. It does
-// not use fleettest, whose flags suit tests and not measurements.
-func startDefaultNodes(b *testing.B) (string, *client.Client) {
-	f, err := fleet.New(fleet.Config{
-		Program: "holdfast", Dir: b.TempDir(), Nodes: 3,
-		Flags: []string{"--disk-stall-exit", "1m", "--body-timeout", "1m"}, // for a busy machine
-	})
-	must(b, err)
-	b.Cleanup(f.Kill)
-	must(b, fleet.Start(waittest.Context(b), f.Nodes...))
-	var public []string
-	for _, n := range f.Nodes {
-		public = append(public, n.HTTP())
-	}
-	admin, err := client.New(client.Config{AdminAddr: f.Nodes[0].Admin()})
-	must(b, err)
-	b.Cleanup(admin.Close)
-	return "http://" + strings.Join(public, ",http://"), admin.Retrying(client.RetryPolicy{})
+	sdktest.ReportRatios(b, "ratio", ratios)
 }

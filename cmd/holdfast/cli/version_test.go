@@ -34,6 +34,7 @@ func TestVersionsAgree(t *testing.T) {
 	const (
 		npm     = `"name": "holdfast-[a-z-]+",\s+"version": "(.*)"`
 		image   = `image: holdfast:(.*)`
+		maven   = `<artifactId>holdfast-[a-z-]+</artifactId>\s+<version>(\d.*)</version>`
 		inGuide = `(?:holdfast[a-z_-]*[-_:]|@v)(\d+\.\d+\.\d+)`
 	)
 	for _, c := range []struct{ file, pattern string }{
@@ -44,6 +45,10 @@ func TestVersionsAgree(t *testing.T) {
 		{"docs/operating/install.md", inGuide},
 		{"docs/operating/node.md", inGuide},
 		{"CONTRIBUTING.md", inGuide},
+		{"sdk/java/README.md", inGuide},
+		{"sdk/java/README.md", maven},
+		{"sdk/java/pom.xml", maven},
+		{"sdk/java/client/pom.xml", maven},
 		{"sdk/python/pyproject.toml", `(?m)^version = "(.*)"`},
 		{"sdk/typescript/README.md", inGuide},
 		{"sdk/typescript/package.json", npm},

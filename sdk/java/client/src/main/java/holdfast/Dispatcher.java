@@ -218,12 +218,12 @@ final class Dispatcher {
       if (isDone()) {
         return isCancelled();
       }
-      abort();
       try {
         operation.finish().apply(new Call.Result(Failure.ABORTED, !call.request.readOnly, 0));
       } catch (HoldfastException outcome) {
         completeExceptionally(new CancellationException(outcome.getMessage()).initCause(outcome));
       }
+      abort();
       return isCancelled();
     }
 
