@@ -2,14 +2,7 @@ package peer
 
 import (
 	"cmp"
-	"crypto"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
-	"crypto/x509"
-	"crypto/x509/pkix"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -20,14 +13,8 @@ import (
 	"time"
 )
 
-const (
-	// MaxCertDays is the longest lifetime of a certificate, and the lifetime of a new CA.
-	MaxCertDays = 3650
-	// maxCertNodes exceeds the largest cluster.
-	maxCertNodes = 100
-	// backdate makes a new certificate valid on a node whose clock is behind.
-	backdate = time.Hour
-)
+// maxCertNodes exceeds the largest cluster.
+const maxCertNodes = 100
 
 var (
 	// ErrCertRequest wraps every error of IssueCerts.
@@ -58,7 +45,7 @@ type NodeFiles struct {
 }
 
 // IssueCerts writes a certificate and a key per node, signed by the CA in the directory or by a new
-// development CA. It writes all files or none, with mode 0600, and never replaces a file.
+// CA. It writes all files or none, with mode 0600, and never replaces a file.
 func IssueCerts(r CertRequest) (_ *IssuedCerts, err error) {
 	var w certWriter
 	defer func() {
@@ -79,17 +66,20 @@ func IssueCerts(r CertRequest) (_ *IssuedCerts, err error) {
 	if err != nil {
 		return nil, err
 	}
-	expiry := now.AddDate(0, 0, r.Days).Truncate(time.Second)
-	if expiry.After(ca.Leaf.NotAfter) {
-		return nil, fmt.Errorf("the CA expires on %s: use fewer days or another directory",
-			ca.Leaf.NotAfter.UTC().Format(time.DateOnly))
+	validity, err := ca.ValidFor(r.Days, now)
+	if err != nil {
+		return nil, err
 	}
 	for _, node := range r.Nodes {
-		cert, key := certPaths(r.Dir, node)
-		if _, err := w.create(cert, key, nodeTemplate(node, now.Add(-backdate), expiry), &ca); err != nil {
+		pair, err := ca.IssuePeer(node, nil, validity)
+		if err != nil {
 			return nil, err
 		}
-		out.Nodes = append(out.Nodes, NodeFiles{node, cert, key, expiry})
+		cert, key := certPaths(r.Dir, node)
+		if err := w.writePair(cert, key, pair); err != nil {
+			return nil, err
+		}
+		out.Nodes = append(out.Nodes, NodeFiles{node, cert, key, validity.Until})
 	}
 	return out, nil
 }
@@ -115,38 +105,33 @@ func certPaths(dir, node string) (cert, key string) {
 // certWriter remembers the files that it created, so that it can remove them after an error.
 type certWriter struct{ created []string }
 
-func (w *certWriter) loadOrCreateCA(out *IssuedCerts, now time.Time) (tls.Certificate, error) {
+func (w *certWriter) loadOrCreateCA(out *IssuedCerts, now time.Time) (Authority, error) {
 	_, certErr := os.Stat(out.CA)
 	_, keyErr := os.Stat(out.CAKey)
-	if errors.Is(certErr, fs.ErrNotExist) && errors.Is(keyErr, fs.ErrNotExist) {
-		out.NewAuthority = true
-		name := "holdfast development authority " + now.UTC().Format(time.DateTime)
-		return w.create(out.CA, out.CAKey, caTemplate(name, now.Add(-backdate), now.AddDate(0, 0, MaxCertDays)), nil)
+	out.NewAuthority = errors.Is(certErr, fs.ErrNotExist) && errors.Is(keyErr, fs.ErrNotExist)
+	if !out.NewAuthority {
+		return LoadAuthority(out.CA, out.CAKey)
 	}
-	ca, err := tls.LoadX509KeyPair(out.CA, out.CAKey)
-	if err != nil || !ca.Leaf.IsCA {
-		return ca, fmt.Errorf("%w %s, %s: %w", ErrCertFiles, out.CA, out.CAKey, cmp.Or(err, errors.New("not a CA")))
+	ca, err := NewAuthority(now)
+	if err != nil {
+		return ca, err
 	}
-	return ca, nil
+	return ca, w.writePair(out.CA, out.CAKey, ca.Pair)
 }
 
-// create writes the key first, so that a certificate on disk always has its key.
-func (w *certWriter) create(cert, key string, template *x509.Certificate, ca *tls.Certificate) (tls.Certificate, error) {
-	pair, err := issue(template, nil, ca)
+// writePair writes the key first, so that a certificate on disk always has its key.
+func (w *certWriter) writePair(certFile, keyFile string, pair tls.Certificate) error {
+	cert, key, err := EncodePEM(pair)
 	if err != nil {
-		return pair, err
+		return err
 	}
-	der, err := x509.MarshalPKCS8PrivateKey(pair.PrivateKey)
-	if err != nil {
-		return pair, err
+	if err := w.write(keyFile, key); err != nil {
+		return err
 	}
-	if err := w.writePEM(key, "PRIVATE KEY", der); err != nil {
-		return pair, err
-	}
-	return pair, w.writePEM(cert, "CERTIFICATE", pair.Leaf.Raw)
+	return w.write(certFile, cert)
 }
 
-func (w *certWriter) writePEM(path, kind string, der []byte) error {
+func (w *certWriter) write(path string, data []byte) error {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if errors.Is(err, fs.ErrExist) {
 		return fmt.Errorf("%w: %s: to renew a certificate, first move it and its key elsewhere", ErrCertExists, path)
@@ -155,43 +140,12 @@ func (w *certWriter) writePEM(path, kind string, der []byte) error {
 		return err
 	}
 	w.created = append(w.created, path)
-	return errors.Join(pem.Encode(f, &pem.Block{Type: kind, Bytes: der}), f.Sync(), f.Close())
+	_, err = f.Write(data)
+	return errors.Join(err, f.Sync(), f.Close())
 }
 
 func (w *certWriter) undo() {
 	for _, path := range w.created {
 		_ = os.Remove(path)
-	}
-}
-
-// issue creates a certificate. If key is nil it generates a key. If ca is nil it self-signs.
-func issue(template *x509.Certificate, key crypto.Signer, ca *tls.Certificate) (pair tls.Certificate, err error) {
-	if key == nil {
-		key, err = ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-		if err != nil {
-			return pair, err
-		}
-	}
-	ca = cmp.Or(ca, &tls.Certificate{Leaf: template, PrivateKey: key})
-	der, err := x509.CreateCertificate(rand.Reader, template, ca.Leaf, key.Public(), ca.PrivateKey)
-	if err != nil {
-		return pair, err
-	}
-	leaf, err := x509.ParseCertificate(der)
-	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key, Leaf: leaf}, err
-}
-
-func caTemplate(name string, from, until time.Time) *x509.Certificate {
-	return &x509.Certificate{
-		Subject: pkix.Name{CommonName: name}, NotBefore: from, NotAfter: until, BasicConstraintsValid: true,
-		IsCA: true, MaxPathLenZero: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
-	}
-}
-
-func nodeTemplate(node string, from, until time.Time) *x509.Certificate {
-	return &x509.Certificate{
-		Subject: pkix.Name{CommonName: "holdfast node"}, URIs: []*url.URL{nodeURI(node)},
-		NotBefore: from, NotAfter: until, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageDigitalSignature,
-		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 	}
 }
