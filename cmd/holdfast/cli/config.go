@@ -23,6 +23,11 @@ import (
 
 const configFlag = "config"
 
+// pathSettings are the settings of a node that name a file or a directory.
+var pathSettings = []string{
+	"data-dir", "api-keys", "tls-cert", "tls-key", "peer-cert", "peer-key", "peer-ca", "join-token-file", "audit-log",
+}
+
 // resolveSettings fills the flags of cmd from the environment and the configuration file.
 func (a *app) resolveSettings(cmd *cobra.Command) (err error) {
 	if err := checkVariables(cmd.Root(), a.Env); err != nil {
@@ -34,6 +39,7 @@ func (a *app) resolveSettings(cmd *cobra.Command) (err error) {
 		if err != nil {
 			return err
 		}
+		config.AnchorPaths(path, file, pathSettings)
 	}
 	a.settings, err = config.Resolve(cmd.Flags(), a.Env, file)
 	return err

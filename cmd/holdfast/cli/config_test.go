@@ -82,7 +82,7 @@ func another(t testing.TB, f *pflag.Flag, n int) (text string, value any) {
 		text = fmt.Sprintf("%dm1s", 10+n)
 		return text, text
 	case "string":
-		text = fmt.Sprintf("word-%d", n)
+		text = fmt.Sprintf("/word-%d", n) // A relative path in a file would change.
 		return text, text
 	}
 	t.Fatalf("--%s has a type that a file of settings does not know: %s", f.Name, f.Value.Type())
@@ -139,7 +139,8 @@ func TestEverySettingFollowsPrecedence(t *testing.T) {
 
 func TestConfigShowOutputIsAValidFile(t *testing.T) {
 	_, first, _ := run(nil, "config", "show", "-o", "json", "--shards", "8", "--http", "[::1]:8080", "--insecure", "--drain-timeout", "1m")
-	code, second, errs := run(nil, "config", "show", "-o", "json", "--config", writeFile(t, first))
+	t.Chdir(filepath.Dir(writeFile(t, first)))
+	code, second, errs := run(nil, "config", "show", "-o", "json", "--config", "holdfast.yaml")
 	if code != ExitOK || first != second || !strings.Contains(first, `"http": "[::1]:8080"`) || !strings.Contains(first, `"shards": 8`) {
 		t.Errorf("exit code %d: %s\n%s\n%s", code, errs, first, second)
 	}
@@ -280,7 +281,8 @@ func FuzzConfig(f *testing.F) {
 			if err := os.WriteFile(path, text, 0o600); err != nil {
 				t.Fatal(err)
 			}
-			return run(nil, "config", "show", "-o", "json", "--config", path)
+			// The default directory is relative, so it would move beside the second file.
+			return run(nil, "config", "show", "-o", "json", "--config", path, "--data-dir", "data")
 		}
 		code, out, errs := show(path, text)
 		if code == ExitUsage && out == "" && strings.HasPrefix(errs, "holdfast: "+path+":") {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -76,7 +77,8 @@ func TestDocsOfTheExampleFile(t *testing.T) {
 			unmarked.WriteString(strings.TrimPrefix(line, "#"))
 		}
 	}
-	file := writeFile(t, unmarked.String())
+	dir, file := filepath.Split(writeFile(t, unmarked.String()))
+	t.Chdir(dir) // The default of data-dir is relative.
 	for name, s := range shown(t, nil, "--config", file) {
 		if !strings.HasPrefix(s.Origin.Where, file+":") {
 			t.Errorf("%s comes from %v", name, s.Origin)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"syscall"
@@ -40,6 +41,21 @@ func Read(path string, flags *pflag.FlagSet) (map[string]Setting, error) {
 		return nil, err
 	}
 	return parse(path, text, flags)
+}
+
+// AnchorPaths makes the relative paths in the named settings start at the directory of their file,
+// so that the file works from any working directory. A pipe has no such directory.
+func AnchorPaths(file string, settings map[string]Setting, names []string) {
+	if info, err := os.Stat(file); err != nil || !info.Mode().IsRegular() {
+		return
+	}
+	dir, _ := filepath.Split(file)
+	for _, name := range names {
+		if s := settings[name]; s.Text != "" && !filepath.IsAbs(s.Text) {
+			s.Text = dir + s.Text // filepath.Join would resolve ".." without following links.
+			settings[name] = s
+		}
+	}
 }
 
 func parse(path string, text []byte, flags *pflag.FlagSet) (map[string]Setting, error) {
