@@ -359,7 +359,14 @@ func (c *Client) OpenAPI(ctx context.Context) (json.RawMessage, error) {
 // Backup writes a tar of all shards to w and returns its size. Config.Timeout applies only until
 // the stream starts. After an error, the caller must discard the output.
 func (c *Client) Backup(ctx context.Context, w io.Writer) (int64, error) {
-	resp, err := c.send(ctx, c.admin.call("POST", "/v1/backup", nil), c.timeout)
+	var resp *http.Response
+	var err error
+	for _, n := range c.adminRoutes.nodes {
+		resp, err = c.send(ctx, n.endpoint.call("POST", "/v1/backup", nil), c.timeout)
+		if !IsUnreachable(err) {
+			break
+		}
+	}
 	if err != nil {
 		return 0, err
 	}

@@ -134,7 +134,7 @@ func (a *app) noteDropped(o client.Order) {
 func (a *app) explainUnknownOrder(r *remote, sku, key string) {
 	args := shellWord(sku) + " " + shellWord(key)
 	if r.addr != defaultAddr {
-		args += " --addr " + r.addr
+		args += " --addr " + shellWord(r.addr)
 	}
 	a.note("The outcome is unknown: the order may have been placed, or may still be in flight.")
 	a.note("  look it up:     holdfast order outcome %s", args)

@@ -189,7 +189,6 @@ within 15 minutes of its start.`,
 		if args[0] == "" {
 			return usagef("FILE is empty")
 		}
-		r.adminAddr, _, _ = strings.Cut(r.adminAddr, ",") // One node of a list is enough.
 		return r.stream(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			return a.record(ctx, c, args[0], *skus, *since)
 		})

@@ -100,7 +100,6 @@ func (o *relayOptions) defineFlags(cmd *cobra.Command) {
 	f.StringVar(&o.metricsAddr, "metrics-addr", "", "host:port on which to serve /metrics, without authentication (default: none)")
 	o.kafka.defineFlags(f)
 	o.admin(cmd)
-	cmd.Flag("admin-addr").Usage = "comma-separated admin listeners"
 	cmd.Flag("timeout").Usage = "timeout of a request to a node"
 }
 

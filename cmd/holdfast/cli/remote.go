@@ -43,13 +43,13 @@ type remote struct {
 
 // public adds the flags for calling the public listener.
 func (r *remote) public(cmd *cobra.Command) {
-	cmd.PersistentFlags().StringVar(&r.addr, "addr", defaultAddr, "address of the public listener")
+	cmd.PersistentFlags().StringVar(&r.addr, "addr", defaultAddr, "comma-separated public listeners")
 	r.common(cmd)
 }
 
 // admin adds the flags for calling the admin listener.
 func (r *remote) admin(cmd *cobra.Command) {
-	cmd.PersistentFlags().StringVar(&r.adminAddr, "admin-addr", defaultAdminAddr, "address of the admin listener")
+	cmd.PersistentFlags().StringVar(&r.adminAddr, "admin-addr", defaultAdminAddr, "comma-separated admin listeners")
 	r.common(cmd)
 }
 
@@ -74,7 +74,7 @@ func (r *remote) call(ctx context.Context, do func(context.Context, *client.Clie
 
 // stream is like call, but --timeout does not limit the total duration.
 func (r *remote) stream(ctx context.Context, do func(context.Context, *client.Client) error) error {
-	c, err := r.newClient(r.adminAddr)
+	c, err := r.newClient()
 	if err != nil {
 		return err
 	}
@@ -85,9 +85,9 @@ func (r *remote) stream(ctx context.Context, do func(context.Context, *client.Cl
 	return remoteError(r.withHint(do(ctx, c)))
 }
 
-// clientConfig leaves AdminAddr to the caller.
+// clientConfig leaves the addresses to the caller.
 func (r *remote) clientConfig() (client.Config, error) {
-	cfg := client.Config{Addr: r.addr, MaxConns: max(1, r.conns), Timeout: r.timeout}
+	cfg := client.Config{MaxConns: max(1, r.conns), Timeout: r.timeout}
 	if r.timeout <= 0 {
 		return cfg, usagef("--timeout must be positive")
 	}
@@ -95,12 +95,14 @@ func (r *remote) clientConfig() (client.Config, error) {
 	return cfg, err
 }
 
-func (r *remote) newClient(adminAddr string) (*client.Client, error) {
+// newClient returns a client that skips the listeners to which it cannot connect.
+func (r *remote) newClient() (*client.Client, error) {
 	cfg, err := r.clientConfig()
 	if err != nil {
 		return nil, err
 	}
-	cfg.AdminAddr = adminAddr
+	cfg.Nodes = strings.Split(r.addr, ",")
+	cfg.AdminNodes = strings.Split(r.adminAddr, ",")
 	c, err := client.New(cfg)
 	if err != nil {
 		return nil, exitWith(ExitUsage, err)
