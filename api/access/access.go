@@ -62,9 +62,12 @@ const (
 	RoleIdentity Role = "identity"
 )
 
+// Roles lists all roles.
+var Roles = []Role{RoleOrder, RoleView, RoleRead, RoleAdmin, RoleIdentity}
+
 // ParseRole returns the named role or ErrRole.
 func ParseRole(name string) (Role, error) {
-	if r := Role(name); slices.Contains([]Role{RoleOrder, RoleView, RoleRead, RoleAdmin, RoleIdentity}, r) {
+	if r := Role(name); slices.Contains(Roles, r) {
 		return r, nil
 	}
 	return "", ErrRole

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -15,7 +14,6 @@ import (
 	"holdfast/api/operator"
 	"holdfast/client"
 	"holdfast/cluster/meta"
-	"holdfast/cluster/peer"
 	"holdfast/cmd/holdfast/node"
 )
 
@@ -24,7 +22,7 @@ const clusterTimeout = time.Minute
 
 func (a *app) clusterCommand() *cobra.Command {
 	r := &remote{credentials: credentials{env: a.Env}}
-	cmd := groupCommand("cluster", "Inspect, change and back up a cluster", "  holdfast cluster status",
+	cmd := groupCommand("cluster", "Set up, inspect, change and back up a cluster", "  holdfast cluster status",
 		a.clusterStatusCommand(r), a.clusterNodesCommand(r), a.clusterShardsCommand(r), a.clusterCheckCommand(r),
 		a.clusterAddCommand(r), a.clusterRemoveCommand(r), a.clusterBalanceCommand(r), a.clusterRebuildCommand(r),
 		a.clusterAbortCommand(r), a.clusterTransferCommand(r), a.clusterSnapshotCommand(r), a.clusterSetCommand(r),
@@ -36,7 +34,7 @@ func (a *app) clusterCommand() *cobra.Command {
 	}
 	r.timeout = clusterTimeout
 	cmd.AddCommand(a.clusterRestoreCommand(), a.clusterPromoteCommand(), a.clusterLostCommand())
-	cmd.AddCommand(a.clusterAddressesCommand(), a.certsCommand())
+	cmd.AddCommand(a.clusterAddressesCommand(), a.clusterInitCommand(), a.certsCommand())
 	return cmd
 }
 
@@ -310,63 +308,4 @@ these addresses at its next start. New addresses in --join have the same effect.
 		return a.print(jsonObject{"data_dir": dataDir, "addresses": args}, t)
 	}
 	return cmd
-}
-
-func (a *app) certsCommand() *cobra.Command {
-	var request peer.CertRequest
-	cmd := &cobra.Command{
-		Use: "certs DIR", Short: "Create peer certificates", Args: exactly("DIR"),
-		Example: `  holdfast cluster certs certs --node n1 --node n2 --node n3
-  holdfast cluster certs certs --node n4 --days 90`,
-		Long: `Create a development CA in DIR unless it exists, and a certificate and key for each node. Files have
-mode 0600 and are never replaced; to renew a certificate, move its two files first.
-
-A node needs its own two files and ca.crt. Keep ca.key off the nodes. Any other CA works too if its
-certificates allow server and client use and have the URI SAN holdfast://node/ID.`,
-		RunE: func(_ *cobra.Command, args []string) error {
-			request.Dir = args[0]
-			return a.issueCerts(request)
-		},
-	}
-	cmd.Flags().StringSliceVar(&request.Nodes, "node", nil, "name of a node; repeatable (required)")
-	cmd.Flags().IntVar(&request.Days, "days", 365, "validity in days")
-	return cmd
-}
-
-func (a *app) issueCerts(request peer.CertRequest) error {
-	if len(request.Nodes) == 0 {
-		return usagef("--node is missing")
-	}
-	for _, id := range request.Nodes {
-		if err := peer.CheckNodeID(id); err != nil {
-			return usagef("--node %q: %w", id, err)
-		}
-	}
-	if request.Days < 1 || request.Days > peer.MaxCertDays {
-		return usagef("--days must be 1 to %d", peer.MaxCertDays)
-	}
-	issued, err := peer.IssueCerts(request)
-	if errors.Is(err, peer.ErrCertExists) {
-		return fmt.Errorf("nothing was written: %w", err)
-	} else if err != nil {
-		return err
-	}
-	var nodes []jsonObject
-	t := newTable("NODE", "UNTIL", "START WITH")
-	for _, n := range issued.Nodes {
-		flags := []string{"--node-id", n.Node, "--peer-cert", n.Cert, "--peer-key", n.Key, "--peer-ca", issued.CA}
-		var words []string
-		for _, flag := range flags {
-			words = append(words, shellWord(flag))
-		}
-		until := n.NotAfter.UTC()
-		nodes = append(nodes, jsonObject{"node": n.Node, "cert": n.Cert, "key": n.Key, "not_after": apiTime(until), "flags": flags})
-		t.add(n.Node, until.Format(time.DateOnly), strings.Join(words, " "))
-	}
-	authority := "Existing"
-	if issued.NewAuthority {
-		authority = "New"
-	}
-	a.note("%s CA: %s. Its key %s can sign for any node; keep it off the nodes.", authority, issued.CA, issued.CAKey)
-	return a.print(jsonObject{"ca": issued.CA, "ca_key": issued.CAKey, "new_ca": issued.NewAuthority, "nodes": nodes}, t)
 }

@@ -176,7 +176,7 @@ func registerCompletions(root *cobra.Command) {
 			_ = cobra.MarkFlagFilename(cmd.LocalFlags(), flag, extensions...)
 			_ = cmd.RegisterFlagCompletionFunc(flag, anyFile) // used only without extensions
 		}
-		for _, flag := range []string{"data-dir", "dir", "from"} {
+		for _, flag := range []string{"data-dir", "dir", "from", "out"} {
 			_ = cmd.MarkFlagDirname(flag)
 		}
 		switch {

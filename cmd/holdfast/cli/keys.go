@@ -23,7 +23,7 @@ func (a *app) joinTokenCommand() *cobra.Command {
 		Use: "token FILE", Short: "Generate a join token", Args: exactly("FILE"),
 		Example: "  holdfast keys token join.token",
 		Long: `Write a 256-bit join token to a new file with mode 0600. Nodes authenticate each other with it.
-Any holder of the token can claim any node ID; 'holdfast cluster certs' creates per-node identities.`,
+Any holder of the token can claim any node ID; 'holdfast cluster init' creates per-node identities.`,
 		RunE: func(_ *cobra.Command, args []string) error {
 			if err := writeSecret(args[0], peer.NewToken()); err != nil {
 				return err

@@ -152,7 +152,7 @@ func loadSecrets(cfg *node.Config) (secrets []secret) {
 }
 
 func (f *facts) checkSecret(s secret) Check {
-	const renew = "renew the certificate"
+	const renew = "renew the certificate, for example with 'holdfast cluster init --renew'"
 	c := s.name
 	expires := !s.notAfter.IsZero()
 	day := s.notAfter.UTC().Format(time.DateOnly)

@@ -425,7 +425,7 @@ func checkDialable(name, address string) error {
 }
 
 var errPeerAuth = errors.New("with --api-keys, nodes must authenticate each other: start every node with --peer-cert, " +
-	"--peer-key and --peer-ca (from 'holdfast cluster certs'), or with --join-token-file (from 'holdfast keys token')")
+	"--peer-key and --peer-ca (from 'holdfast cluster init'), or with --join-token-file (from 'holdfast keys token')")
 
 func (a *Access) authenticatesPeers() bool { return a.PeerCert != "" || a.JoinToken != "" }
 
@@ -438,7 +438,7 @@ func (a *Access) check() error {
 		return configError("--tls-cert and --tls-key must be set together")
 	case peerCert != (a.PeerKey != "") || peerCert != (a.PeerCA != ""):
 		return configError("--peer-cert, --peer-key and --peer-ca must be set together; " +
-			"'holdfast cluster certs' creates them")
+			"'holdfast cluster init' creates them")
 	case peerCert && a.JoinToken != "":
 		return configError("--join-token-file cannot be combined with --peer-cert, --peer-key and --peer-ca")
 	case a.AuditFileBytes < 0 || a.AuditFiles < 0 || a.AuditFiles == 1:
