@@ -89,6 +89,7 @@ func (w *network) link(i int, bridge, net string) {
 
 func (w *network) namespace(i int) string           { return fmt.Sprintf("%sn%d", w.name, i) }
 func (w *network) port(i int, bridge string) string { return fmt.Sprintf("%s%s%d", w.name, bridge, i) }
+func (w *network) host(i int) string                { return fmt.Sprintf("%s.%d.%d", clientsNet, w.net, 10+i) }
 func (w *network) peer(i int) string                { return fmt.Sprintf("%s.%d.%d", peersNet, w.net, 10+i) }
 
 // isolate moves nodes to a separate bridge, where they reach only each other.
@@ -178,7 +179,7 @@ func (w *network) remove() {
 
 // configure runs a node in its namespace.
 func (w *network) configure(n *fleettest.Node) {
-	host := fmt.Sprintf("%s.%d.%d", clientsNet, w.net, 10+n.Index)
+	host := w.host(n.Index)
 	n.Addrs = [3]string{host + ":8080", host + ":8081", w.peer(n.Index) + ":8082"}
 	n.Prefix = []string{w.ip, "netns", "exec", w.namespace(n.Index)}
 }
