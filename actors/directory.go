@@ -328,13 +328,15 @@ func (g *Gateway) SKUNames() iter.Seq2[string, bool] {
 // Inspection is the state of a SKU on one replica, which may trail its leader.
 type Inspection struct {
 	stock.Availability
-	Stock    int64
-	Expiring [ledger.ExpiringSeconds]int64
-	Waves    []stock.Wave `json:",omitempty"`
+	Stock     int64
+	Expiring  [ledger.ExpiringSeconds]int64
+	Waves     []stock.Wave   `json:",omitempty"`
+	Revenue   *stock.Revenue `json:",omitempty"`
+	SoldTotal int64
 }
 
 // Inspect reads a real SKU from a healthy local replica, leader or follower. If ctx ends before the
-// SKU's actor responds, the result has the published availability, but no Expiring and no Waves.
+// SKU's actor responds, the result has only the published availability and the stock.
 func (g *Gateway) Inspect(ctx context.Context, sku string, now stock.Time) (Inspection, bool) {
 	a, ok := g.Availability(sku)
 	r := g.Replica(g.ShardOf(stock.PartitionOf(sku)))
@@ -345,8 +347,9 @@ func (g *Gateway) Inspect(ctx context.Context, sku string, now stock.Time) (Insp
 	result.Store(&Inspection{Availability: a, Stock: a.Available + a.Held + a.Sold})
 	inspect := func(l *ledger.Ledger, _ uint64) {
 		if l != nil && l.Name() == sku {
-			spec := l.View().Effective()
-			result.Store(&Inspection{l.Availability(), spec.Stock, l.Expiring(now), spec.Waves.List()})
+			view := l.View()
+			spec := view.Effective()
+			result.Store(&Inspection{l.Availability(), spec.Stock, l.Expiring(now), spec.Waves.List(), new(l.Revenue()), view.SoldTotal})
 		}
 	}
 	cold := func(b *ledger.Book) { inspect(b.Owner(&ledger.GetSKU{SKU: sku}).Ledger, 0) }

@@ -34,6 +34,9 @@ var allocationNames = [...]string{AllocationFirstCome: "first_come", AllocationR
 // String returns the allocation's name in the API.
 func (a Allocation) String() string { return nameOf(allocationNames[:], int(a), "Allocation") }
 
+// AllocationNames returns the names of all allocations. Do not change them.
+func AllocationNames() []string { return allocationNames[AllocationFirstCome:] }
+
 // ParseAllocation is the inverse of String.
 func ParseAllocation(name string) (a Allocation, ok bool) {
 	i := slices.Index(allocationNames[:], name)

@@ -222,6 +222,8 @@ const (
 
 	// PriceChanged: the total differs from the expected total.
 	PriceChanged
+	// SettingsChanged: the settings Detail.Differs lack the values that an update expects.
+	SettingsChanged
 
 	endOfCodes
 	// MaxCode is the highest code.
@@ -296,6 +298,7 @@ var codes = [math.MaxUint8 + 1]struct {
 	EntriesWaiting:       {name: "entries_waiting", effect: refused, temporary: true, everyone: true, forStock: true},
 	WaveSoldOut:          {name: "wave_sold_out", effect: refused, temporary: true, forStock: true},
 	SKUReplaced:          {name: "sku_replaced", effect: refused},
+	SettingsChanged:      {name: "settings_changed", effect: refused},
 	SKUIDRequired:        {name: "sku_id_required", effect: refused},
 	VariantNotFound:      {name: "variant_not_found", effect: refused},
 	Underpaid:            {name: "underpaid", effect: refused},

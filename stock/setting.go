@@ -19,9 +19,11 @@ import (
 type SKUSetting struct {
 	// Name is the member in JSON and the column in SQL. The name of a duration ends in _ms.
 	Name string
-	// Group is the heading under which the command line's help lists the setting.
+	// Group is the heading under which the command line's help and the console list the setting.
 	Group string
-	// Help describes the setting in the help of its flag and in the reference.
+	// Label names the setting in the console. Without it, the console uses the words of Name.
+	Label string
+	// Help describes the setting in the help of its flag, in the console and in the reference.
 	Help string
 	// Min and Max bound an integer. Max is 0 for other types.
 	Min, Max int64

@@ -236,6 +236,9 @@ var modeNames = [...]string{ModeHold: "hold", ModeOnOrder: "on_order", ModeOnPay
 // String returns the mode's name in the API.
 func (m Mode) String() string { return nameOf(modeNames[:], int(m), "Mode") }
 
+// ModeNames returns the names of all modes. Do not change them.
+func ModeNames() []string { return modeNames[ModeHold:] }
+
 // ParseMode is the inverse of String.
 func ParseMode(name string) (m Mode, ok bool) {
 	i := slices.Index(modeNames[:], name)

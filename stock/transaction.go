@@ -29,12 +29,15 @@ type Part struct {
 	Units []Units
 	// Derived is how many of the units are in gifts and coupons (R47).
 	Derived int64
+	// Worth lets a participant count its revenue, although only the coordinator has the lines.
+	Worth Worth
 }
 
 // PartOf returns the part of a ledger.
 func (c *Contents) PartOf(a Address) Part {
-	p := Part{Address: a}
-	for _, line := range c.LinesOf(a) {
+	lines := c.LinesOf(a)
+	p := Part{Address: a, Worth: WorthOf(lines...)}
+	for _, line := range lines {
 		if n := len(p.Units); n == 0 || p.Units[n-1].Variant != line.Variant {
 			p.Units = append(p.Units, Units{Variant: line.Variant})
 		}
@@ -61,9 +64,10 @@ func (p *Part) Of(variant string) Units {
 
 // Part encodes or decodes a part, and rejects inconsistent units.
 func (c *Codec) Part(p *Part) {
-	c.Array(3)
+	c.Array(4)
 	c.Address(&p.Address)
 	c.Int(&p.Derived)
+	c.Worth(&p.Worth)
 	for i := range Slice(c, &p.Units, MaxLines) {
 		u := &p.Units[i]
 		c.Array(4)

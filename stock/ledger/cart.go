@@ -40,11 +40,12 @@ func (l *Ledger) address() stock.Address { return stock.Address{SKU: l.spec.SKU,
 // and eviction.
 type cart struct {
 	// participant marks a reservation. Only that has order, orderLines, which is Status.Lines, and
-	// derived, which is Part.Derived.
+	// derived and worth, which are those of its Part. worth is set by the sale.
 	participant bool
 	order       stock.OrderID
 	orderLines  int
 	derived     int64
+	worth       stock.Worth
 	// seq rises with every transaction and decision. A participant has the seq of its last Resolve.
 	seq uint64
 	// until is the deadline of the order's latest transaction.
@@ -256,6 +257,7 @@ func codeCart(c *stock.Codec, k *cart) {
 		c.OrderID(&k.order)
 		stock.Uint(c, &k.orderLines, stock.MaxContentsSize)
 		c.Int(&k.derived)
+		c.Worth(&k.worth)
 		c.Check(flags == 0, "flags of a reservation")
 		return
 	}

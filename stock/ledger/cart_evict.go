@@ -196,7 +196,7 @@ func (l *Ledger) evictCart(counter uint64) {
 		l.transitions().EvictedEarly++
 	}
 	k := r.loadCart()
-	l.edit(counter, &r)
+	l.retire(counter, &r)
 	l.unindexKey(counter, &r)
 	l.dropReturns(counter)
 	l.dropDeclined(counter)

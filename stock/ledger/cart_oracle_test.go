@@ -171,6 +171,8 @@ type cartAudit struct {
 	lastEvent map[uint32]stock.Event
 	open      []stock.OrderID
 	reached   map[string]int
+	// sales has the last state of each sold order, also after its eviction.
+	sales map[stock.OrderID]stock.Order
 	// torn is set while the SKUs are at different moments, as in a backup.
 	torn    bool
 	failure string
@@ -178,7 +180,7 @@ type cartAudit struct {
 
 func newCartAudit(t *testing.T, reached map[string]int) *cartAudit {
 	a := &cartAudit{
-		t: t, book: ledger.NewBook(), oracle: stocktest.NewOracle(), reached: reached,
+		t: t, book: ledger.NewBook(), oracle: stocktest.NewOracle(), reached: reached, sales: map[stock.OrderID]stock.Order{},
 		reported: map[stock.OrderID]*stock.Decision{}, units: map[uint32]*unitsAudit{}, lastEvent: map[uint32]stock.Event{},
 	}
 	a.book.RecordEvents()
@@ -382,6 +384,33 @@ func (a *cartAudit) read(l *ledger.Ledger) {
 	a.open = slices.DeleteFunc(slices.Clone(a.open), func(id stock.OrderID) bool { return id.SKU == l.Number() })
 	a.open = append(a.open, slices.DeleteFunc(l.InProgress(), func(id stock.OrderID) bool { return l.Decision(id) != nil })...)
 	a.checkUnits(l)
+	for _, o := range a.units[l.Number()].orders {
+		delete(a.sales, o.ID)
+		if o.State.Sold() {
+			a.sales[o.ID] = o
+		}
+	}
+}
+
+// checkRevenue compares a ledger's running sums with the lines of all sold orders.
+func (a *cartAudit) checkRevenue(l *ledger.Ledger) {
+	var want stock.Revenue
+	for _, o := range a.sales {
+		for _, line := range o.Lines() {
+			if line.Number == l.Number() {
+				want.Add(stock.WorthOf(line))
+			}
+		}
+	}
+	got := l.Revenue()
+	// A restore keeps an order that was returned whole, even if a participant has missed the sale.
+	// That participant lacks both the sale and its return, so only their difference agrees.
+	if a.torn && got.Gross.Low-got.Returned.Low == want.Gross.Low-want.Returned.Low {
+		return
+	}
+	if got != want && !l.Deleted() {
+		a.failf("%s has the revenue %v, but its orders add up to %v", l.Name(), got, want)
+	}
 }
 
 // settle does what a leader does by itself: it proposes Expire and runs the resolver.
@@ -422,6 +451,7 @@ func (a *cartAudit) checkSettled() {
 		if e, row := a.lastEvent[l.Number()], l.View(); e.Available != row.Available || e.Held != row.Held || e.Sold != row.Sold {
 			a.failf("the last event of %+v is %+v", row, e)
 		}
+		a.checkRevenue(l)
 		for _, r := range l.Reservations() {
 			i := slices.IndexFunc(orders, func(o stock.Order) bool { return o.ID == r.Order })
 			switch {

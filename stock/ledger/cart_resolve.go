@@ -186,6 +186,9 @@ func (c *Resolve) followState(l *Ledger, r *row, k *cart, late bool) {
 		r.state = stock.StateConfirmed
 		r.confirmed = c.ConfirmedAt
 	}
+	if c.State.Sold() {
+		k.worth = c.Part.Worth
+	}
 	if r.state == stock.StateConfirmed {
 		c.followReturns(l, r, k)
 	}

@@ -106,6 +106,8 @@ type tables struct {
 	// waiting is the number of open, held and entered orders. Only countRow changes it.
 	waiting     int64
 	adjustsHash statehash.Chain
+	// revenue is the sum of worthOf over all sold rows, including the evicted rows.
+	revenue stock.Revenue
 	// maybeSold is the highest counter of an order that may have been sold and is not in memory.
 	maybeSold uint64
 	// forgottenUpTo is the time of the latest sale whose reservation a Forget has dropped (R37).
@@ -197,6 +199,9 @@ func (l *Ledger) keepCreation() {
 		l.creation = new(l.spec)
 	}
 }
+
+// Revenue returns the worth of the SKU's lines in all orders that were ever sold.
+func (l *Ledger) Revenue() stock.Revenue { return l.revenue }
 
 // Live returns how many orders, reservations, stubs and fences are in memory.
 func (l *Ledger) Live() uint64 { return l.rows.live() }

@@ -246,7 +246,7 @@ func (l *Ledger) Evictable(now stock.Time, flushed uint64, early bool) bool {
 // drop removes a row, its key, the keys of its returns, and its declined payments.
 func (l *Ledger) drop(counter uint64) {
 	r := l.find(counter)
-	l.edit(counter, &r)
+	l.retire(counter, &r)
 	l.unindexKey(counter, &r)
 	if r.participant() {
 		l.dropReservation(&r)

@@ -44,6 +44,14 @@ func (l *Ledger) order(id stock.OrderID) row {
 
 // edit begins a change of a row; save must follow.
 func (l *Ledger) edit(counter uint64, r *row) {
+	l.retire(counter, r)
+	if r.sold() {
+		l.revenue.Remove(l.worthOf(r))
+	}
+}
+
+// retire is edit for a row that leaves memory. Its sale stays in the revenue.
+func (l *Ledger) retire(counter uint64, r *row) {
 	l.hash -= r.hash(counter)
 	l.countRow(r, -1)
 	l.countUnpaid(counter, r, -1)
@@ -75,17 +83,33 @@ func (l *Ledger) setVersion(r *row) (journaled bool) {
 	return journaled
 }
 
-// afterStore updates the hash, the caller's counters, the eviction queue and the journal.
+// afterStore updates the hash, the counters, the revenue, the eviction queue and the journal.
 func (l *Ledger) afterStore(counter uint64, r *row, journaled bool) {
 	l.hash += r.hash(counter)
 	l.countRow(r, 1)
 	l.countUnpaid(counter, r, 1)
+	if r.sold() {
+		l.revenue.Add(l.worthOf(r))
+	}
 	if r.settled() {
 		l.queueForEviction(counter, r)
 	}
 	if r.isOrder() && !journaled {
 		l.noteChange(counter)
 	}
+}
+
+// worthOf returns the worth of this SKU's lines in a sold row.
+func (l *Ledger) worthOf(r *row) stock.Worth {
+	switch {
+	case r.participant():
+		return l.readCart(r).worth
+	case r.coordinator():
+		return stock.WorthOf(l.readCart(r).LinesOf(l.address())...)
+	case r.amount.Present():
+		return stock.WorthOf(stock.Line{Qty: r.qty, Returned: r.returned, Amount: r.amount})
+	}
+	return stock.Worth{}
 }
 
 // countRow adds n, 1 or -1, to the numbers that follow from a row's state. Held and sold orders are

@@ -131,6 +131,9 @@ type Update struct {
 	SKU   string
 	Patch stock.Patch
 	IfID  stock.SKUID // if not zero, the SKU must have this ID
+	// Expected has values that the settings must still have. An update that changes nothing ignores
+	// it, so that a repetition succeeds.
+	Expected stock.Patch
 }
 
 // Kind implements [Request].
@@ -151,6 +154,10 @@ func (c *Update) apply(l *Ledger) stock.Outcome {
 	next, fixed := c.Patch.Update(l.spec)
 	if fixed != nil {
 		return invalid(fixed[0], "cannot be changed; create another SKU")
+	}
+	expected := c.Expected.ApplyTo(l.spec)
+	if d := stock.SpecDifferences(&l.spec, &expected); d != nil && next != l.spec {
+		return refuseWith(stock.SettingsChanged, stock.Detail{Differs: d})
 	}
 	if refusal := l.checkPatched(&c.Patch, &next, l.now); refusal.Code != 0 {
 		return refusal

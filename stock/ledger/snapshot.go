@@ -104,6 +104,7 @@ type ledgerHead struct {
 	Activity   *activity
 	Recovery   *recovery
 	Variants   *variantHead
+	Revenue    stock.Revenue
 }
 
 // Cut captures the shard's state. The caller adds the detached ledgers with Cut.Add.
@@ -185,7 +186,7 @@ func (l *Ledger) scalars() ledgerHead {
 		Waiting: l.waiting, Rows: l.rows.len(), Users: l.users.len(), Returns: l.returns.Len(), Tables: l.hash,
 		Refunds: l.refunds.Len(), MaybeSold: l.maybeSold, Queue: l.queue, UnpaidAfter: l.unpaidAfter, Counts: c.Counts,
 		CreatedAt: l.createdAt, Deletion: l.deletion, Allocation: l.storedAllocation(), Activity: l.activity,
-		Recovery: l.recovery, ForgottenUpTo: l.forgottenUpTo, Variants: l.variants.head(),
+		Recovery: l.recovery, ForgottenUpTo: l.forgottenUpTo, Variants: l.variants.head(), Revenue: l.revenue,
 	}
 }
 

@@ -80,6 +80,9 @@ func (h *ledgerHead) hash(specs statehash.Digest, callers []string, of listHashe
 	if v := h.Variants; v != nil {
 		d.Words(v.Count, v.Creation, v.Hash)
 	}
+	if r := h.Revenue; r != (stock.Revenue{}) {
+		d.Words(r.Gross.High, r.Gross.Low, r.Returned.High, r.Returned.Low, r.Units)
+	}
 	if h.Queue != nil {
 		hashQueue(&d, h.Queue)
 	}

@@ -157,6 +157,7 @@ func (l *Ledger) restore(h *ledgerHead) error {
 	if h.Variants != nil {
 		l.startVariants(h.Variants.Creation)
 	}
+	l.revenue = h.Revenue
 	l.maybeSold = h.MaybeSold
 	l.forgottenUpTo = h.ForgottenUpTo
 	l.queue = h.Queue

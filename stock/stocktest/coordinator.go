@@ -59,7 +59,7 @@ func (s *sku) address() stock.Address { return stock.Address{SKU: s.row.SKU, Num
 // partOf adds up the lines of a ledger by variant.
 func partOf(lines []stock.Line, a stock.Address) stock.Part {
 	own := linesOf(lines, a)
-	p := stock.Part{Address: a, Derived: total(own) - goodsIn(own)}
+	p := stock.Part{Address: a, Derived: total(own) - goodsIn(own), Worth: stock.WorthOf(own...)}
 	for i := range own {
 		own[i].Kind = stock.KindGoods
 		own[i].Ref = ""

@@ -312,6 +312,10 @@ func (s *sku) update(at stock.Position, c *ledger.Update, retention int64) stock
 		if differs := differingImmutable(&s.row.Spec, &c.Patch); differs != nil {
 			return invalidValue(differs[0], "cannot be changed; create another SKU")
 		}
+		expected := c.Expected.ApplyTo(s.row.Spec)
+		if differs := stock.SpecDifferences(&s.row.Spec, &expected); differs != nil && c.Patch.ApplyTo(s.row.Spec) != s.row.Spec {
+			return refuseWith(stock.SettingsChanged, stock.Detail{Differs: differs})
+		}
 		spec, no := s.patched(at.Now, &c.Patch, retention)
 		if no.Code != 0 {
 			return no
