@@ -114,6 +114,7 @@ func (req *request) updateLimits() *problem {
 		field{name: "payment_rps", dst: &patch.PaymentRPS, max: meta.MaxRate},
 		field{name: "degradation", dst: &degradation},
 		field{name: "trace_ppm", dst: &patch.TracePPM, max: meta.MaxTracePPM},
+		reasonField(),
 	); p != nil {
 		return p
 	}

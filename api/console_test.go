@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"net/http"
 	"regexp"
 	"strings"
@@ -39,6 +40,18 @@ func TestConsoleFiles(t *testing.T) {
 	for _, call := range []string{"POST /", "GET /console/", "GET /console/index.html", "GET /console/console.go"} {
 		if got := s.admin(call, ""); got.status < http.StatusBadRequest {
 			t.Errorf("%s: %d", call, got.status)
+		}
+	}
+}
+
+// The members of waves and auto_freeze are not in the table of settings.
+func TestConsoleHasEveryMemberOfASetting(t *testing.T) {
+	module := serveRequest(t, console.Files()[console.SettingsPath], "GET /", "").body
+	for name, property := range spec().Components.Schemas["CreateSku"].Value.Properties {
+		for member := range cmp.Or(property.Value.Items, property).Value.Properties {
+			if name != "variants" && !strings.Contains(module, `"name":"`+member+`"`) {
+				t.Errorf("the editor lacks %s.%s", name, member)
+			}
 		}
 	}
 }

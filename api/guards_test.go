@@ -103,3 +103,23 @@ func TestRepeatedDeleteSparesTheSuccessor(t *testing.T) {
 		s.want(s.admin("DELETE /v1/skus/shoe?if_id="+s.skuID("shoe"), ""), 200, "")
 	}
 }
+
+func TestUpdateKeepsAnotherCallersChange(t *testing.T) {
+	s := newFixture(t)
+	s.sku("shoe", `{"stock":1}`)
+	for _, step := range []struct {
+		name, body string
+		status     int
+		has        string
+	}{
+		{"the values of a read", `{"max_qty":2,"expected":{"max_qty":1,"max_hold_ms":600000,"opens_at":null}}`, 200, `"max_qty":2`},
+		{"a repetition", `{"max_qty":2,"expected":{"max_qty":1}}`, 200, `"max_qty":2`},
+		{"an outdated value", `{"max_qty":3,"hot":true,"expected":{"max_qty":1,"hot":false}}`, 409, `"differs":["max_qty"]`},
+		{"another setting", `{"public":true,"expected":{"public":false}}`, 200, `"hot":false`},
+		{"an invalid value", `{"expected":{"max_qty":0}}`, 400, `"field":"expected.max_qty"`},
+	} {
+		if got := s.admin("PATCH /v1/skus/shoe", step.body); got.status != step.status || !strings.Contains(got.body, step.has) {
+			t.Errorf("%s: %d %s", step.name, got.status, got.body)
+		}
+	}
+}

@@ -853,7 +853,7 @@ paths:
         '200': {$ref: '#/components/responses/Sku'}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
-      x-problem-codes: [sku_not_found, sku_replaced, frozen]
+      x-problem-codes: [sku_not_found, sku_replaced, settings_changed, frozen]
     delete:
       operationId: deleteSku
       summary: Delete a SKU that is not in use, and free its name
@@ -2951,6 +2951,28 @@ components:
           maximum: 315360000000
           description: 0, or at least 1000.
         reason: {$ref: '#/components/schemas/Reason'}
+        expected: {$ref: '#/components/schemas/ExpectedSettings'}
+    ExpectedSettings:
+      description: >-
+        The values that these settings must still have, or the update fails with settings_changed. An update
+        that changes nothing ignores them. null expects an unset time, and expects nothing of other fields.
+      type: object
+      additionalProperties: false
+      properties:
+        hold_ttl_ms: {type: [integer, 'null'], format: int64, minimum: 1, maximum: 31536000000}
+        max_hold_ms: {type: [integer, 'null'], format: int64, minimum: 0, maximum: 31536000000}
+        late_payment_ms: {type: [integer, 'null'], format: int64, minimum: 0, maximum: 315360000000}
+        limit_per_user: {type: [integer, 'null'], format: int64, minimum: 0, maximum: 9007199254740991}
+        max_qty: {type: [integer, 'null'], format: int64, minimum: 1, maximum: 9007199254740991}
+        opens_at: {$ref: '#/components/schemas/TimeInput'}
+        closes_at: {$ref: '#/components/schemas/TimeInput'}
+        hot: {type: [boolean, 'null']}
+        queue: {type: [boolean, 'null']}
+        think_ms: {type: [integer, 'null'], minimum: 0, maximum: 3600000}
+        max_unpaid: {type: [integer, 'null'], minimum: 0, maximum: 1000000}
+        public: {type: [boolean, 'null']}
+        auto_freeze: {$ref: '#/components/schemas/AutoFreeze'}
+        delete_after_ms: {type: [integer, 'null'], format: int64, minimum: 0, maximum: 315360000000}
     CountSku:
       type: object
       additionalProperties: false
@@ -3216,6 +3238,7 @@ components:
           minimum: 0
           maximum: 1000000
           description: Traces in a million that nodes export. Each degradation level divides it by ten.
+        reason: {$ref: '#/components/schemas/Reason'}
     UpdateSettings:
       description: null leaves a setting unchanged.
       type: object
@@ -3766,7 +3789,7 @@ components:
          identity_invalid, challenge_required, ticket_required, ticket_not_active,
          ticket_used, too_many_unpaid, rate_limited,
          payment_refused, payment_bought_order, too_many_refunds, diverted, degraded,
-         entries_waiting, wave_sold_out, draw_expired, precondition_failed, sku_replaced, sku_id_required,
+         entries_waiting, wave_sold_out, draw_expired, precondition_failed, sku_replaced, sku_id_required, settings_changed,
          variant_not_found, price_changed, underpaid]
     ProblemStatus:
       type: integer
@@ -3806,7 +3829,7 @@ components:
         differs:
           type: array
           items: {type: string}
-          description: The fields with other values. With idempotency_key_reused, sku_exists.
+          description: The fields with other values. With idempotency_key_reused, sku_exists, settings_changed.
         opens_at: {$ref: '#/components/schemas/Time', description: With not_started.}
         closes_at: {$ref: '#/components/schemas/Time', description: With ended.}
         expired_at: {$ref: '#/components/schemas/Time', description: With order_expired.}
@@ -4122,6 +4145,7 @@ components:
           items: {$ref: '#/components/schemas/WatchEvent'}
         alerts: {type: array, maxItems: 5, items: {$ref: '#/components/schemas/Alert'}}
         shadow_skus: {$ref: '#/components/schemas/Count', description: Shadow SKUs in the cluster. Above 0 during a rehearsal.}
+        degradation: {type: string, description: The degradation level of this node. Absent during normal service.}
     WatchSeconds:
       description: Element i of each array belongs to the Unix second from + i.
       type: object
@@ -4151,6 +4175,7 @@ components:
         closes_at: {$ref: '#/components/schemas/NullableTime'}
         entries: {$ref: '#/components/schemas/Count', description: Orders in the state entered.}
         variant_count: {$ref: '#/components/schemas/PositiveCount', description: Absent without variants.}
+        revenue: {$ref: '#/components/schemas/WatchRevenue'}
         draw: {$ref: '#/components/schemas/WatchDraw'}
         waves: {type: array, items: {$ref: '#/components/schemas/WatchWave'}}
         history:
@@ -4164,6 +4189,16 @@ components:
         refusals: {type: object, additionalProperties: {$ref: '#/components/schemas/Count'}}
         replicas: {$ref: '#/components/schemas/Count'}
         verified: {$ref: '#/components/schemas/Count', description: Replicas with equal hashes.}
+    WatchRevenue:
+      description: >-
+        The amounts of the SKU's lines in all orders that were ever sold, in minor units. The sums are strings,
+        because they can exceed 64 bits. Absent if the SKU's actor was too busy to respond.
+      type: object
+      required: [gross, returned, units_without_amount]
+      properties:
+        gross: {type: string, pattern: '^[0-9]+$', description: After discounts and before returns.}
+        returned: {type: string, pattern: '^[0-9]+$', description: The share of the returned units.}
+        units_without_amount: {$ref: '#/components/schemas/Count', description: Sold units that the sums omit.}
     WatchDraw:
       description: The draw of a ranked SKU. draw_at is null until the first entry starts the window.
       type: object

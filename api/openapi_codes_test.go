@@ -41,7 +41,8 @@ type attempt struct {
 }
 
 var validBodies = map[string]string{
-	"AutoFreeze": `{"min_orders":2,"max_abandoned_percent":80}`,
+	"ExpectedSettings": `{}`,
+	"AutoFreeze":       `{"min_orders":2,"max_abandoned_percent":80}`,
 
 	"PlaceOrder": `{"sku":"shoe","user":"bob"}`, "PlaceBatch": `{"orders":[{"key":"b","sku":"shoe","user":"bob"}]}`, "ConfirmOrder": `{"payment_id":"p"}`,
 	"UpdateOrder": `{"qty":2}`, "CancelOrder": `{"reason":"r"}`, "ReturnOrder": `{"qty":1}`,
@@ -310,7 +311,8 @@ var provokers = map[stock.Code]func(t *testing.T, a *attempt){
 
 	preconditionFailed: func(_ *testing.T, a *attempt) { a.header.Set("If-Match", `"7"`) },
 
-	stock.SKUReplaced: func(_ *testing.T, a *attempt) { a.path += "?if_id=s0000000000000001" },
+	stock.SKUReplaced:     func(_ *testing.T, a *attempt) { a.path += "?if_id=s0000000000000001" },
+	stock.SettingsChanged: func(_ *testing.T, a *attempt) { a.body = `{"max_qty":77,"expected":{"max_qty":76}}` },
 	stock.SKUIDRequired: func(t *testing.T, a *attempt) {
 		a.send(t)
 		a.s.sku("unused", `{"stock":1}`)

@@ -203,6 +203,9 @@ var problemTypes = [numCodes]problemType{
 	stock.SKUReplaced: {409, "sku_replaced", "SKU replaced",
 		"The name belongs to another SKU than if_id names. Nothing was changed. Read the SKU, and decide again.",
 		"The SKU that you meant is gone. Use the new `id` only if you also mean the new SKU."},
+	stock.SettingsChanged: {409, "settings_changed", "Settings changed",
+		"The settings in differs no longer have the expected values. Nothing was changed. Read the SKU, and decide again.",
+		"Read the SKU. To replace the other change, send the current values as `expected`."},
 	stock.SKUIDRequired: {409, "sku_id_required", "SKU id required",
 		"The name may have belonged to an earlier SKU, so this call could be a repetition. Nothing was deleted. " +
 			"To delete the current SKU, send its id as the query parameter if_id.",
@@ -461,7 +464,7 @@ func appendProblemFields(b []byte, p *problem) []byte {
 		return stringField(b, "first_payment_id", d.FirstPaymentID)
 	case stock.PaymentBoughtOrder:
 		return intField(b, "returnable", d.Returnable)
-	case stock.SKUExists, stock.IdempotencyKeyReused:
+	case stock.SKUExists, stock.SettingsChanged, stock.IdempotencyKeyReused:
 		return appendValue(fieldName(b, "differs"), append([]string{}, d.Differs...))
 	case stock.SoldOutPending:
 		return timeField(intField(b, "held", d.Held), "next_release_at", d.NextReleaseAt)

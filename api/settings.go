@@ -46,6 +46,17 @@ func patchFields(patch *stock.Patch) []field {
 	return fields
 }
 
+// expectedField binds the condition of an update.
+func expectedField(expected *stock.Patch) field {
+	var fields []field
+	for _, s := range stock.SKUSettings() {
+		if s.Mutable() {
+			fields = append(fields, settingField(s, s.InPatch(expected)))
+		}
+	}
+	return field{name: "expected", dst: scanFunc(func(s *scanner) *problem { return scanFields(s, fields).within("expected") })}
+}
+
 // appendSettings appends one member per setting, for a SKU and for its events.
 func appendSettings(b []byte, spec *stock.Spec) []byte {
 	effective := spec.Effective()

@@ -33,7 +33,7 @@ func TestOpenAPIHasEverySetting(t *testing.T) {
 	schemas, defaults := spec().Components.Schemas, stock.DefaultSpec("")
 	defaults.ShadowTTLMS = stock.DefaultShadowTTLMS
 	for _, s := range stock.SKUSettings() {
-		for name, want := range map[string]bool{"CreateSku": true, "UpdateSku": s.Mutable(), "SkuItem": true, "SkuSettings": !s.ShadowOnly} {
+		for name, want := range map[string]bool{"CreateSku": true, "UpdateSku": s.Mutable(), "ExpectedSettings": s.Mutable(), "SkuItem": true, "SkuSettings": !s.ShadowOnly} {
 			if listed := schemas[name].Value.Properties[s.Name] != nil; listed != want {
 				t.Errorf("%s lists %s: %v, want %v", name, s.Name, listed, want)
 			}
@@ -124,7 +124,7 @@ func TestEverySettingIsCreatedPatchedAndRead(t *testing.T) {
 			}
 		}
 	}
-	if n := len(patchFields(new(stock.Patch))); n > reflect.TypeFor[fieldSet]().Bits() {
+	if n := len(append(patchFields(new(stock.Patch)), expectedField(new(stock.Patch)))); n > reflect.TypeFor[fieldSet]().Bits() {
 		t.Errorf("a patch has %d members; widen fieldSet", n)
 	}
 }

@@ -85,14 +85,14 @@ func (req *request) createSKU(sku string) *problem {
 }
 
 func (req *request) updateSKU(sku string) *problem {
-	var patch stock.Patch
-	if p := req.decode(requiredBody, patchFields(&patch)...); p != nil {
+	var patch, expected stock.Patch
+	if p := req.decode(requiredBody, append(patchFields(&patch), expectedField(&expected))...); p != nil {
 		return p
 	}
 	if p := invalidIf(patch.Check()); p != nil {
 		return p
 	}
-	return req.doSKU(sku, &ledger.Update{Meta: req.commandMeta(), SKU: sku, Patch: patch, IfID: req.ifID})
+	return req.doSKU(sku, &ledger.Update{Meta: req.commandMeta(), SKU: sku, Patch: patch, Expected: expected, IfID: req.ifID})
 }
 
 func (req *request) adjustSKU() *problem {

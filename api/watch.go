@@ -61,6 +61,7 @@ func (req *request) getWatch() *problem {
 		req.log(slog.LevelError, "cannot describe the cluster", slog.Any("error", err))
 		return &problem{code: stock.Internal}
 	}
+	view.Degradation = req.server.limiter.Load().Degradation
 	view.Role = string(cmp.Or(req.caller.Role, access.RoleAdmin))
 	if req.caller.Role == access.RoleView {
 		view.Events = slices.DeleteFunc(view.Events, func(e watch.Event) bool { return e.Order != "" })

@@ -2,6 +2,7 @@
 //
 // The files are plain ES modules without a build step. Start reading at static/app.js, which polls
 // /v1/watch and passes the result to the views. docs/operating/console.md describes the panels.
+// One module is generated: settings.go writes the fields of the SKU editor.
 //
 // Invariants:
 //
@@ -20,6 +21,8 @@ import (
 	"strings"
 
 	"github.com/cespare/xxhash/v2"
+
+	"holdfast/stock"
 )
 
 //go:embed static
@@ -42,10 +45,14 @@ type File struct {
 	body              []byte
 }
 
+func newFile(name string, body []byte) *File {
+	return &File{contentTypes[path.Ext(name)], fmt.Sprintf(`"%016x"`, xxhash.Sum64(body)), body}
+}
+
 // Files returns the files by URL path: index.html is "/", and the others are below "/console/".
 // Each overlay has a directory "static", whose files are added or replace the console's files.
 func Files(overlays ...embed.FS) map[string]*File {
-	files := make(map[string]*File)
+	files := map[string]*File{SettingsPath: SettingsFile(stock.SKUSettings())}
 	for _, fsys := range append([]embed.FS{static}, overlays...) {
 		// Reading embedded files cannot fail.
 		names, _ := fs.Glob(fsys, "static/*")
@@ -55,7 +62,7 @@ func Files(overlays ...embed.FS) map[string]*File {
 			if path.Base(name) == "index.html" {
 				url = "/"
 			}
-			files[url] = &File{contentTypes[path.Ext(name)], fmt.Sprintf(`"%016x"`, xxhash.Sum64(body)), body}
+			files[url] = newFile(name, body)
 		}
 	}
 	return files

@@ -143,6 +143,11 @@ func (m *Monitor) describeSKU(
 		Refusals: addCounts(map[string]int64{}, refusals), Replicas: len(shard.Replicas), Entries: d.Entries,
 		VariantCount: d.Variants,
 	}
+	if r := d.Revenue; r != nil {
+		v.SKU.Revenue = &watch.Revenue{
+			Gross: r.Gross.String(), Returned: r.Returned.String(), UnitsWithoutAmount: max(0, d.SoldTotal-int64(r.Units)),
+		}
+	}
 	if d.Draw != 0 {
 		v.SKU.Draw = &watch.Draw{State: d.Draw.String(), At: timestamp(d.DrawAt)}
 	}

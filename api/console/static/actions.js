@@ -4,7 +4,7 @@ import { call, keyedSender, may, skuPath } from './api.js';
 import { stockBar } from './charts.js';
 import { ask, closeDialog, inform } from './dialog.js';
 import { h, table } from './dom.js';
-import { amount, currency, itemName, number, plural, saleLink, saleState, skusLink, storeCurrency } from './format.js';
+import { amount, currency, editLink, itemName, number, plural, saleLink, saleState, skusLink, storeCurrency } from './format.js';
 import { variantField } from './variants.js';
 
 export function saleActions(state) {
@@ -12,6 +12,7 @@ export function saleActions(state) {
   if (!sku || !may(state, 'admin')) return null;
   const button = (id, label, action, disabled) => h('button', { id, disabled, onclick: () => ask(state, action(sku, state)) }, label);
   return [
+    h('button', { id: 'edit', onclick: () => state.go(editLink(sku.sku)) }, 'Edit settings'),
     sku.state === 'frozen' ? button('freeze', 'Unfreeze', unfreeze) : button('freeze', 'Freeze sales', freeze),
     button('adjust', 'Adjust stock', adjust),
     button('end', 'End sale', end, sku.state === 'ended'),
@@ -38,7 +39,7 @@ const unfreeze = ({ sku }) => ({
 function afterTheEnd({ draw, entries }) {
   if (draw && draw.state !== 'drawn') return 'The draw is called off, and all entries lose. This cannot be undone.';
   if (draw || entries > 0) return 'Entries that do not fit into the available units lose. This cannot be undone.';
-  return 'To reopen the sale, use holdfast sku update.';
+  return 'To reopen the sale, change its closing time in the settings.';
 }
 
 const end = ({ sku, state: saleIs, draw, entries }, state) => ({
@@ -57,7 +58,7 @@ const end = ({ sku, state: saleIs, draw, entries }, state) => ({
   },
 });
 
-function adjust({ sku, stock, variant_count: variants }, state) {
+export function adjust({ sku, stock, variant_count: variants }, state) {
   const send = keyedSender();
   return {
     title: `Adjust the stock of ${sku}`,

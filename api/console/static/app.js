@@ -3,9 +3,10 @@
 
 import { chooseCurrency } from './actions.js';
 import { call, consoleURL, may, rolesThatMay, storedKey, storeKey } from './api.js';
-import { closeDialog } from './dialog.js';
+import { ask, closeDialog } from './dialog.js';
 import { brand, h, render } from './dom.js';
 import { clock, currency, decode, number, saleLink, zoneName } from './format.js';
+import { levels } from './limits.js';
 import { openVariants } from './variants.js';
 import { views } from './views.js';
 
@@ -81,6 +82,7 @@ function accept({ watch, complete }) {
   const now = Date.parse(watch.server_time);
   const kept = complete ? [] : state.seconds.filter((s) => s.t <= from && s.t > now / 1000 - keptSeconds);
   state.verified = [...(complete ? [] : state.verified), watch.sku?.verified ?? 0].slice(-verifiedPolls);
+  if (watch.sku && !complete) watch.sku.revenue ??= state.watch.sku.revenue; // A busy SKU omits it.
   if (state.candidate) storeKey(state.candidate.key);
   Object.assign(state, { watch, now, seconds: [...kept, ...fresh], outage: null, signIn: null, candidate: null });
   draw();
@@ -140,6 +142,27 @@ function notify(text) {
   }, noticeMs);
   draw();
   poll();
+}
+
+const unsaved = () => views[state.view].unsaved?.(state);
+
+// navigate follows a new address, unless that would lose input without the user's consent.
+function navigate({ oldURL, newURL }) {
+  if (!unsaved()) return route();
+  history.replaceState(null, '', oldURL);
+  ask(state, {
+    title: 'Leave without saving?',
+    effect: 'Your input on this page will be lost.',
+    noReason: true,
+    dismiss: 'Keep editing',
+    button: 'Leave',
+    danger: true,
+    irreversible: true,
+    async run() {
+      history.replaceState(null, '', newURL);
+      route();
+    },
+  });
 }
 
 function route() {
@@ -213,6 +236,7 @@ function header() {
     watch?.shadow_skus > 0 && h('span.pill',
       { id: 'rehearsal', 'data-colour': 'held', title: 'Shadow traffic loads the nodes. Orders, requests and latency exclude it.' },
       'Rehearsal running'),
+    watch?.degradation && h('a.pill', { id: 'degraded', href: '#limits', 'data-colour': 'bad' }, `Degraded: ${levels[watch.degradation].label}`),
     h('div.actions', shown && actions?.(state)));
 }
 
@@ -259,7 +283,8 @@ function messages() {
       others.map((n) => h('a.button', { href: consoleURL(n) }, `Open ${n.id}`)))));
 }
 
-addEventListener('hashchange', route);
+addEventListener('hashchange', navigate);
+addEventListener('beforeunload', (event) => unsaved() && event.preventDefault());
 addEventListener('resize', draw);
 // Browsers slow down the timers of hidden tabs.
 document.addEventListener('visibilitychange', () => document.hidden || state.signIn || poll());

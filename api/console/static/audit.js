@@ -72,15 +72,16 @@ const actions = [
   [/^PATCH \/v1\/skus\//, 'Update'],
   [/^POST \/v1\/cluster\/shards\/(\d+)\/transfer$/, 'Transfer shard'],
   [/^POST \/v1\/cluster\/balance$/, 'Rebalance'],
+  [/^PATCH \/v1\/cluster\/limits$/, 'Change limits'],
   [/^PUT \/v1\/promotions$/, 'Replace promotions'],
   [/^JOIN/, 'Join'],
 ];
 
 function row(e, now) {
-  const { reason, ...change } = e.change?.constructor === Object ? e.change : {};
+  const { reason, expected, ...change } = e.change?.constructor === Object ? e.change : {};
   const [pattern, verb] = (e.event !== 'denied' && actions.find(([p]) => p.test(e.call))) || [];
   const action = verb ? [verb, e.call.match(pattern)[1], e.sku].filter(Boolean).join(' ') : e.call;
-  const fields = Object.entries(change).map(([name, v]) => `${name} ${valueText(v)}`);
+  const fields = Object.entries(change).map(([name, v]) => `${name} ${expected?.[name] === undefined ? '' : `${valueText(expected[name])} → `}${valueText(v)}`);
   if (e.omitted) fields.push(`${number(e.omitted)} earlier denials omitted`);
   const [colour, text] = result(e);
   return h('tr',
@@ -95,6 +96,7 @@ function row(e, now) {
 
 // A list of objects, such as a set of promotions, is too long for a row.
 function valueText(value) {
+  if (value === null) return 'not set';
   if (typeof value === 'number') return number(value);
   if (Array.isArray(value) && value.some((item) => item?.constructor === Object)) return `(${number(value.length)})`;
   return value?.constructor === Object ? JSON.stringify(value) : value;

@@ -3,9 +3,10 @@
 import { rebalance, transfer } from './actions.js';
 import { call, consoleURL } from './api.js';
 import { meter } from './charts.js';
-import { card, h, table } from './dom.js';
+import { card, h, pill, table } from './dom.js';
 import { explainLink } from './explain.js';
 import { clock, compact, eventText, millis, moment, number, percent } from './format.js';
+import { latencyPanel, pipelinePanel, ratePanel } from './traffic.js';
 
 const shownEvents = 12, shownChanges = 5;
 
@@ -19,12 +20,15 @@ export async function loadCluster() {
 export function clusterView(state) {
   const { watch, viewError } = state;
   return h('main.cluster',
+    ratePanel('requests', 'Requests/s', state.seconds),
+    latencyPanel(state.seconds),
+    pipelinePanel(watch),
     h('div.sites', [...new Set(watch.nodes.map((n) => n.site))].map((site) => sitePanel(site, state))),
     shardPanel(state),
     card('alerts', ['Needs attention', watch.alerts.length > 0 && h('span.badge', watch.alerts.length)], null,
       watch.alerts.length === 0 && !viewError && h('p.placeholder', 'Nothing right now.'),
-      viewError && alertItem({ text: 'Cluster details are out of date', action: viewError }, true),
-      watch.alerts.map((a) => alertItem(a, true))),
+      viewError && alertItem({ text: 'Cluster details are out of date', action: viewError }),
+      watch.alerts.map((a) => alertItem(a))),
     changePanel(state),
     card('log', 'Recent events', null, eventList(watch.events, shownEvents)));
 }
@@ -60,7 +64,7 @@ function nodeCard(node, { watch, cluster }) {
   return h('section.card.node', { 'data-state': node.state },
     h('div.node-head',
       h('h2', node.id),
-      h('span.pill', { 'data-colour': colour }, h('span', { 'aria-hidden': 'true' }, symbol), node.state),
+      pill([colour, symbol, node.state]),
       node.zone ? h('span.zone', `zone ${node.zone}`) : null,
       h('span.note', node.id === watch.node ? 'serves this page' : node.admin && h('a', { href: consoleURL(node) }, `Open ${node.id}`))),
     h('div.stages', gauge('CPU', node.cpu, percent(node.cpu)), gauge('Memory', limit && used / limit, used ? bytes(used) : '–')),
@@ -115,18 +119,16 @@ function changePanel({ cluster, now }) {
 
 const mark = (role) => h(`i.mark.${role}`, { role: 'img', 'aria-label': role });
 
-export function replicaMark(node, shard) {
+function replicaMark(node, shard) {
   const replica = shard.replicas.find((r) => r.node === node.id);
   if (!replica) return null;
   if (node.state === 'unreachable' || replica.down) return mark('down');
   return mark(shard.leader === node.id ? 'leader' : 'follower');
 }
 
-export const replicaLegend = () => ['leader', 'follower', 'down'].map((role) => h('span', h(`i.mark.${role}`), role));
-
-export function alertItem({ severity, name, text, action }, withAction) {
+export function alertItem({ severity, name, text, action }) {
   return h('div.alert', { 'data-colour': severity === 'page' ? 'bad' : 'held', title: name },
-    h('b', severity === 'page' && 'Urgent: ', text), withAction && h('p', action));
+    h('b', severity === 'page' && 'Urgent: ', text), h('p', action));
 }
 
 export function eventList(events, most) {

@@ -52,6 +52,7 @@ export function moment(time, now) {
 }
 
 export const saleLink = (sku) => (sku ? `#sale/${encodeURIComponent(sku)}` : '#sale');
+export const editLink = (sku) => `#edit/${encodeURIComponent(sku)}`;
 export const skusLink = (prefix) => (prefix ? `#skus/${encodeURIComponent(prefix)}` : '#skus');
 
 // decode is the inverse of a link's encoding. It keeps a text that was typed without any.

@@ -4,7 +4,7 @@
 import { call, skuPath } from './api.js';
 import { kinds, stockBar } from './charts.js';
 import { h, pagerBar, table } from './dom.js';
-import { moment, number, saleLink, saleState } from './format.js';
+import { amount, moment, number, saleLink, saleState } from './format.js';
 import { autoFreezeNote, stateOf } from './skus.js';
 
 const pageSize = 25;
@@ -122,9 +122,9 @@ const shortList = (items, separator) => items.slice(0, shownItems).join(separato
   + (items.length > shownItems ? ` and ${number(items.length - shownItems)} more` : '');
 
 function effectText(p) {
-  if (p.type === 'threshold') return shortList(p.tiers.map((t) => `${number(t.off)} off from ${number(t.min_amount ?? 0)}`), ' · ');
+  if (p.type === 'threshold') return shortList(p.tiers.map((t) => `${amount(t.off)} off from ${amount(t.min_amount ?? 0)}`), ' · ');
   if (p.type === 'gift') return 'A gift';
-  if (p.amount_off) return `${number(p.amount_off)} off${p.per_unit ? ' each unit' : ''}`;
+  if (p.amount_off) return `${amount(p.amount_off)} off${p.per_unit ? ' each unit' : ''}`;
   if (p.type !== 'buy_get') return `${p.percent_off} % off`;
   const rewards = p.get_skus ? ` of ${shortList(p.get_skus, ', ')}` : '';
   return `Buy ${number(p.buy)}, get ${number(p.get)}${rewards} ${p.percent_off < 100 ? `at ${p.percent_off} % off` : 'free'}`;
@@ -134,10 +134,10 @@ const unitsText = (n) => `${number(n)} ${n === 1 ? 'unit' : 'units'}`;
 
 function offerText(p) {
   return [
-    effectText(p) + (p.min_amount ? ` from ${number(p.min_amount)}` : ''),
+    effectText(p) + (p.min_amount ? ` from ${amount(p.min_amount)}` : ''),
     p.min_qty && `from ${unitsText(p.min_qty)}`,
     p.max_units && `on up to ${unitsText(p.max_units)}`,
-    p.max_off && `at most ${number(p.max_off)}`,
+    p.max_off && `at most ${amount(p.max_off)}`,
     p.exclusive && 'exclusive',
   ].filter(Boolean).join(', ');
 }

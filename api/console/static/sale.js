@@ -1,31 +1,30 @@
 // The Sale view.
 
 import { chooseSKU } from './actions.js';
-import { columns, kinds, meter, sparkline, stockBar, stockChart } from './charts.js';
-import { alertItem, eventList, replicaLegend, replicaMark } from './cluster.js';
+import { may } from './api.js';
+import { columns, kinds, meter, stockBar, stockChart } from './charts.js';
+import { alertItem, eventList } from './cluster.js';
 import { card, h, pill } from './dom.js';
 import { entryPanel } from './entries.js';
-import { compact, duration, millis, moment, number, percent, plural, refusal, saleState, sum, words } from './format.js';
+import { amount, currency, duration, moment, number, percent, plural, refusal, saleState, sum, zoneAt } from './format.js';
+import { ratePanel } from './traffic.js';
 import { variantPanel } from './variants.js';
 
-const sparklineSeconds = 60;
 const forecastSeconds = 5;
 // What fits into a panel. The Cluster view has the rest.
-const shownRefusals = 4, shownShards = 6, shownNodes = 5, shownAlerts = 2;
+const shownRefusals = 4, shownAlerts = 2, shownEvents = 8;
 
 export function saleView(state) {
   const { watch, seconds } = state, { sku } = watch;
-  const recent = seconds.filter((s) => s.t >= seconds.at(-1).t - sparklineSeconds);
   return h('main.sale',
-    sku ? [heroPanel(state), entryPanel(state), historyPanel(state), variantPanel(state)] : missingPanel(state.sku),
-    ratePanel('orders', 'Orders/s', recent),
-    ratePanel('requests', 'Requests/s', recent),
-    latencyPanel(recent),
+    sku ? [heroPanel(state), entryPanel(state), historyPanel(state), variantPanel(state)] : missingPanel(state),
+    revenuePanel(sku?.revenue),
+    ratePanel('orders', 'All orders/s', seconds),
     expiringPanel(sku?.expiring ?? []),
     refusalPanel(sku?.refusals ?? {}),
-    pipelinePanel(watch),
-    nodePanel(watch),
-    attentionPanel(watch));
+    attentionPanel(watch),
+    // Orders would hide the cause of an alert.
+    card('recent', 'Recent events', null, eventList(watch.events.filter((e) => !e.order || watch.alerts.length === 0), shownEvents)));
 }
 
 export function saleHeading(state) {
@@ -39,10 +38,20 @@ export function saleHeading(state) {
   return [title, pill(saleState(sku.state), 'state'), h('span.period', period)];
 }
 
-const missingPanel = (name) => h('section.card.missing',
-  h('h2', name ? 'This SKU does not exist' : 'No sale to show yet'),
-  h('p', 'Choose a SKU in the ', h('a', { href: '#skus' }, 'SKUs view'), ', or create a SKU:'),
-  h('code', 'holdfast sku create sneaker --stock 1000 --hot'));
+const missingPanel = (state) => h('section.card.missing',
+  h('h2', state.sku ? 'This SKU does not exist' : 'No sale to show yet'),
+  h('p', 'Choose a SKU in the ', h('a', { href: '#skus' }, 'SKUs view'), '.'),
+  may(state, 'admin') && h('a.button.primary', { href: '#create' }, 'Create a SKU'));
+
+function revenuePanel(revenue) {
+  if (!revenue) return card('tile.revenue', 'Revenue', null, h('p.value', '–'));
+  const { gross, returned, units_without_amount: omitted } = revenue;
+  const net = gross === '0' && omitted > 0 ? '–' : amount(BigInt(gross) - BigInt(returned));
+  return card('tile.revenue', 'Revenue', !currency() && 'in minor units, such as cents',
+    h('p.value', { id: 'revenue', style: `--length:${net.length}` }, net),
+    h('p.note', 'Sales ', h('b', amount(gross)), ' − returns ', h('b', amount(returned))),
+    omitted > 0 && h('p.note', `Excludes ${plural(omitted, 'unit')} sold without a price.`));
+}
 
 function heroPanel(state) {
   const { sku } = state.watch;
@@ -79,7 +88,7 @@ function outlook({ watch: { sku }, seconds, now }) {
   return sku.closes_at && `closes in ${until(sku.closes_at)}`;
 }
 
-function historyPanel({ watch, seconds }) {
+function historyPanel({ watch, seconds, now }) {
   const { sku } = watch;
   let points = seconds.filter((s) => s.stock).map(({ t, stock: [available, held, sold] }) => ({ t, available, held, sold }));
   // The chart starts when the sale opened, or else at the first order, if the history has either.
@@ -88,7 +97,7 @@ function historyPanel({ watch, seconds }) {
   const start = opened >= 0 || sku.draw ? opened : points.findIndex((p) => p.held + p.sold > 0) - 1;
   const origin = start >= 0 && start < points.length - 1 ? points[start].t : null;
   if (origin) points = points.slice(start);
-  const title = origin ? `Stock since ${opened >= 0 ? 'the sale opened' : 'the first order'}` : 'Stock';
+  const title = origin ? `Stock since ${opened >= 0 ? 'the sale opened' : 'the first order'}` : `Stock, times in ${zoneAt(now)}`;
   const legend = kinds.map((kind) => h('span', h(`i.swatch.${kind}`), kind));
   return card('history', title, legend, points.length < 2
     ? h('p.placeholder', 'Collecting the first seconds…')
@@ -119,21 +128,6 @@ function markers({ events, sku }) {
   }).sort((a, b) => a.t - b.t);
 }
 
-function ratePanel(field, title, seconds) {
-  const peak = Math.max(0, ...seconds.map((s) => s[field]));
-  return card(`tile.${field}`, title, peak > 0 && `peak ${number(peak)}`,
-    h('p.value', number(seconds.at(-1)?.[field])), sparkline(seconds, field));
-}
-
-// Percentiles are upper bounds of histogram buckets, and 0 in a second without requests.
-function latencyPanel(seconds) {
-  const { p50, p99 } = seconds.at(-1) ?? {};
-  const [value, unit] = millis(p99).split(' ');
-  return card('tile.latency', 'Latency p99', p50 > 0 && `p50 ≤ ${millis(p50)}`,
-    h('p.value', p99 > 0 ? [`≤ ${value} `, h('small', unit)] : ['– ', h('small', 'no requests')]),
-    sparkline(seconds, 'p99', 20));
-}
-
 function expiringPanel(units) {
   const pairs = Array.from({ length: 30 }, (_, i) => sum(units.slice(2 * i, 2 * i + 2)));
   return card('tile.expiring', 'Holds expiring', 'next 60 s',
@@ -154,62 +148,10 @@ function refusalPanel(refusals) {
       h('span', refusal(code)), h('b', number(n)), meter(n / total(rows), 'muted'))));
 }
 
-const stages = {
-  connections: 'Connections',
-  pending_orders: 'Pending orders',
-  fsync_p99_ms: 'Log fsync p99',
-  commit_p99_ms: 'Commit p99',
-  db_lag_ms: 'Database lag',
-};
-
-function pipelinePanel({ pipeline, nodes }) {
-  const postponed = nodes.some((n) => n.flush_postponed);
-  return card('pipeline', 'Order pipeline', 'share of limit', h('div.stages', pipeline.map(({ stage, value, limit }) => {
-    const share = limit ? value / limit : 0, format = stage.endsWith('_ms') ? millis : compact;
-    const planned = postponed && stage === 'db_lag_ms';
-    const colour = share >= 1 ? 'bad' : share >= 0.7 && !planned ? 'held' : null;
-    const unit = format(limit).match(/ m?s$/)?.[0]; // A shared unit is written once.
-    const text = unit && limit > 0 ? format(value).replace(new RegExp(`${unit}$`), '') : format(value);
-    return [
-      planned ? h('span', { title: 'The sale saturates the CPU' }, 'Flush postponed') : h('span', stages[stage] ?? words(stage)),
-      meter(share, colour ?? 'available'),
-      h('span.right', h('b', { 'data-colour': colour }, share >= 1 && '! ', text), limit > 0 && ` / ${format(limit)}`),
-    ];
-  })));
-}
-
-// firstOf returns at most n items in their original order, preferring the important items.
-function firstOf(items, n, important) {
-  const chosen = [...items].sort((a, b) => important(b) - important(a)).slice(0, n);
-  return items.filter((item) => chosen.includes(item));
-}
-
-function nodePanel({ nodes, shards, sku }) {
-  const own = shards.find((s) => s.id === sku?.shard);
-  const someShards = firstOf(shards, shownShards, (s) => s === own);
-  const someNodes = firstOf(nodes, shownNodes, (n) => n.state !== 'alive' || Boolean(own?.replicas.some((r) => r.node === n.id)));
-  const partial = someShards.length < shards.length || someNodes.length < nodes.length;
-  const cell = (tag, shard) => `${tag}.centre${shard === own ? '.own' : ''}`;
-  const row = (n) => h('tr',
-    h('th', { scope: 'row', 'data-colour': n.state === 'unreachable' && 'bad' }, n.id),
-    someShards.map((s) => h(cell('td', s), replicaMark(n, s))),
-    h('td.right', n.state === 'unreachable' ? '–' : percent(n.cpu)),
-    h('td.right.note', n.state === 'unreachable' ? '–' : millis(n.db_lag_ms)));
-  return card('nodes', 'Nodes and shards',
-    partial ? h('a', { href: '#cluster' }, 'show all') : own && `SKU on shard ${own.id}`,
-    h('table',
-      h('thead', h('tr', h('th', 'shard'), someShards.map((s) => h(cell('th', s), s.id)), h('th.right', 'CPU'), h('th.right', 'DB lag'))),
-      h('tbody', someNodes.map(row))),
-    h('div.note.legend', replicaLegend()));
-}
-
 function attentionPanel({ alerts, events }) {
   const more = alerts.length > shownAlerts;
   return card('attention', ['Needs attention', alerts.length > 0 && h('span.badge', alerts.length)],
     more && h('a', { href: '#cluster' }, `show ${plural(alerts.length, 'alert')}`),
     alerts.length === 0 && h('p.all-clear', h('b', { 'data-colour': 'good', 'aria-hidden': 'true' }, '✓ '), 'Nothing right now'),
-    alerts.slice(0, shownAlerts).map((a, i) => alertItem(a, i === 0)),
-    h('h2', 'Recent events'),
-    // An alert leaves room for few events, and orders would hide its cause.
-    eventList(events.filter((e) => !e.order || alerts.length === 0), 8));
+    alerts.slice(0, shownAlerts).map((a) => alertItem(a)));
 }

@@ -1,11 +1,11 @@
-// The SKUs view: one page of the catalogue, and the dialogs that create, count and delete a SKU.
+// The SKUs view: one page of the catalogue, and the dialogs that count and delete a SKU.
 // The page never holds more than pageSize SKUs, so the size of the catalogue does not matter.
 
 import { call, may, skuPath } from './api.js';
 import { ask, askAfter, inform } from './dialog.js';
 import { h, pagerBar, table } from './dom.js';
 import { explainLink } from './explain.js';
-import { clock, itemName, moment, number, plural, saleLink, saleState, skusLink, sum } from './format.js';
+import { clock, editLink, itemName, moment, number, plural, saleLink, saleState, skusLink, sum } from './format.js';
 import { findVariant, scanVariants, variantField } from './variants.js';
 
 const pageSize = 25;
@@ -57,11 +57,11 @@ function show(state, query = {}, delayMs = 0) {
   state.draw();
 }
 
-export const skusActions = (state) => may(state, 'admin') && h('button', { id: 'create', onclick: () => ask(state, create(state)) }, 'Create SKU');
+export const skusActions = (state) => may(state, 'admin') && h('button.primary', { id: 'create', onclick: () => state.go('#create') }, 'Create SKU');
 
 export function skusView(state) {
-  const { prefix, shortfall, page, error } = state.skus, admin = state.watch.role === 'admin';
-  const headings = ['SKU', 'State', '#Available', '#Held', '#Sold', '#Shortfall', '#Counted', ...(admin ? ['#Actions'] : [])];
+  const { prefix, shortfall, page, error } = state.skus;
+  const headings = ['SKU', 'State', '#Available', '#Held', '#Sold', '#Shortfall', '#Counted', '#Actions'];
   return h('main.skus', h('section.card',
     h('label.prefix', 'Name starts with', h('input', {
       id: 'prefix', type: 'search', value: prefix, maxlength: 128, placeholder: 'Case-sensitive', autocomplete: 'off',
@@ -128,38 +128,16 @@ function row(state, s) {
     units('Shortfall', s.shortfall, !s.shortfall ? '–' : role === 'view' ? h('b', { 'data-colour': 'bad' }, short)
       : h('button.small.shortfall', { onclick: () => (s.variant_count ? showShortVariants : showShortfall)(state, s), 'aria-label': `${short} short: orders of ${s.sku}` }, `${short} short`)),
     h('td.right.when', s.counted_at && moment(s.counted_at, now)),
-    role === 'admin' && h('td.right.row-actions',
+    h('td.right.row-actions', !may(state, 'admin') ? h('a', { href: editLink(s.sku), 'aria-label': `Settings of ${s.sku}` }, 'Settings') : [
+      button('edit-sku', 'Edit', () => state.go(editLink(s.sku))),
       button('count-sku', 'Count', () => (s.variant_count ? ask(state, chooseVariant(state, s.sku))
         : askAfter(state, `Cannot count ${s.sku}`, () => count(state, s.sku)))),
-      button('delete-sku', 'Delete', () => ask(state, remove(state, s)))));
+      button('delete-sku', 'Delete', () => ask(state, remove(state, s)))]));
 }
 
-const numberField = (name, label, note, more) => h('label', h('span', label, ' ', h('span.note', note)),
-  h('input', { name, type: 'number', min: 0, max: Number.MAX_SAFE_INTEGER, step: 1, required: true, ...more }));
+const numberField = (name, label, note) => h('label', h('span', label, ' ', h('span.note', note)),
+  h('input', { name, type: 'number', min: 0, max: Number.MAX_SAFE_INTEGER, step: 1, required: true }));
 const checkbox = (name, label, note) => h('label.check', h('input', { name, type: 'checkbox' }), h('span', label, h('span.note', note)));
-
-const create = (state) => ({
-  title: 'Create a SKU',
-  effect: ['The sale opens at once. For variants, an opening time or a queue, use ', h('code', 'holdfast sku create'), '.'],
-  fields: [
-    // A browser would resolve the names . and .. as parts of the path.
-    h('label', 'Name', h('input', { name: 'sku', required: true, maxlength: 128, pattern: '(?!\\.\\.?$).*', autocomplete: 'off', autocapitalize: 'none' })),
-    numberField('stock', 'Stock', 'units'),
-    h('div.pair',
-      numberField('max_qty', 'Limit per order', '', { min: 1, value: 1 }),
-      numberField('limit_per_user', 'Limit per user', '', { required: false, placeholder: 'none' })),
-    checkbox('public', 'Public', 'Browsers can read the availability without an API key.'),
-  ],
-  noReason: true,
-  button: 'Create SKU',
-  errors: { sku_exists: () => 'A SKU with this name exists already. Choose another name, or count that SKU to change its stock.' },
-  async run({ sku, stock, max_qty: maxQty, limit_per_user: limit, public: open }) {
-    const body = { stock: Number(stock), max_qty: Number(maxQty), limit_per_user: Number(limit), public: Boolean(open) };
-    const created = await call('PUT', skuPath(sku), { body });
-    show(state, { prefix: sku, cursors: [] });
-    return `${sku} is in the catalogue, with ${plural(created.available, 'unit')} available.`;
-  },
-});
 
 const balance = (available, shortfall) => (shortfall > 0 ? `a shortfall of ${plural(shortfall, 'unit')}` : `${plural(available, 'unit')} available`);
 

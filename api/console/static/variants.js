@@ -41,8 +41,7 @@ export const openVariants = (sku) => ({
   search: null, // { text } of a running or failed search
 });
 
-export async function loadVariants(state) {
-  const { sku } = state.watch;
+export async function loadVariants(state, sku = state.watch.sku) {
   if (state.variants.sku !== sku?.sku) state.variants = openVariants(sku?.sku);
   if (sku?.variant_count && !state.variants.secret) await fetchPage(state.variants);
   return {};
@@ -81,8 +80,7 @@ async function jump(state, panel, name) {
 }
 
 // variantPanel returns null for a SKU without variants.
-export function variantPanel(state) {
-  const { sku, variant_count: count } = state.watch.sku;
+export function variantPanel(state, { sku, variant_count: count } = state.watch.sku) {
   if (!count) return null;
   const panel = state.variants.sku === sku ? state.variants : openVariants(sku), { page, error, search } = panel;
   if (panel.secret) return null;

@@ -16,8 +16,10 @@
 import { saleActions } from './actions.js';
 import { auditView, loadAudit } from './audit.js';
 import { clusterView, loadCluster } from './cluster.js';
+import { creationView, editorActions, editorHeading, editorUnsaved, editorView, loadEditor, openCreation, openEditor } from './editor.js';
 import { explainView, loadExplain, openExplain } from './explain.js';
 import { decode, saleLink, skusLink } from './format.js';
+import { limitsView, loadLimits } from './limits.js';
 import { loadPromotions, openPromotions, promotionsView } from './promotions.js';
 import { saleHeading, saleView } from './sale.js';
 import { loadSKUs, openSKUs, skusActions, skusView } from './skus.js';
@@ -30,7 +32,13 @@ export const views = {
     title: 'SKUs', describe: skusView, open: (rest) => openSKUs(decode(rest)), load: loadSKUs, actions: skusActions,
     link: (s) => skusLink(s.skus.prefix),
   },
+  create: { title: 'New SKU', parent: 'skus', needs: 'admin', describe: creationView, open: openCreation, unsaved: (s) => s.create.edited.length > 0 },
+  edit: {
+    title: 'Settings', parent: 'skus', describe: editorView, open: openEditor, load: loadEditor, heading: editorHeading, actions: editorActions,
+    unsaved: editorUnsaved,
+  },
   promotions: { title: 'Promotions', needs: 'read', describe: promotionsView, open: openPromotions, load: loadPromotions },
+  limits: { title: 'Limits', describe: limitsView, open: () => null, load: loadLimits, unsaved: (s) => s.limits?.edited.length > 0 },
   cluster: { title: 'Cluster', describe: clusterView, load: loadCluster },
   audit: { title: 'Audit log', needs: 'read', describe: auditView, open: () => null, load: loadAudit },
 };

@@ -35,6 +35,8 @@ type View struct {
 	Alerts   meta.List[Alert]      `json:"alerts"`
 	// ShadowSKUs is above 0 during a rehearsal. The traffic and the SKUs above are all real.
 	ShadowSKUs int64 `json:"shadow_skus"`
+	// Degradation is the level that the responding node enforces.
+	Degradation meta.Degradation `json:"degradation,omitempty"`
 }
 
 // Seconds is the traffic of all public listeners. Element i of each list belongs to the Unix second
@@ -73,6 +75,8 @@ type SKU struct {
 	Entries int64 `json:"entries"`
 	// VariantCount is 0 for a SKU without variants.
 	VariantCount int64 `json:"variant_count,omitempty"`
+	// Revenue is nil if the SKU's actor was too busy to respond.
+	Revenue *Revenue `json:"revenue,omitempty"`
 	// Draw is nil unless the SKU is ranked.
 	Draw  *Draw           `json:"draw,omitempty"`
 	Waves meta.List[Wave] `json:"waves"`
@@ -85,6 +89,13 @@ type SKU struct {
 	Replicas int              `json:"replicas"`
 	// Verified is the number of replicas with the same state hash at the last hash mark.
 	Verified int `json:"verified"`
+}
+
+// Revenue is stock.Revenue with decimal sums, which can exceed the integers of a JSON parser.
+type Revenue struct {
+	Gross              string `json:"gross"`
+	Returned           string `json:"returned"`
+	UnitsWithoutAmount int64  `json:"units_without_amount"`
 }
 
 // Draw describes the draw of a ranked SKU.

@@ -14,6 +14,12 @@ import (
 	"holdfast/client"
 )
 
+// The prices give the console a revenue to show.
+const (
+	price          int64 = 12_900
+	accessoryPrice int64 = 900
+)
+
 // Counts summarizes what the buyers did.
 type Counts struct {
 	Buyers       int64 `json:"buyers"`
@@ -204,10 +210,12 @@ func sameUnits(a, b client.Line) bool {
 }
 
 func (c *crowd) place(ctx context.Context, o sale.Order) sale.Reply {
-	request := client.NewOrder{SKU: sku, Variant: o.Variant, User: o.User}
+	request := client.NewOrder{SKU: sku, Variant: o.Variant, User: o.User, Amount: new(price)}
 	want := []client.Line{{SKU: sku, Variant: o.Variant, Qty: 1}}
 	if isCart(o) {
-		request = client.NewOrder{User: o.User, Lines: []client.NewLine{{SKU: sku, Variant: o.Variant}, {SKU: accessory}}}
+		request = client.NewOrder{User: o.User, Lines: []client.NewLine{
+			{SKU: sku, Variant: o.Variant, Amount: new(price)}, {SKU: accessory, Amount: new(accessoryPrice)},
+		}}
 		want = append(want, client.Line{SKU: accessory, Qty: 1})
 	}
 	p, err := c.client.PlaceOrder(ctx, o.Key, request)

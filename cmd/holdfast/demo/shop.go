@@ -209,7 +209,7 @@ func (s *shop) execute(c *client.Client, u sale.Update) (order client.Order, err
 	case sale.Cancel:
 		order, err = c.Cancel(s.running, u.ID, "changed my mind")
 	default:
-		placed, err := c.PlaceOrder(s.running, u.Order.Key, client.NewOrder{SKU: sku, Variant: u.Order.Variant, User: u.Order.User})
+		placed, err := c.PlaceOrder(s.running, u.Order.Key, client.NewOrder{SKU: sku, Variant: u.Order.Variant, User: u.Order.User, Amount: new(price)})
 		if err == nil && s.verdict == nil {
 			crowd.record(u.Order, sale.Reply{Status: sale.Accepted, ID: placed.ID})
 		}

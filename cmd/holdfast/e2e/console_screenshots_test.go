@@ -35,6 +35,7 @@ func TestConsoleScreenshots(t *testing.T) {
 	_, err := serving.Retrying.CreateSKU(waittest.Context(t),
 		client.SKUSpec{SKU: "sneaker", Stock: 100_000, HoldTTLMS: 60_000, LimitPerUser: 1, OpensAt: &opensAt, Hot: true})
 	b.Must(err)
+	b.Preload("localStorage.setItem('currency', 'EUR')")
 	b.Open("http://" + serving.Addrs[1])
 	ctx, stop := context.WithCancel(t.Context())
 	var buyers sync.WaitGroup
@@ -67,9 +68,17 @@ func TestConsoleScreenshots(t *testing.T) {
 		if b.Eval("(name => name.scrollWidth - name.clientWidth)(document.querySelector('#choose span'))") != "0" {
 			t.Errorf("%s: the header cuts off the SKU's name", s.name)
 		}
-		file := filepath.Join("..", "..", "..", "docs", "images", "console-"+s.name+".png")
-		b.Must(os.WriteFile(file, browsertest.Run(b.Browser, chromedp.CaptureScreenshot()), 0o644))
+		b.saveForDocs(s.name)
 	}
+	b.Emulate(1440, 1000, 1.5, "light")
+	b.Open("http://" + serving.Addrs[1] + "/#edit/sneaker")
+	b.fill("hold_ttl_ms", "5", "limit_per_user", "2")
+	b.saveForDocs("editor")
+}
+
+func (b *browser) saveForDocs(name string) {
+	file := filepath.Join("..", "..", "..", "docs", "images", "console-"+name+".png")
+	b.Must(os.WriteFile(file, browsertest.Run(b.Browser, chromedp.CaptureScreenshot()), 0o644))
 }
 
 // rush sends a batch of orders every 50 ms. Some users return for a second unit, and half of the
@@ -85,7 +94,7 @@ func rush(ctx context.Context, c *client.Client, start time.Time, buyers *sync.W
 		items := make([]client.BatchItem, size)
 		for i := range items {
 			key := fmt.Sprint(batch, "-", i)
-			items[i] = client.BatchItem{Key: key, NewOrder: client.NewOrder{SKU: "sneaker", User: key}}
+			items[i] = client.BatchItem{Key: key, NewOrder: client.NewOrder{SKU: "sneaker", User: key, Amount: new(int64(12_900))}}
 			if i >= size-batch*7%31 {
 				items[i].User = fmt.Sprint(batch-100, "-", size-i)
 			}

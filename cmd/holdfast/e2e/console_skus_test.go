@@ -52,14 +52,14 @@ func TestConsoleSKUs(t *testing.T) {
 	b.TypeInto("#prefix", "x")
 	b.Await("main", "No name starts with “shoe-1x”")
 
-	checkCreate(b, axe)
+	checkCreate(b, node)
 	checkCount(b, node, axe)
 	checkOnlyShort(b)
 	for _, role := range []access.Role{access.RoleView, access.RoleRead, access.RoleAdmin} {
 		b.Press("#sign-out")
 		b.signIn(node.keys[role])
 		b.Await("tbody th", markupSKU)
-		want := map[access.Role]string{access.RoleRead: "2 short", access.RoleAdmin: "Create SKU\n2 short\nCount\nDelete"}[role]
+		want := map[access.Role]string{access.RoleRead: "2 short", access.RoleAdmin: "Create SKU\n2 short\nEdit\nCount\nDelete"}[role]
 		if buttons := b.Text("header button, tbody button"); buttons != want {
 			t.Errorf("a %s key gets the buttons %q", role, buttons)
 		}
@@ -70,18 +70,18 @@ func TestConsoleSKUs(t *testing.T) {
 	checkVariantActions(b, node, axe)
 }
 
-func checkCreate(b *browser, axe string) {
+func checkCreate(b *browser, node consoleNode) {
 	b.Press("#create")
 	b.TypeInto("[name=sku]", "shoe-00")
-	b.TypeInto("[name=stock]", "20"+kb.Enter)
-	b.Await("dialog .error", "exists already")
-	b.CheckAccessible(axe, "Create SKU")
-	b.Eval("document.querySelector('[name=sku]').value = ''")
-	b.TypeInto("[name=sku]", markupSKU)
+	b.TypeInto("[name=stock]", "20")
+	b.jumpTo("#save")
+	b.Await("#field-sku-error", "exists already")
+	b.fill("sku", markupSKU)
 	b.TypeInto("[name=public]", "")
 	browsertest.Run(b.Browser, chromedp.KeyEvent(" "))
-	b.submitUntilDone("with 20 units available")
-	b.Await("#range", "1 to 1 of 1")
+	b.Press("#save")
+	b.awaitNotice("with 20 units available")
+	b.Open(node.url + "#skus/eu")
 	b.Await("tbody th", markupSKU+"public")
 }
 
@@ -154,7 +154,8 @@ func checkCart(b *browser, node consoleNode) {
 	b.Press("#create")
 	b.TypeInto("[name=sku]", "seat")
 	b.TypeInto("[name=stock]", "1")
-	b.submitUntilDone("with 1 unit available")
+	b.jumpTo("#save")
+	b.awaitNotice("with 1 unit available")
 
 	placed, err := node.client.PlaceOrder(ctx, "seat", client.NewOrder{Lines: []client.NewLine{{SKU: "seat"}, {SKU: "shoe-01"}, {SKU: "shoe-02"}}, User: "ada"})
 	b.Must(err)

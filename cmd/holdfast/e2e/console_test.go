@@ -119,6 +119,7 @@ func TestConsole(t *testing.T) {
 	b.Await(".error", "does not accept this key")
 	b.signIn(node.keys[access.RoleAdmin])
 	b.Await("main", "No sale to show yet")
+	b.Photograph("No sale")
 
 	_, err := node.client.CreateSKU(waittest.Context(t), client.SKUSpec{SKU: "sneaker", Stock: 1000, HoldTTLMS: 3_600_000, Hot: true})
 	b.Must(err)
@@ -422,6 +423,7 @@ func TestConsoleReconnects(t *testing.T) {
 	if want := fmt.Sprintf("http://%s/#sale/%s,http://%s/#sale/%[2]s", other.Addrs[1], sku, f.Nodes[2].Addrs[1]); links != want {
 		t.Errorf("links %s, want %s", links, want)
 	}
+	b.Photograph("Outage")
 	b.Eval("resume()")
 	b.sell(other.Retrying, sku, 8)
 	serving.Restart()

@@ -1936,6 +1936,30 @@ export interface components {
              */
             delete_after_ms?: number | null;
             reason?: components["schemas"]["Reason"];
+            expected?: components["schemas"]["ExpectedSettings"];
+        };
+        /** @description The values that these settings must still have, or the update fails with settings_changed. An update that changes nothing ignores them. null expects an unset time, and expects nothing of other fields. */
+        ExpectedSettings: {
+            /** Format: int64 */
+            hold_ttl_ms?: number | null;
+            /** Format: int64 */
+            max_hold_ms?: number | null;
+            /** Format: int64 */
+            late_payment_ms?: number | null;
+            /** Format: int64 */
+            limit_per_user?: number | null;
+            /** Format: int64 */
+            max_qty?: number | null;
+            opens_at?: components["schemas"]["TimeInput"];
+            closes_at?: components["schemas"]["TimeInput"];
+            hot?: boolean | null;
+            queue?: boolean | null;
+            think_ms?: number | null;
+            max_unpaid?: number | null;
+            public?: boolean | null;
+            auto_freeze?: components["schemas"]["AutoFreeze"];
+            /** Format: int64 */
+            delete_after_ms?: number | null;
         };
         CountSku: {
             /**
@@ -2126,6 +2150,7 @@ export interface components {
              * @description Traces in a million that nodes export. Each degradation level divides it by ten.
              */
             trace_ppm?: number | null;
+            reason?: components["schemas"]["Reason"];
         };
         /** @description null leaves a setting unchanged. */
         UpdateSettings: {
@@ -2578,7 +2603,7 @@ export interface components {
          * @description The cause of a problem. docs/reference/api.md has the next step for each code.
          * @enum {string}
          */
-        ProblemCode: "malformed_json" | "duplicate_field" | "unknown_field" | "missing_field" | "invalid_value" | "bad_path" | "idempotency_key_missing" | "idempotency_key_invalid" | "unauthenticated" | "forbidden" | "not_started" | "ended" | "route_not_found" | "sku_not_found" | "order_not_found" | "node_not_found" | "shard_not_found" | "change_not_found" | "outcome_not_seen" | "method_not_allowed" | "body_timeout" | "body_too_large" | "batch_too_large" | "unsupported_media_type" | "sold_out" | "sold_out_pending" | "insufficient_stock" | "limit_exceeded" | "fenced" | "order_expired" | "invalid_state" | "duplicate_payment" | "sku_exists" | "idempotency_key_reused" | "qty_above_max" | "frozen" | "internal" | "cursor_expired" | "cluster_restored" | "stale_count" | "sku_in_use" | "revision_mismatch" | "overloaded" | "no_leader" | "draining" | "deadline_exceeded" | "outcome_unknown" | "hold_above_max" | "identity_invalid" | "challenge_required" | "ticket_required" | "ticket_not_active" | "ticket_used" | "too_many_unpaid" | "rate_limited" | "payment_refused" | "payment_bought_order" | "too_many_refunds" | "diverted" | "degraded" | "entries_waiting" | "wave_sold_out" | "draw_expired" | "precondition_failed" | "sku_replaced" | "sku_id_required" | "variant_not_found" | "price_changed" | "underpaid";
+        ProblemCode: "malformed_json" | "duplicate_field" | "unknown_field" | "missing_field" | "invalid_value" | "bad_path" | "idempotency_key_missing" | "idempotency_key_invalid" | "unauthenticated" | "forbidden" | "not_started" | "ended" | "route_not_found" | "sku_not_found" | "order_not_found" | "node_not_found" | "shard_not_found" | "change_not_found" | "outcome_not_seen" | "method_not_allowed" | "body_timeout" | "body_too_large" | "batch_too_large" | "unsupported_media_type" | "sold_out" | "sold_out_pending" | "insufficient_stock" | "limit_exceeded" | "fenced" | "order_expired" | "invalid_state" | "duplicate_payment" | "sku_exists" | "idempotency_key_reused" | "qty_above_max" | "frozen" | "internal" | "cursor_expired" | "cluster_restored" | "stale_count" | "sku_in_use" | "revision_mismatch" | "overloaded" | "no_leader" | "draining" | "deadline_exceeded" | "outcome_unknown" | "hold_above_max" | "identity_invalid" | "challenge_required" | "ticket_required" | "ticket_not_active" | "ticket_used" | "too_many_unpaid" | "rate_limited" | "payment_refused" | "payment_bought_order" | "too_many_refunds" | "diverted" | "degraded" | "entries_waiting" | "wave_sold_out" | "draw_expired" | "precondition_failed" | "sku_replaced" | "sku_id_required" | "settings_changed" | "variant_not_found" | "price_changed" | "underpaid";
         /** @enum {integer} */
         ProblemStatus: 307 | 400 | 401 | 403 | 404 | 405 | 408 | 409 | 410 | 412 | 413 | 415 | 422 | 423 | 429 | 500 | 503 | 504;
         /**
@@ -2603,7 +2628,7 @@ export interface components {
             reason?: string;
             /** @description The id of the promotion at fault. With invalid_value. */
             promotion?: string;
-            /** @description The fields with other values. With idempotency_key_reused, sku_exists. */
+            /** @description The fields with other values. With idempotency_key_reused, sku_exists, settings_changed. */
             differs?: string[];
             /** @description With not_started. */
             opens_at?: components["schemas"]["Time"];
@@ -2906,6 +2931,8 @@ export interface components {
             alerts: components["schemas"]["Alert"][];
             /** @description Shadow SKUs in the cluster. Above 0 during a rehearsal. */
             shadow_skus: components["schemas"]["Count"];
+            /** @description The degradation level of this node. Absent during normal service. */
+            degradation?: string;
         };
         /** @description Element i of each array belongs to the Unix second from + i. */
         WatchSeconds: {
@@ -2934,6 +2961,7 @@ export interface components {
             entries: components["schemas"]["Count"];
             /** @description Absent without variants. */
             variant_count?: components["schemas"]["PositiveCount"];
+            revenue?: components["schemas"]["WatchRevenue"];
             draw?: components["schemas"]["WatchDraw"];
             waves: components["schemas"]["WatchWave"][];
             /** @description Available, held and sold after each second; null while not tracked. */
@@ -2947,6 +2975,15 @@ export interface components {
             /** @description Replicas with equal hashes. */
             verified: components["schemas"]["Count"];
         } | null;
+        /** @description The amounts of the SKU's lines in all orders that were ever sold, in minor units. The sums are strings, because they can exceed 64 bits. Absent if the SKU's actor was too busy to respond. */
+        WatchRevenue: {
+            /** @description After discounts and before returns. */
+            gross: string;
+            /** @description The share of the returned units. */
+            returned: string;
+            /** @description Sold units that the sums omit. */
+            units_without_amount: components["schemas"]["Count"];
+        };
         /** @description The draw of a ranked SKU. draw_at is null until the first entry starts the window. */
         WatchDraw: {
             /** @enum {string} */

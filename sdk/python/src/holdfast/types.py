@@ -138,7 +138,8 @@ ProblemCode: TypeAlias = (
     "challenge_required", "ticket_required", "ticket_not_active", "ticket_used", "too_many_unpaid",
     "rate_limited", "payment_refused", "payment_bought_order", "too_many_refunds", "diverted",
     "degraded", "entries_waiting", "wave_sold_out", "draw_expired", "precondition_failed",
-    "sku_replaced", "sku_id_required", "variant_not_found", "price_changed", "underpaid"]
+    "sku_replaced", "sku_id_required", "settings_changed", "variant_not_found", "price_changed",
+    "underpaid"]
 )
 """The cause of a problem. docs/reference/api.md has the next step for each code."""
 
@@ -305,7 +306,7 @@ class Problem(TypedDict):
     promotion: NotRequired[str]
     """The id of the promotion at fault. With invalid_value."""
     differs: NotRequired[list[str]]
-    """The fields with other values. With idempotency_key_reused, sku_exists."""
+    """The fields with other values. With idempotency_key_reused, sku_exists, settings_changed."""
     opens_at: NotRequired[str]
     """With not_started."""
     closes_at: NotRequired[str]
@@ -1075,6 +1076,27 @@ class CreateSku(TypedDict):
     default is 3600000."""
 
 
+class ExpectedSettings(TypedDict):
+    """The values that these settings must still have, or the update fails with settings_changed. An
+    update that changes nothing ignores them. null expects an unset time, and expects nothing of
+    other fields."""
+
+    hold_ttl_ms: NotRequired[int | None]
+    max_hold_ms: NotRequired[int | None]
+    late_payment_ms: NotRequired[int | None]
+    limit_per_user: NotRequired[int | None]
+    max_qty: NotRequired[int | None]
+    opens_at: NotRequired[datetime | str | None]
+    closes_at: NotRequired[datetime | str | None]
+    hot: NotRequired[bool | None]
+    queue: NotRequired[bool | None]
+    think_ms: NotRequired[int | None]
+    max_unpaid: NotRequired[int | None]
+    public: NotRequired[bool | None]
+    auto_freeze: NotRequired[AutoFreeze]
+    delete_after_ms: NotRequired[int | None]
+
+
 class UpdateSku(TypedDict):
     """See CreateSku. null clears a time and leaves any other field unchanged."""
 
@@ -1095,6 +1117,7 @@ class UpdateSku(TypedDict):
     delete_after_ms: NotRequired[int | None]
     """0, or at least 1000."""
     reason: NotRequired[str]
+    expected: NotRequired[ExpectedSettings]
 
 
 class WithReason(TypedDict):
