@@ -79,8 +79,8 @@ func TestEveryFileFlagIsReloaded(t *testing.T) {
 		}},
 		{nodeFiles, map[string]string{"join-token-file": peer.NewToken()}},
 		{relayFiles, map[string]string{"secret-file": "whsec_" + strings.Repeat("A", 32), "api-key-file": apiKey, "ca": ca, "receiver-ca": ca}},
-		// A part of a longer password would be a valid password.
-		{kafkaFiles, map[string]string{"ca": ca, "kafka-ca": ca, "kafka-cert": cert, "kafka-key": key, "kafka-password-file": "p"}},
+		// Half of this password is blank. Half of a usual one would be a valid password.
+		{kafkaFiles, map[string]string{"ca": ca, "kafka-ca": ca, "kafka-cert": cert, "kafka-key": key, "kafka-password-file": "\np"}},
 	} {
 		covered = slices.AppendSeq(covered, maps.Keys(c.files))
 		synctest.Test(t, func(t *testing.T) { breakAndRepairEachFile(t, c.command, c.files) })
