@@ -124,8 +124,6 @@ type Config struct {
 
 	// CheckoutURL receives active tickets from the waiting page; see CheckCheckoutURL.
 	CheckoutURL string
-	// Questions, if set, returns the questions for the challenges of SKUs with think_ms.
-	Questions func() []access.Question
 
 	// Keys enables authentication. If it is nil, all callers are anonymous administrators.
 	Keys *access.Keys
@@ -223,6 +221,7 @@ const (
 	boundWaitingRoomConns = "max-waiting-room-conns"
 	boundWaitingRoom      = "waiting-room-requests"
 	boundQueuePolls       = "max-queue-polls"
+	boundCaptchas         = "captchas"
 )
 
 func (c *Config) setDefaults() error {

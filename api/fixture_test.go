@@ -194,7 +194,7 @@ func wantProblem(t testing.TB, a response, m map[string]any, code string) {
 	if m["title"] == "" || m["detail"] == "" {
 		t.Errorf("no title or detail: %s", a.body)
 	}
-	if len(a.body) > maxProblemBytes {
+	if captcha, _ := m["captcha"].(string); len(a.body)-len(captcha) > maxProblemBytes {
 		t.Errorf("a problem of %d bytes", len(a.body))
 	}
 }

@@ -7,8 +7,11 @@ import (
 	"net"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
 	"golang.org/x/net/netutil"
 
 	"holdfast/api/access"
@@ -29,13 +32,39 @@ type Joining struct {
 	Certificate *access.Certificate
 	// Reason returns what the node waits for. It has host names, so only administrators see it.
 	Reason func() string
+	// Full is the result of NewJoiningFull.
+	Full prometheus.Counter
+}
+
+// NewJoiningFull registers the metric of maxJoiningConns. It can be read once the node has joined.
+// Joining does not serve /metrics, because a successful scrape would report the node as up.
+func NewJoiningFull(reg prometheus.Registerer) prometheus.Counter {
+	return metricFactory{promauto.With(reg)}.counter(metricPrefix+"joining_full_total",
+		"Times that a listener reached its 64 connections while the node waited for its --join list.")
+}
+
+// countFull returns the ConnState hook for one listener.
+func (j *Joining) countFull() func(net.Conn, http.ConnState) {
+	var open atomic.Int64
+	return func(_ net.Conn, state http.ConnState) {
+		switch state {
+		case http.StateNew:
+			n := open.Add(1)
+			if n >= maxJoiningConns {
+				j.Full.Inc()
+			}
+		case http.StateClosed:
+			open.Add(-1)
+		default:
+		}
+	}
 }
 
 // Serve serves l in the background. stop closes l and its connections.
 func (j *Joining) Serve(l net.Listener) (stop func()) {
 	server := &http.Server{
 		Handler: j, Protocols: new(http.Protocols), ReadTimeout: joiningTimeout, WriteTimeout: joiningTimeout,
-		ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelDebug),
+		ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelDebug), ConnState: j.countFull(),
 	}
 	server.Protocols.SetHTTP1(true)
 	server.Protocols.SetHTTP2(true)

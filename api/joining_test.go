@@ -5,6 +5,9 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
+
+	"holdfast/api/transport/transporttest"
 )
 
 func TestJoiningHidesAddressesFromStrangers(t *testing.T) {
@@ -17,4 +20,22 @@ func TestJoiningHidesAddressesFromStrangers(t *testing.T) {
 			t.Errorf("%s: %d %s", host, w.Code, w.Body)
 		}
 	}
+}
+
+func TestJoiningCountsAFullListener(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newFixture(t)
+		j := &Joining{Full: NewJoiningFull(s.server.cfg.Registry)}
+		l := transporttest.NewListener()
+		defer j.Serve(l)()
+		_ = l.Dial(t).Close()
+		for range maxJoiningConns {
+			synctest.Wait()
+			l.Dial(t)
+		}
+		synctest.Wait()
+		if got := s.counter("holdfast_api_joining_full_total"); got != 1 {
+			t.Errorf("the listener was full %v times", got)
+		}
+	})
 }

@@ -32,8 +32,9 @@ type metrics struct {
 }
 
 type queueMetrics struct {
-	tickets prometheus.Counter
-	polled  [waitingroom.NumTicketStates]prometheus.Counter
+	tickets  prometheus.Counter
+	captchas *prometheus.CounterVec // by medium
+	polled   [waitingroom.NumTicketStates]prometheus.Counter
 }
 
 type limitMetrics struct {
@@ -55,7 +56,7 @@ var overloadBounds = []string{
 	ledger.BoundDeletedPerName,
 	boundMemory, boundBatchWait, boundAudit, boundBackup, boundExplain, boundLimited, boundReject, boundPayments,
 	boundWaitingRoom, boundQueuePolls, boundFeedWaits, boundAdminReads, boundSKUBatches, boundQuotes,
-	boundSearches, boundSearchDatabase, boundVariantViews, waitingroom.BoundQueues, "other",
+	boundSearches, boundSearchDatabase, boundVariantViews, boundCaptchas, waitingroom.BoundQueues, "other",
 }
 
 // metricFactory creates and registers metrics.
@@ -150,6 +151,9 @@ func newLimitMetrics(reg prometheus.Registerer) limitMetrics {
 func newQueueMetrics(reg prometheus.Registerer, queues *waitingroom.Queues) queueMetrics {
 	f := metricFactory{promauto.With(reg)}
 	m := queueMetrics{tickets: f.counter("tickets_total", "Tickets issued, including repeated joins.")}
+	m.captchas = f.counters("captchas_total", "CAPTCHAs rendered, by medium.", "medium")
+	m.captchas.WithLabelValues(mediumPicture)
+	m.captchas.WithLabelValues(mediumAudio)
 	polls := f.counters("polls_total", "Position polls answered, by the ticket's state.", "state")
 	for state := range waitingroom.NumTicketStates {
 		m.polled[state] = polls.WithLabelValues(state.String())

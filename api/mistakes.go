@@ -20,7 +20,7 @@ func explained(code stock.Code, text string) *problem { return &problem{code: co
 // noRoute explains a path that this listener does not serve.
 func (rt *router) noRoute(r *http.Request, segments []string) *problem {
 	if rt.waitingRoom {
-		return explained(routeNotFound, "This is the waiting-room listener, which serves only queues, their page and availability.")
+		return explained(routeNotFound, "This is the waiting-room listener, which serves only queues, availability, the time and the pages for buyers.")
 	}
 	if text := rt.otherListener(r, segments); text != "" {
 		return explained(routeNotFound, text)

@@ -757,7 +757,7 @@ paths:
                  sold_total: 0, returned_total: 0, shortfall: 0, counted_at: '2026-11-11T12:00:00.000Z',
                  max_hold_ms: 120000, late_payment_ms: 0,
                  hold_ttl_ms: 120000, limit_per_user: 2, max_qty: 2, opens_at: null,
-                 closes_at: null, frozen: false, hot: false, queue: false, think_ms: 0,
+                 closes_at: null, frozen: false, hot: false, queue: false, think_ms: 0, captcha: false,
                  max_unpaid: 0, public: false, allocation: first_come, draw_at: null,
                  window_ms: 0, public_source: '', waves: [], delete_after_ms: 0, auto_freeze: {}, codes: false,
                  entries: 0,
@@ -828,7 +828,7 @@ paths:
                  sold_total: 0, returned_total: 0, shortfall: 0, counted_at: '2026-11-11T12:00:00.000Z',
                  max_hold_ms: 120000, late_payment_ms: 0,
                  hold_ttl_ms: 120000, limit_per_user: 2, max_qty: 2, opens_at: null,
-                 closes_at: null, frozen: false, hot: false, queue: false, think_ms: 0,
+                 closes_at: null, frozen: false, hot: false, queue: false, think_ms: 0, captcha: false,
                  max_unpaid: 0, public: false, allocation: first_come, draw_at: null,
                  window_ms: 0, public_source: '', waves: [], delete_after_ms: 0, auto_freeze: {}, codes: false,
                  entries: 0,
@@ -968,7 +968,7 @@ paths:
                  sold_total: 2, returned_total: 1, shortfall: 0, counted_at: '2026-11-11T12:00:00.000Z',
                  max_hold_ms: 120000, late_payment_ms: 0,
                  hold_ttl_ms: 120000, limit_per_user: 2, max_qty: 1, opens_at: null,
-                 closes_at: null, frozen: false, hot: false, queue: false, think_ms: 0,
+                 closes_at: null, frozen: false, hot: false, queue: false, think_ms: 0, captcha: false,
                  max_unpaid: 0, public: false, allocation: first_come, draw_at: null,
                  window_ms: 0, public_source: '', waves: [], delete_after_ms: 0, auto_freeze: {}, codes: false,
                  entries: 0,
@@ -2627,12 +2627,13 @@ components:
         identity_token:
           type: string
           pattern: *noControlCharacters
-          description: A JWT (HS256) with sub and iat. aud (the SKU) and exp are optional.
+          description: A JWT (HS256) with sub and iat. aud (the SKU), exp and skip_captcha are optional.
         challenge: {type: string, pattern: *noControlCharacters, description: From challenge_required.}
         answer:
           type: string
           pattern: *noControlCharacters
-          description: Case and surrounding spaces are ignored.
+          description: The digits of the challenge's captcha. Spaces are ignored.
+        audio: {type: boolean, description: Makes a new captcha a recording. The default is false.}
     UpdateOrder:
       description: lines cannot be combined with variant, qty or amount. null leaves a field unchanged.
       type: object
@@ -2775,6 +2776,11 @@ components:
           type: boolean
           description: >-
             Orders need an active ticket. Requires limit_per_user; not with on_payment.
+            The default is false.
+        captcha:
+          type: boolean
+          description: >-
+            A join on the waiting-room listener needs the digits of a generated picture or recording.
             The default is false.
         think_ms:
           type: integer
@@ -2938,6 +2944,7 @@ components:
         closes_at: {$ref: '#/components/schemas/TimeInput'}
         hot: {type: [boolean, 'null']}
         queue: {type: [boolean, 'null']}
+        captcha: {type: [boolean, 'null']}
         think_ms: {type: [integer, 'null'], minimum: 0, maximum: 3600000, not: *belowOneSecond}
         max_unpaid: {type: [integer, 'null'], minimum: 0, maximum: 1000000}
         public: {type: [boolean, 'null']}
@@ -2968,6 +2975,7 @@ components:
         closes_at: {$ref: '#/components/schemas/TimeInput'}
         hot: {type: [boolean, 'null']}
         queue: {type: [boolean, 'null']}
+        captcha: {type: [boolean, 'null']}
         think_ms: {type: [integer, 'null'], minimum: 0, maximum: 3600000}
         max_unpaid: {type: [integer, 'null'], minimum: 0, maximum: 1000000}
         public: {type: [boolean, 'null']}
@@ -3065,6 +3073,7 @@ components:
         closes_at: {$ref: '#/components/schemas/TimeInput'}
         hot: {type: [boolean, 'null']}
         queue: {type: [boolean, 'null']}
+        captcha: {type: [boolean, 'null']}
         think_ms: {type: [integer, 'null'], minimum: 0, maximum: 3600000, not: *belowOneSecond}
         max_unpaid: {type: [integer, 'null'], minimum: 0, maximum: 1000000}
         public: {type: [boolean, 'null']}
@@ -3399,7 +3408,7 @@ components:
       type: object
       required:
         [mode, hold_ttl_ms, max_hold_ms, late_payment_ms, limit_per_user, max_qty, opens_at,
-         closes_at, hot, queue, think_ms, max_unpaid, public, allocation, draw_at,
+         closes_at, hot, queue, think_ms, captcha, max_unpaid, public, allocation, draw_at,
          window_ms, public_source, waves, delete_after_ms, auto_freeze, codes]
       properties:
         mode: {$ref: '#/components/schemas/Mode'}
@@ -3412,6 +3421,7 @@ components:
         closes_at: {$ref: '#/components/schemas/NullableTime'}
         hot: {type: boolean}
         queue: {type: boolean}
+        captcha: {type: boolean}
         think_ms: {$ref: '#/components/schemas/Count'}
         max_unpaid: {$ref: '#/components/schemas/Count'}
         public: {type: boolean}
@@ -3602,6 +3612,9 @@ components:
         sku: {$ref: '#/components/schemas/SkuName'}
         state: {$ref: '#/components/schemas/SaleState'}
         available: {$ref: '#/components/schemas/Count'}
+        opens_at: {$ref: '#/components/schemas/Time', description: 'With waves, the start of the first wave.'}
+        draw_at: {$ref: '#/components/schemas/Time', description: 'The end of the entry period, once it is fixed.'}
+        closes_at: {$ref: '#/components/schemas/Time'}
     AvailabilityResults:
       type: object
       required: [results]
@@ -3876,7 +3889,11 @@ components:
           $ref: '#/components/schemas/Count'
           description: Estimated number of users ahead. With ticket_not_active.
         challenge: {type: string, description: With challenge_required.}
-        question: {type: string, description: With challenge_required.}
+        captcha:
+          type: string
+          description: >-
+            A data URL of a PNG picture or a WAV recording with six digits, if the challenge is new and
+            needs an answer. With challenge_required.
         wait_ms: {$ref: '#/components/schemas/Count', description: With challenge_required.}
         revision:
           $ref: '#/components/schemas/Revision'

@@ -162,6 +162,9 @@ func TestEveryDocumentedFieldOccurs(t *testing.T) {
 	s := newFixture(t)
 	s.sku("cap", `{"stock":1,"public":true}`)
 	seen.addText(t, "PublicAvailability", (&room{fixture: s}).visit("GET", "cap").body)
+	s.sku("raffle", `{"stock":1,"public":true,"allocation":"raffle","limit_per_user":1,
+		"opens_at":"2030-01-01T00:00:00Z","draw_at":"2031-01-01T00:00:00Z","closes_at":"2032-01-01T00:00:00Z"}`)
+	seen.addText(t, "PublicAvailability", (&room{fixture: s}).visit("GET", "raffle").body)
 	s.monitor.Change = func(v *watch.View) { v.SKU.Draw, v.SKU.VariantCount = nil, 12 }
 	seen.addText(t, "Watch", s.admin("GET /v1/watch", "").body)
 	order := "POST /v1/orders/" + s.place("k", `{"sku":"cap","user":"ann","amount":900}`)

@@ -20,7 +20,6 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"holdfast/api/waitingroom"
 	"holdfast/cluster/meta"
 	"holdfast/internal/testkit/docstest"
 	"holdfast/internal/testkit/waittest"
@@ -274,7 +273,7 @@ var internalCodes = []stock.Code{stock.Busy, stock.Aborted, stock.Outdated}
 // fullProblem returns a problem with all optional fields of its code, and their names.
 func fullProblem(code stock.Code) (p *problem, fields []string) {
 	p = &problem{
-		code: code, limits: &meta.Limits{RedirectURL: "u"}, challenge: &waitingroom.Challenge{Question: "q"},
+		code: code, limits: &meta.Limits{RedirectURL: "u"},
 		detail: &stock.Detail{
 			Field: "f", OpensAt: 1, ClosesAt: 1, ExpiredAt: 1, CountedAt: 1, NextReleaseAt: 1, State: 1, Returnable: 1, Revision: 1,
 			Order: stock.OrderID{Counter: 1}, Bound: "b",
@@ -285,6 +284,9 @@ func fullProblem(code stock.Code) (p *problem, fields []string) {
 	}
 	if code == stock.PriceChanged { // appendProblem adds it, beyond the size limit.
 		fields = append(fields, "quote")
+	}
+	if code == challengeRequired { // likewise
+		fields = append(fields, "captcha")
 	}
 	for _, match := range memberName.FindAllSubmatch(appendProblemFields(nil, p), -1) {
 		fields = append(fields, string(match[1]))

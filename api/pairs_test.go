@@ -50,6 +50,7 @@ var features = map[string]feature{
 	"opens_at":      {0, "opens_at", time.Second, ""},
 	"hot":           {0, "hot", true, ""},
 	"think":         {0, "think_ms", 1000, ""},
+	"captcha":       {0, "captcha", true, ""},
 	"max_unpaid":    {0, "max_unpaid", 1, ""},
 	"public":        {0, "public", true, ""},
 	"auto_freeze":   {0, "auto_freeze", jsonObject{"max_units_per_minute": 99}, ""},

@@ -100,8 +100,8 @@ var problemTypes = [numCodes]problemType{
 	identityInvalid: {401, "identity_invalid", "Identity token invalid", "",
 		"The token is expired, forged or for another SKU. Get a new one from the shop. If that fails too, check the shop's clock."},
 	challengeRequired: {403, "challenge_required", "Challenge required",
-		"Join again with the challenge, and the answer to any question, after wait_ms.",
-		"Show the user any `question`. If the right answer keeps failing, check the nodes' clocks."},
+		"Join again with the challenge, and the answer to any captcha, after wait_ms.",
+		"Show the user any `captcha`. If the right answer keeps failing, check the nodes' clocks."},
 	stock.TicketRequired: {403, "ticket_required", "Ticket required",
 		"The ticket is missing, damaged, or for another user or queue. " +
 			"Send it in the body of an order as the field ticket, and with a poll as the header Queue-Ticket.",
@@ -279,6 +279,7 @@ type problem struct {
 	feed      *feedDetail
 	promotion string // the ID of an invalid promotion
 	quote     []byte // the JSON of the current quote, for a price_changed
+	captcha   string // the data URL that belongs to challenge
 	allow     string // Allow header of a 405
 	// explanation replaces the general detail of the code; see explained.
 	explanation string
@@ -350,7 +351,7 @@ func (p *problem) retryable() bool {
 
 // appendProblem appends p as JSON. It drops the code-specific fields if they exceed the size limit,
 // except for those of the change feed, whose size depends on the number of shards. The names of
-// the line at fault, the refused lines of a cart and a quote do not count.
+// the line at fault, the refused lines of a cart, a quote and a CAPTCHA do not count.
 func appendProblem(b []byte, p *problem, requestID string) []byte {
 	start := len(b)
 	b = beginProblem(b, p, requestID)
@@ -363,6 +364,9 @@ func appendProblem(b []byte, p *problem, requestID string) []byte {
 	}
 	if p.quote != nil {
 		b = append(fieldName(b, "quote"), p.quote...)
+	}
+	if p.captcha != "" {
+		b = constField(b, "captcha", p.captcha)
 	}
 	if len(d.Refused) > 0 {
 		b = appendArray(fieldName(b, "refused"), d.Refused, appendRefusal)
@@ -450,7 +454,8 @@ func appendProblemFields(b []byte, p *problem) []byte {
 	case stock.TicketNotActive:
 		return intField(b, "ahead", d.Ahead)
 	case challengeRequired:
-		return appendChallenge(b, cmp.Or(p.challenge, &waitingroom.Challenge{}))
+		c := cmp.Or(p.challenge, &waitingroom.Challenge{})
+		return intField(constField(b, "challenge", c.Token), "wait_ms", c.WaitMS)
 	case stock.LimitExceeded, stock.TooManyUnpaid:
 		b = intField(intField(b, "limit", d.Limit), "used", d.Used)
 		if d.Order.Counter != 0 {
@@ -521,12 +526,4 @@ func appendConflictingState(b []byte, p *problem) []byte {
 		b = intField(b, "returnable", d.Returnable)
 	}
 	return b
-}
-
-func appendChallenge(b []byte, c *waitingroom.Challenge) []byte {
-	b = constField(b, "challenge", c.Token)
-	if c.Question != "" {
-		b = stringField(b, "question", c.Question)
-	}
-	return intField(b, "wait_ms", c.WaitMS)
 }

@@ -65,6 +65,8 @@ var cacheable = map[string]string{
 	"GET /openapi.json":                        "no-cache Accept-Encoding",
 	"GET /queue/{sku}":                         "public, max-age=60 ",
 	"GET /queue.js":                            "public, max-age=60 ",
+	"GET /draw.html":                           "public, max-age=60 ",
+	"GET /v1/time":                             "public, max-age=1, s-maxage=1 ",
 	"console":                                  "no-cache ",
 }
 

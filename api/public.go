@@ -1,4 +1,4 @@
-// This file serves the availability of public SKUs to browsers, on the waiting-room listener.
+// This file serves the availability of public SKUs, and the time, on the waiting-room listener.
 //
 // Invariants:
 //
@@ -16,8 +16,19 @@ import (
 
 var (
 	cachePublic = []string{"public, max-age=1, s-maxage=1, stale-while-revalidate=5"}
+	cacheTime   = []string{"public, max-age=1, s-maxage=1"}
 	anyOrigin   = []string{"*"}
 )
+
+// getTime serves countdowns. The time is no field of the availability, because a cache keeps that
+// body for as long as its ETag matches. The Date header is no substitute: proxies replace it.
+func (req *request) getTime() *problem {
+	h := req.w.Header()
+	h["Access-Control-Allow-Origin"] = anyOrigin
+	h["Cache-Control"] = cacheTime
+	b := appendTime(append(req.out, `{"server_time":`...), stock.TimeOf(req.server.cfg.Now()))
+	return req.writeJSON(http.StatusOK, append(b, '}'))
+}
 
 // getPublicAvailability omits held, sold and entries, which would publish the shop's sales.
 func (req *request) getPublicAvailability() *problem {
@@ -28,7 +39,10 @@ func (req *request) getPublicAvailability() *problem {
 	req.w.Header()["Cache-Control"] = cachePublic
 	b := appendString(append(req.out, `{"sku":`...), a.SKU)
 	b = constField(b, "state", a.State(stock.TimeOf(req.server.cfg.Now())))
-	req.out = append(intField(b, "available", a.Available), '}')
+	b = intField(b, "available", a.Available)
+	b = timeField(b, "opens_at", a.OpensAt)
+	b = timeField(b, "draw_at", a.DrawAt)
+	req.out = append(timeField(b, "closes_at", a.ClosesAt), '}')
 	if req.notModified(weakETag(req.out)) {
 		return nil
 	}

@@ -77,6 +77,31 @@ func TestPublicAvailability(t *testing.T) {
 	})
 }
 
+func TestPublicAvailabilityHasTheSchedule(t *testing.T) {
+	t.Parallel()
+	inRoom(t, func(t *testing.T, s *room) {
+		const opens = `"opens_at":"2030-01-01T00:00:00.000Z"`
+		const ends = `"draw_at":"2031-01-01T00:00:00.000Z","closes_at":"2032-01-01T00:00:00.000Z"`
+		for sku, c := range map[string]struct{ settings, want string }{
+			"plain":  {opens, opens},
+			"raffle": {`"allocation":"raffle","limit_per_user":1,` + opens + "," + ends, opens + "," + ends},
+			"waves":  {`"waves":[{"name":"staff",` + opens + `},{"name":"all","opens_at":"2031-01-01T00:00:00Z"}]`, opens},
+		} {
+			s.sku(sku, `{"stock":2,"public":true,`+c.settings+"}")
+			if got := s.visit("GET", sku).body; got != `{"sku":"`+sku+`","state":"upcoming","available":2,`+c.want+"}" {
+				t.Error(got)
+			}
+		}
+		known := "If-None-Match: " + s.visit("GET", "plain").header.Get("Etag")
+		s.pass(time.Minute)
+		if got := s.visit("GET", "plain", known); got.status != 304 {
+			t.Errorf("a minute later: %d", got.status)
+		}
+		s.want(s.admin("PATCH /v1/skus/plain", `{"opens_at":"2030-02-01T00:00:00Z"}`), 200, "")
+		s.want(s.visit("GET", "plain", known), 200, "")
+	})
+}
+
 func TestPrivateSKUsLookLikeUnknownNames(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {

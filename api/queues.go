@@ -33,14 +33,16 @@ type queueService struct {
 	polls  *fairBucket
 	// turns has one element per join that the waiting-room listener is processing. It leaves
 	// half of the processors to orders.
-	turns chan struct{}
+	turns    chan struct{}
+	captchas *captchaService
 }
 
 func newQueueService(cfg *Config) *queueService {
 	return &queueService{
-		hasKey: make(chan struct{}),
-		polls:  newBucket(int64(cfg.MaxQueuePolls)),
-		turns:  make(chan struct{}, halfOfProcessors()),
+		hasKey:   make(chan struct{}),
+		polls:    newBucket(int64(cfg.MaxQueuePolls)),
+		turns:    make(chan struct{}, halfOfProcessors()),
+		captchas: newCaptchaService(),
 	}
 }
 
@@ -105,6 +107,8 @@ func waitingRoomRoutes(checkoutURL string) []*route {
 	return append(queueRoutes((*request).joinWithIdentity),
 		newRoute(query, "GET /v1/skus/{sku}/availability", (*request).getPublicAvailability),
 		newRoute(query, "GET /v1/skus/{sku}/availability/variants", (*request).getPublicVariants),
+		newRoute(query, "GET /v1/time", (*request).getTime),
+		newRoute(query, "GET /draw.html", page),
 		newRoute(query, "GET /queue/{sku}", page),
 		newRoute(query, "GET /queue.js", page),
 		newRoute(probe, "GET /livez", (*request).getLive),
@@ -139,12 +143,13 @@ func (req *request) joinWithIdentity(sku string) *problem {
 		field{name: "identity_token", dst: &token, max: maxJoinBytes, required: true},
 		field{name: "challenge", dst: &j.Challenge, max: maxJoinBytes},
 		field{name: "answer", dst: &j.Answer, max: maxJoinBytes},
+		field{name: "audio", dst: &j.Audio},
 	); p != nil {
 		return p
 	}
 	var reason string
 	maxAge := time.Duration(req.server.limiter.Load().IdentityTTLMS) * time.Millisecond
-	j.User, reason = waitingroom.VerifyIdentity(token, sku, identityKeys(req.server.cfg.Keys), maxAge, req.start)
+	j.Identity, reason = waitingroom.VerifyIdentity(token, sku, identityKeys(req.server.cfg.Keys), maxAge, req.start)
 	if reason != "" {
 		return fieldProblem(identityInvalid, "", reason)
 	}
@@ -156,13 +161,6 @@ func identityKeys(keys *access.Keys) [][]byte {
 		return nil
 	}
 	return keys.IdentityKeys()
-}
-
-func (s *Server) questions() []access.Question {
-	if s.cfg.Questions == nil {
-		return nil
-	}
-	return s.cfg.Questions()
 }
 
 // join issues a ticket for the open cohort.
@@ -177,8 +175,8 @@ func (req *request) join(j *waitingroom.Join) *problem {
 		return p
 	}
 	if req.router.waitingRoom {
-		if c := signer.Challenge(j, state, s.questions(), stock.TimeOf(req.start)); c != nil {
-			return &problem{code: challengeRequired, challenge: c}
+		if p := req.challenge(signer, j, state); p != nil {
+			return p
 		}
 	}
 	ticket, text := signer.Issue(req.scope.ledgerName(j.SKU), j.User, &state.Queue)

@@ -15,7 +15,6 @@ import (
 
 	"github.com/golang-jwt/jwt/v5"
 
-	"holdfast/api/access"
 	"holdfast/api/waitingroom"
 	"holdfast/cluster/meta"
 	"holdfast/stock"
@@ -128,11 +127,11 @@ func (s *room) identity(user string) string {
 	return signIdentity(s.t, identityKey, jwt.MapClaims{"sub": user, "iat": s.clock.Now().Unix()})
 }
 
-func (s *room) join(token string, challengeAndAnswer ...any) response {
+func (s *room) join(token string, fields ...any) response {
 	s.t.Helper()
 	body := jsonObject{"identity_token": token}
-	for i, value := range challengeAndAnswer {
-		body[[]string{"challenge", "answer"}[i]] = value
+	for i, value := range fields {
+		body[[]string{"challenge", "answer", "audio"}[i]] = value
 	}
 	return s.browser(postJoin, string(appendValue(nil, body)))
 }
@@ -284,32 +283,26 @@ func TestQueueIdentityKeyCanBeReplaced(t *testing.T) {
 func TestQueueIssuesNoTicketBeforeThinkTime(t *testing.T) {
 	inRoom(t, func(t *testing.T, s *room) {
 		s.leader.state.ThinkMS = 3000
-		other := newRoom(t, s.leader) // has no questions
+		other := newRoom(t, s.leader)
 		token := s.identity("ann")
 		first := s.want(s.join(token), 403, "challenge_required")
-		if first["wait_ms"] != 3000.0 || first["question"] != "Colour?" {
+		if first["wait_ms"] != 3000.0 || first["captcha"] != nil {
 			t.Fatal(first)
 		}
 		s.pass(2 * time.Second)
-		if m := s.want(s.join(token, first["challenge"], "red"), 403, "challenge_required"); m["challenge"] != first["challenge"] ||
+		if m := s.want(s.join(token, first["challenge"]), 403, "challenge_required"); m["challenge"] != first["challenge"] ||
 			m["wait_ms"] != 1000.0 {
 			t.Errorf("an early join: %v", m)
 		}
 		other.pass(2999 * time.Millisecond)
-		other.want(other.join(token, first["challenge"], "red"), 403, "challenge_required")
+		other.want(other.join(token, first["challenge"]), 403, "challenge_required")
 		s.pass(time.Second)
-		s.want(s.join(s.identity("bob"), first["challenge"], "red"), 403, "challenge_required")
-		if m := s.want(s.join(token, first["challenge"], "blue"), 403, "challenge_required"); m["challenge"] == first["challenge"] ||
-			m["wait_ms"] != 3000.0 {
-			t.Errorf("a wrong answer: %v", m)
-		}
+		s.want(s.join(s.identity("bob"), first["challenge"]), 403, "challenge_required")
 		other.pass(time.Second)
-		other.want(other.join(token, first["challenge"], " RED "), 201, "")
+		other.want(other.join(token, first["challenge"]), 201, "")
 		other.pass(5 * time.Minute)
-		other.want(other.join(token, first["challenge"], "red"), 403, "challenge_required")
+		other.want(other.join(token, first["challenge"]), 403, "challenge_required")
 		s.want(s.public(postJoin, `{"user":"eve"}`), 201, "")
-	}, func(c *Config) {
-		c.Questions = func() []access.Question { return []access.Question{{Question: "Colour?", Answer: "Red"}} }
 	})
 }
 

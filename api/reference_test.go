@@ -470,7 +470,7 @@ func refCreate(b []byte) (spec stock.Spec, v *refError) {
 	numbers["delete_after_ms"], names = &spec.DeleteAfterMS, append(append(names, refAllocationNames...), "delete_after_ms", "auto_freeze")
 	numbers["shadow_ttl_ms"] = &spec.ShadowTTLMS
 	var withoutStock *refError
-	v = refBody(b, append(names, "codes", "variants", "shadow_ttl_ms", "queue", "think_ms", "max_unpaid", "public"), func(r *refParser, name string) (v *refError) {
+	v = refBody(b, append(names, "codes", "variants", "shadow_ttl_ms", "queue", "think_ms", "max_unpaid", "public", "captcha"), func(r *refParser, name string) (v *refError) {
 		switch name {
 		case "allocation", "draw_at", "window_ms", "public_source", "waves":
 			v = r.allocation(&spec, name)
@@ -497,6 +497,8 @@ func refCreate(b []byte) (spec stock.Spec, v *refError) {
 			spec.Queue, v = r.boolean(name)
 		case "public":
 			spec.Public, v = r.boolean(name)
+		case "captcha":
+			spec.Captcha, v = r.boolean(name)
 		case "think_ms":
 			spec.ThinkMS, v = r.smallInt(name)
 		case "max_unpaid":
@@ -549,10 +551,10 @@ func refPatch(b []byte) (patch stock.Patch, v *refError) {
 	numbers["max_hold_ms"], numbers["late_payment_ms"] = &patch.MaxHoldMS, &patch.LatePaymentMS
 	names := []string{"max_hold_ms", "late_payment_ms", "hold_ttl_ms", "limit_per_user", "max_qty", "opens_at", "closes_at", "hot", "stock", "mode", "sku"}
 	numbers["delete_after_ms"], names = &patch.DeleteAfterMS, append(append(names, refAllocationNames...), "delete_after_ms", "auto_freeze")
-	flags := map[string]**bool{"hot": &patch.Hot, "queue": &patch.Queue, "public": &patch.Public}
+	flags := map[string]**bool{"hot": &patch.Hot, "queue": &patch.Queue, "public": &patch.Public, "captcha": &patch.Captcha}
 	small := map[string]**int32{"think_ms": &patch.ThinkMS, "max_unpaid": &patch.MaxUnpaid}
 	var reason string
-	v = refBody(b, append(names, "codes", "variants", "reason", "shadow_ttl_ms", "queue", "think_ms", "max_unpaid", "public"), func(r *refParser, name string) (v *refError) {
+	v = refBody(b, append(names, "codes", "variants", "reason", "shadow_ttl_ms", "queue", "think_ms", "max_unpaid", "public", "captcha"), func(r *refParser, name string) (v *refError) {
 		if name == "reason" {
 			reason, v = r.text(name)
 			return v

@@ -42,7 +42,7 @@ func TestSKUAdministration(t *testing.T) {
 		`"counted_at":"2026-11-11T12:00:00.000Z","mode":"hold","hold_ttl_ms":600000,"limit_per_user":0,"max_qty":1,` +
 		`"opens_at":null,"closes_at":"2026-11-11T23:00:00.000Z","hot":false,"max_hold_ms":600000,"late_payment_ms":0,` +
 		`"queue":false,"think_ms":0,"max_unpaid":0,"public":false,` +
-		`"allocation":"first_come","draw_at":null,"window_ms":0,"public_source":"","waves":[],"delete_after_ms":0,"auto_freeze":{},"codes":false,"entries":0,` +
+		`"allocation":"first_come","draw_at":null,"window_ms":0,"public_source":"","waves":[],"delete_after_ms":0,"auto_freeze":{},"codes":false,"captcha":false,"entries":0,` +
 		`"frozen":false,"shard":1,"leader":"n1","as_of_index":2}`
 	if a.status != 201 || a.body != want {
 		t.Fatalf("%d %s\nwant %s", a.status, a.body, want)

@@ -61,6 +61,16 @@ func verifySignature(secrets string, header http.Header, body []byte) error {
 // content of a key file, with its newline. Sign a token for each visit, because it expires after
 // identity_ttl_ms.
 func SignIdentity(key, user, sku string) (string, error) {
+	return signIdentity(key, user, sku, false)
+}
+
+// SignIdentitySkippingCaptcha is SignIdentity for a user whom the shop has checked in another way,
+// and who therefore joins without a CAPTCHA.
+func SignIdentitySkippingCaptcha(key, user, sku string) (string, error) {
+	return signIdentity(key, user, sku, true)
+}
+
+func signIdentity(key, user, sku string, skipCaptcha bool) (string, error) {
 	key = strings.TrimSpace(key)
 	switch {
 	case len(key) < minIdentityKeyBytes:
@@ -71,5 +81,8 @@ func SignIdentity(key, user, sku string) (string, error) {
 		return "", ErrNotUTF8
 	}
 	claims := jwt.MapClaims(optional(object{"sub": user, "iat": time.Now().Unix()}, "aud", sku))
+	if skipCaptcha {
+		claims["skip_captcha"] = true
+	}
 	return jwt.NewWithClaims(jwt.SigningMethodHS256, claims).SignedString([]byte(key))
 }

@@ -181,6 +181,7 @@ type SKUSpec struct {
 	Hot           bool       `json:"hot,omitempty"`
 	Queue         bool       `json:"queue,omitempty"`
 	ThinkMS       int64      `json:"think_ms,omitempty"`
+	Captcha       bool       `json:"captcha,omitempty"`
 	MaxUnpaid     int64      `json:"max_unpaid,omitempty"`
 	Public        bool       `json:"public,omitempty"`
 	// Variants replaces Stock. Use Client.AddVariants for those beyond MaxVariantsPerRequest.
@@ -256,6 +257,7 @@ type SKUPatch struct {
 	Hot           *bool      `json:"hot,omitempty"`
 	Queue         *bool      `json:"queue,omitempty"`
 	ThinkMS       *int64     `json:"think_ms,omitempty"`
+	Captcha       *bool      `json:"captcha,omitempty"`
 	MaxUnpaid     *int64     `json:"max_unpaid,omitempty"`
 	Public        *bool      `json:"public,omitempty"`
 	DeleteAfterMS *int64     `json:"delete_after_ms,omitempty"`
@@ -324,6 +326,7 @@ type SKU struct {
 	MaxUnpaid     int64      `json:"max_unpaid"`
 	Public        bool       `json:"public"`
 	Codes         bool       `json:"codes"`
+	Captcha       bool       `json:"captcha"`
 	Allocation    string     `json:"allocation"`
 	DrawAt        *time.Time `json:"draw_at"`
 	WindowMS      int64      `json:"window_ms"`

@@ -113,9 +113,6 @@
 # URL to which the waiting page posts an active ticket
 #checkout-url: ''
 
-# YAML list of {question, answer} for challenges
-#questions: ''
-
 # --- Logging ---
 
 # log level: debug, info, warn or error

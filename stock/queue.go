@@ -180,6 +180,7 @@ func (f *Front) Add(p QueuePosition) {
 type QueueState struct {
 	Queue
 	ThinkMS           int32
+	Captcha           bool
 	OpensAt, ClosesAt Time
 	// Units counts the available and held units, less the shortfall.
 	Units int64
@@ -207,7 +208,7 @@ func (c *Codec) Ticket(t *Ticket) {
 }
 
 func (c *Codec) queueState(s *QueueState) {
-	c.Array(13)
+	c.Array(14)
 	Uint(c, &s.ID, math.MaxUint64)
 	Uint(c, &s.Open, math.MaxUint32)
 	c.QueuePosition(&s.Serving)
@@ -222,4 +223,5 @@ func (c *Codec) queueState(s *QueueState) {
 	c.Int(&s.PollRate)
 	c.Int(&s.SoldOutPollMS)
 	c.Time(&s.Now)
+	c.Bool(&s.Captcha)
 }

@@ -49,7 +49,9 @@ type Spec struct {
 	// DeleteAfterMS is the time from ClosesAt to the SKU's deletion; 0 means never.
 	DeleteAfterMS int64
 	WindowMS      int32
-	AutoFreeze    AutoFreeze
+	// Captcha requires a solved CAPTCHA to join the queue. The entry node enforces it.
+	Captcha    bool
+	AutoFreeze AutoFreeze
 	// ShadowTTLMS is the time from a shadow SKU's creation to its deletion; 0 means
 	// DefaultShadowTTLMS. It is 0 for a real SKU.
 	ShadowTTLMS int64
@@ -80,6 +82,7 @@ type Patch struct {
 	AutoFreeze    *AutoFreeze
 	ShadowTTLMS   *int64
 	Codes         *bool
+	Captcha       *bool
 }
 
 // DefaultHoldTTLMS is the default payment period: ten minutes.
@@ -238,6 +241,12 @@ var skuSettings = []*SKUSetting{
 		Group: groupLimits, Label: "Single-use codes",
 		Help:  "the variants are the single-use codes of a coupon, and cannot be ordered as goods",
 		field: immutable(func(s *Spec) *bool { return &s.Codes }, func(p *Patch) **bool { return &p.Codes }),
+	},
+	{
+		Name:  "captcha",
+		Group: groupDemand,
+		Help:  "require the digits of a generated picture or recording to join the queue from a browser",
+		field: mutable(func(s *Spec) *bool { return &s.Captcha }, func(p *Patch) **bool { return &p.Captcha }),
 	},
 }
 

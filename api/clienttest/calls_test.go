@@ -162,8 +162,8 @@ func TestServerAcceptsIdentityTokens(t *testing.T) {
 		{key, "shoe", "ann"}, {key + "\n", "shoe", "ann"}, {key + "\r\n", "", "ann"}, {key, "cap", ""}, {key + "0", "shoe", ""},
 	} {
 		token := ok[string](t)(client.SignIdentity(c.file, "ann", c.signedFor))
-		if user, reason := waitingroom.VerifyIdentity(token, "shoe", [][]byte{[]byte(key)}, time.Hour, time.Now()); user != c.want {
-			t.Errorf("%q: user %q: %s", c, user, reason)
+		if id, reason := waitingroom.VerifyIdentity(token, "shoe", [][]byte{[]byte(key)}, time.Hour, time.Now()); id.User != c.want {
+			t.Errorf("%q: user %q: %s", c, id.User, reason)
 		}
 	}
 	for _, c := range [][2]string{{"identity.key", "ann"}, {key, ""}, {key, "\xff"}} {

@@ -1,5 +1,6 @@
 // This file serves the browser's side of the waiting room: the module /queue.js, and the page
-// /queue/{sku}, which uses that module. Start reading at static/queue.js.
+// /queue/{sku}, which uses that module. Start reading at static/queue.js. It also serves
+// /draw.html, which verifies the draw of a raffle.
 //
 // Invariants:
 //
@@ -29,17 +30,39 @@ var (
 	script string
 	//go:embed static/page.css
 	style string
+
+	//go:embed static/draw.html
+	drawMarkup string
+	//go:embed static/draw.js
+	drawScript string
+	//go:embed static/draw.css
+	drawStyle string
 )
 
-// NewPage returns the handler for GET /queue.js and GET /queue/{sku}. Without a checkout URL it
-// serves only the module.
+// contentPolicy allows a page's inline script and style. There is no form-action: it would also
+// block the checkout's redirect to a login or payment.
+func contentPolicy(script, style string) string {
+	return "default-src 'none'; script-src 'self' 'sha256-" + digest(script) + "'; style-src 'sha256-" + digest(style) +
+		"'; connect-src 'self'; img-src data:; media-src data:; base-uri 'none'; require-trusted-types-for 'script'"
+}
+
+// DrawPage returns the page that verifies a draw. It is one file that contains its content security
+// policy, so it works on any web server, and from a disk.
+func DrawPage() string {
+	css := style + drawStyle
+	fill := strings.NewReplacer("{{policy}}", contentPolicy(drawScript, css), "{{script}}", drawScript, "{{style}}", css)
+	return fill.Replace(drawMarkup)
+}
+
+// NewPage returns the handler for GET /queue.js, /queue/{sku} and /draw.html. Only the waiting page
+// needs a checkout URL.
 func NewPage(checkoutURL string) http.Handler {
 	fill := strings.NewReplacer("{{checkout}}", html.EscapeString(checkoutURL), "{{script}}", script, "{{style}}", style)
 	page := newFile("text/html; charset=utf-8", fill.Replace(markup))
 	moduleFile := newFile("text/javascript; charset=utf-8", module)
-	// There is no form-action: it would also block the checkout's redirect to a login or payment.
-	policy := "default-src 'none'; script-src 'self' 'sha256-" + digest(script) + "'; style-src 'sha256-" + digest(style) +
-		"'; connect-src 'self'; img-src data:; base-uri 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'"
+	drawPage := newFile(page.contentType, DrawPage())
+	const noFrames = "frame-ancestors 'none'" // works only in a header
+	policy := contentPolicy(script, style) + "; " + noFrames
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h := w.Header()
 		h.Set("Content-Security-Policy", policy)
@@ -47,7 +70,11 @@ func NewPage(checkoutURL string) http.Handler {
 		h.Set("Referrer-Policy", "strict-origin") // The checkout may check the Origin header.
 		switch {
 		case r.URL.Path == "/queue.js":
+			h.Set("Access-Control-Allow-Origin", "*") // for a countdown on another host
 			moduleFile.serve(w, r)
+		case r.URL.Path == "/draw.html":
+			h.Set("Content-Security-Policy", noFrames)
+			drawPage.serve(w, r)
 		case checkoutURL == "":
 			http.Error(w, "The waiting page needs --checkout-url.", http.StatusNotFound)
 		default:

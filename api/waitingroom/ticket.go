@@ -3,7 +3,7 @@
 //
 // A join passes four steps. VerifyIdentity names the user, Window limits the user's rate, Queues
 // supplies the open cohort, and Signer signs the ticket. A challenge may precede the last step.
-// StatusOf answers a poll. page.go serves the page with which browsers join and poll.
+// StatusOf answers a poll. page.go serves the pages and the module for browsers.
 //
 // Invariants:
 //
@@ -22,35 +22,28 @@ import (
 	"hash"
 	"math"
 	"slices"
-	"strings"
 	"sync"
 
-	"holdfast/api/access"
 	"holdfast/stock"
 )
 
 // A ticket is the base64url encoding of these bytes. The signature also covers the SKU.
 //
 //	signature (16) | queue id (8) | cohort (4) | draw (8) | user (1 to 255)
-//
-// In a challenge, the signature is followed by the time from which it is valid (8).
 const (
 	signatureBytes = 16
 	positionBytes  = 8 + 4 + 8
 	maxTicketBytes = signatureBytes + positionBytes + stock.MaxUserBytes
-	challengeBytes = signatureBytes + 8
 )
-
-// challengeTTLMS limits how long a user can try answers against one challenge.
-const challengeTTLMS = 5 * 60_000
 
 // encoding is strict, so that a changed bit in the last character is detected too.
 var encoding = base64.RawURLEncoding.Strict()
 
 // Signer signs and verifies tickets and challenges. It is safe for concurrent use.
 type Signer struct {
-	key, drawKey        []byte
-	tickets, challenges sync.Pool // of *mac
+	key, drawKey                   []byte
+	tickets, challenges, solutions sync.Pool // of *mac
+	pngBuffers                     pngBuffers
 	// previous verifies the tickets from before the last rotation. It may be nil.
 	previous *Signer
 }
@@ -68,6 +61,7 @@ func NewSigner(key []byte) *Signer {
 	s := &Signer{key: slices.Clone(key), drawKey: slices.Clone(key)}
 	s.tickets.New = newMACs(key, "ticket")
 	s.challenges.New = newMACs(key, "challenge")
+	s.solutions.New = newMACs(key, "solution")
 	return s
 }
 
@@ -169,52 +163,4 @@ func (s *Signer) verifyOwn(sku, ticket string) (t stock.Ticket, user string, ok 
 	t.Cohort = binary.BigEndian.Uint32(b[8:])
 	t.Draw = binary.BigEndian.Uint64(b[12:])
 	return t, string(b[positionBytes:]), true
-}
-
-// Join is a user's request for a ticket. Challenge and Answer are empty at first.
-type Join struct{ SKU, User, Challenge, Answer string }
-
-// Challenge makes a user join again after WaitMS, with Token and the answer to Question.
-type Challenge struct {
-	Token    string
-	Question string // may be empty
-	WaitMS   int64
-}
-
-// Challenge returns nil if the user has waited for q.ThinkMS and given the right answer.
-//
-// An early join gets its challenge back unverified, so it reveals nothing about the answer. It is
-// not penalized, because the clock of the issuing node may be ahead. Any other failure leads to a
-// new challenge.
-func (s *Signer) Challenge(j *Join, q *stock.QueueState, questions []access.Question, now stock.Time) *Challenge {
-	if q.ThinkMS == 0 {
-		return nil
-	}
-	m := s.challenges.Get().(*mac)
-	defer s.challenges.Put(m)
-	sign := func(from stock.Time, answer string) []byte {
-		payload := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, q.ID), uint64(from))
-		return m.sign(payload, j.SKU, j.User, strings.ToLower(strings.TrimSpace(answer)))
-	}
-	if b := m.decode(j.Challenge); len(b) == challengeBytes {
-		switch from := stock.Time(binary.BigEndian.Uint64(b[signatureBytes:])); {
-		case from <= now-challengeTTLMS || from > now+2*stock.Time(q.ThinkMS):
-		case now < from:
-			return &Challenge{j.Challenge, questionAt(questions, from).Question, max(int64(from-now), WindowMS)}
-		case hmac.Equal(b[:signatureBytes], sign(from, j.Answer)):
-			return nil
-		}
-	}
-	from := now + stock.Time(q.ThinkMS)
-	question := questionAt(questions, from)
-	token := binary.BigEndian.AppendUint64(sign(from, question.Answer), uint64(from))
-	return &Challenge{encoding.EncodeToString(token), question.Question, int64(q.ThinkMS)}
-}
-
-// questionAt derives the question from the challenge, so that nodes with the same file agree.
-func questionAt(questions []access.Question, from stock.Time) access.Question {
-	if len(questions) == 0 {
-		return access.Question{}
-	}
-	return questions[uint64(from)%uint64(len(questions))]
 }

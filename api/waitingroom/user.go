@@ -22,35 +22,45 @@ const maxIssuerSkew = time.Minute
 var identityParser = jwt.NewParser(
 	jwt.WithValidMethods([]string{jwt.SigningMethodHS256.Name}), jwt.WithStrictDecoding(), jwt.WithoutClaimsValidation())
 
+// Identity is the content of an identity token.
+type Identity struct {
+	User string
+	// SkipCaptcha is set if the shop has checked the user in another way.
+	SkipCaptcha bool
+}
+
 // VerifyIdentity returns the user of an identity token, or the reason for rejecting it. The reason
 // is a sentence for the client and never quotes the token.
-func VerifyIdentity(token, sku string, keys [][]byte, maxAge time.Duration, now time.Time) (user, reason string) {
+func VerifyIdentity(token, sku string, keys [][]byte, maxAge time.Duration, now time.Time) (id Identity, reason string) {
 	if len(keys) == 0 {
-		return "", "This node has no key with the role identity."
+		return id, "This node has no key with the role identity."
 	}
 	var set jwt.VerificationKeySet
 	for _, key := range keys {
 		set.Keys = append(set.Keys, key)
 	}
-	var c jwt.RegisteredClaims
+	var c struct {
+		jwt.RegisteredClaims
+		SkipCaptcha bool `json:"skip_captcha"`
+	}
 	switch _, err := identityParser.ParseWithClaims(token, &c, func(*jwt.Token) (any, error) { return set, nil }); {
 	case errors.Is(err, jwt.ErrTokenMalformed):
-		return "", "The identity token is not a JWT, or a claim has the wrong type. sub must be a string."
+		return id, "The identity token is not a JWT, or a claim has the wrong type. sub must be a string, and skip_captcha a boolean."
 	case err != nil:
-		return "", "The identity token has no valid HS256 signature."
+		return id, "The identity token has no valid HS256 signature."
 	case stock.CheckText(c.Subject, 1, stock.MaxUserBytes) != "" || c.IssuedAt == nil:
-		return "", "The identity token needs iat, and a valid user as sub."
+		return id, "The identity token needs iat, and a valid user as sub."
 	case len(c.Audience) > 0 && !slices.Contains(c.Audience, sku):
-		return "", "The identity token is for another SKU."
+		return id, "The identity token is for another SKU."
 	case c.IssuedAt.Sub(now) > maxIssuerSkew,
 		c.NotBefore != nil && c.NotBefore.Sub(now) > maxIssuerSkew:
-		return "", "The identity token is not valid yet. Its times must be in seconds." + clockHint(now)
+		return id, "The identity token is not valid yet. Its times must be in seconds." + clockHint(now)
 	case now.Sub(c.IssuedAt.Time) > maxAge:
-		return "", "The identity token has expired: iat is older than identity_ttl_ms." + clockHint(now)
+		return id, "The identity token has expired: iat is older than identity_ttl_ms." + clockHint(now)
 	case c.ExpiresAt != nil && !now.Before(c.ExpiresAt.Time):
-		return "", "The identity token has expired." + clockHint(now)
+		return id, "The identity token has expired." + clockHint(now)
 	}
-	return c.Subject, ""
+	return Identity{c.Subject, c.SkipCaptcha}, ""
 }
 
 func clockHint(now time.Time) string {
@@ -60,6 +70,9 @@ func clockHint(now time.Time) string {
 // WindowMS is the minimum time between two joins, or two polls, of a user. It keeps one script from
 // using up the node's budget.
 const WindowMS = 500
+
+// captchaWindowMS is the time in which only one CAPTCHA of a user has priority.
+const captchaWindowMS = 30_000
 
 // A slot of a Window holds the top bits of a user's hash, and the low bits of a time in
 // milliseconds.
@@ -79,6 +92,8 @@ const (
 	Polling
 	Ordering
 	Paying
+	rendering
+	answering
 )
 
 // Subject is the user, or the order, whose requests a Window limits.
@@ -103,6 +118,16 @@ type Window struct {
 
 // Allow records a request, unless the previous recorded request is less than WindowMS away.
 func (w *Window) Allow(action Action, who Subject, now stock.Time) bool {
+	return w.record(action, who, now, WindowMS, WindowMS)
+}
+
+// FirstCaptcha is like Allow for the rendering of a CAPTCHA, with a longer window.
+func (w *Window) FirstCaptcha(user string, now stock.Time) bool {
+	return w.record(rendering, Subject{Name: user}, now, captchaWindowMS, captchaWindowMS)
+}
+
+// record stores a time, unless it is less than beforeMS before or afterMS after the stored time.
+func (w *Window) record(action Action, who Subject, now stock.Time, beforeMS, afterMS int32) bool {
 	w.once.Do(func() {
 		w.seed = maphash.MakeSeed()
 		w.slots = new([windowSlots]atomic.Uint64)
@@ -117,7 +142,7 @@ func (w *Window) Allow(action Action, who Subject, now stock.Time) bool {
 	for {
 		old := slot.Load()
 		// Concurrent requests can arrive out of order, so the age may be negative.
-		if age := int32(entry - old); (entry^old)&^timeMask == 0 && -WindowMS < age && age < WindowMS {
+		if age := int32(entry - old); (entry^old)&^timeMask == 0 && -beforeMS < age && age < afterMS {
 			return false
 		}
 		if slot.CompareAndSwap(old, entry) {

@@ -52,7 +52,8 @@ func (q *SyncQueue) fields(codec *stock.Codec) {
 // answer merges a node's report and returns the state of the queue.
 func (q *SyncQueue) answer(a *Admission, l *Ledger, clock stock.Time, _ *Flight) (Action, stock.Outcome) {
 	state := &stock.QueueState{
-		ThinkMS: l.spec.ThinkMS, OpensAt: l.spec.OpensAt, ClosesAt: l.spec.ClosesAt, Units: l.unsold(), Now: clock,
+		ThinkMS: l.spec.ThinkMS, Captcha: l.spec.Captcha,
+		OpensAt: l.spec.OpensAt, ClosesAt: l.spec.ClosesAt, Units: l.unsold(), Now: clock,
 	}
 	if l.queue == nil {
 		return Reply, stock.Outcome{Code: stock.OK, Queue: state}

@@ -393,7 +393,7 @@ func queueCommands() []Command {
 
 func queueOutcomes() []stock.Outcome {
 	return []stock.Outcome{
-		{Code: stock.OK, Queue: &stock.QueueState{Queue: stock.Queue{ID: 1, Open: 2, Serving: stock.QueuePosition{Cohort: 1, Draw: 4}, Sizes: []int64{5, 6}}, ThinkMS: 7, OpensAt: 8, ClosesAt: 9, Units: 10, Likely: 11, PollRate: 12, SoldOutPollMS: 13, Now: 14}},
+		{Code: stock.OK, Queue: &stock.QueueState{Queue: stock.Queue{ID: 1, Open: 2, Serving: stock.QueuePosition{Cohort: 1, Draw: 4}, Sizes: []int64{5, 6}}, ThinkMS: 7, Captcha: true, OpensAt: 8, ClosesAt: 9, Units: 10, Likely: 11, PollRate: 12, SoldOutPollMS: 13, Now: 14}},
 		{Code: stock.OK, Queue: &stock.QueueState{}}, {Code: stock.OK, SKU: &stock.SKU{Spec: stock.Spec{Queue: true, ThinkMS: 1000, MaxUnpaid: 2}}},
 		{Code: stock.TicketRequired}, {Code: stock.TicketNotActive, Detail: &stock.Detail{Ahead: 3}}, {Code: stock.TooManyUnpaid}, {Code: stock.RateLimited},
 		{Code: stock.TicketUsed},

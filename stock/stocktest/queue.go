@@ -134,6 +134,7 @@ func (g *generator) queueCommand() ledger.Command {
 		return &ledger.Update{Meta: g.nodeMeta(), SKU: name, Patch: stock.Patch{MaxUnpaid: new(oneOf[int32](g, 1, 1, 2, 0))}}
 	}
 	patch := stock.Patch{Queue: new(g.roll(3) != 2), ThinkMS: new(oneOf[int32](g, 0, 1000))}
+	patch.Captcha = new(*patch.ThinkMS == 0)
 	return &ledger.Update{Meta: g.nodeMeta(), SKU: name, Patch: patch}
 }
 
@@ -148,6 +149,7 @@ func (g *generator) near(p stock.QueuePosition) stock.QueuePosition {
 func (g *generator) addQueue(spec *stock.Spec) {
 	spec.MaxUnpaid = oneOf[int32](g, 1, 0, 2)
 	spec.ThinkMS = stock.MinThinkMS * spec.MaxUnpaid // any valid value: the ledger only stores it
+	spec.Captcha = spec.MaxUnpaid == 2
 	spec.Queue = spec.Mode != stock.ModeOnPayment && g.roll(3) != 2
 	if spec.Queue {
 		spec.LimitPerUser = cmp.Or(spec.LimitPerUser, 4)

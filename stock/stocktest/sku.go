@@ -290,6 +290,7 @@ func (s *sku) createAgain(spec *stock.Spec, variants []stock.VariantSpec) stock.
 		{"auto_freeze", spec.AutoFreeze == was.AutoFreeze},
 		{"shadow_ttl_ms", shadowTTL(spec) == shadowTTL(was)},
 		{"codes", spec.Codes == was.Codes},
+		{"captcha", spec.Captcha == was.Captcha},
 		{"variants", slices.Equal(variants, s.createdWith)},
 	}...)
 	if differs != nil {
@@ -339,6 +340,7 @@ func patched(spec stock.Spec, p *stock.Patch, retention int64) (stock.Spec, stoc
 	set(&spec.LatePaymentMS, p.LatePaymentMS)
 	set(&spec.Queue, p.Queue)
 	set(&spec.ThinkMS, p.ThinkMS)
+	set(&spec.Captcha, p.Captcha)
 	set(&spec.MaxUnpaid, p.MaxUnpaid)
 	set(&spec.Public, p.Public)
 	set(&spec.DeleteAfterMS, p.DeleteAfterMS)

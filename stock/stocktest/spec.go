@@ -9,7 +9,7 @@ func EverySetting(name string) stock.Spec {
 	return stock.Spec{
 		SKU: name, Stock: 9, Mode: stock.ModeOnOrder, HoldTTLMS: 40, LimitPerUser: 7, MaxQty: 6,
 		OpensAt: opens, ClosesAt: opens + 1500, Hot: true, MaxHoldMS: 700_000, LatePaymentMS: 30,
-		Queue: true, ThinkMS: 2000, MaxUnpaid: 3, Public: true, DeleteAfterMS: 60_000,
+		Queue: true, ThinkMS: 2000, Captcha: true, MaxUnpaid: 3, Public: true, DeleteAfterMS: 60_000,
 		AutoFreeze: stock.AutoFreeze{MinOrders: 200, MaxAbandonedPercent: 80, MaxUnitsPerMinute: 5000},
 	}
 }

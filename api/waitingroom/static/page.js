@@ -4,8 +4,8 @@ const sku = decodeURIComponent(location.pathname.split('/').pop());
 // The heading and the text of each state.
 const messages = {
   joining: ['Joining the queue', 'This takes a moment.'],
-  question: ['One question first', 'Answer it to join the queue.'],
-  wrong: ['Please try again', 'That answer was not accepted.'],
+  captcha: ['One check first', 'It helps to keep scripts out of the queue.'],
+  wrong: ['Please try again', 'That answer was wrong or has expired. Here are new digits.'],
   upcoming: ['The sale opens soon', 'Everyone who joins before the opening has the same chance.'],
   waiting: ['You are in the queue', 'Keep this page open. Reloading does not change your place.'],
   unlikely: ['It will probably sell out', 'You keep your place in case others do not buy.'],
@@ -21,11 +21,8 @@ function setText(id, text) {
   if ($(id).textContent !== text) $(id).textContent = text;
 }
 
-let countdown;
-
 function show(state) {
   const [heading, text] = messages[state] ?? messages.waiting;
-  clearInterval(countdown);
   document.querySelector('main').dataset.state = state;
   document.title = heading;
   setText('heading', heading);
@@ -43,15 +40,9 @@ function showFigure(number, caption) {
 
 let mostAhead = 1;
 
-function showPosition({ state, ahead, opens_at, server_time }) {
+function showPosition({ state, ahead }) {
   show(state);
-  if (state === 'upcoming' && opens_at) {
-    // The device's clock may be wrong, so only its progress counts.
-    const opens = Date.now() + Date.parse(opens_at) - Date.parse(server_time);
-    const tick = () => opens > Date.now() ? showFigure(duration(opens - Date.now()), 'until the opening') : show('waiting');
-    countdown = setInterval(tick, 250);
-    tick();
-  } else if ((state === 'waiting' || state === 'unlikely') && ahead !== undefined) {
+  if ((state === 'waiting' || state === 'unlikely') && ahead !== undefined) {
     mostAhead = Math.max(mostAhead, ahead);
     showFigure(ahead.toLocaleString('en'), `${ahead === 1 ? 'person' : 'people'} ahead of you, estimated`);
     $('bar').classList.add('measured');
@@ -59,25 +50,40 @@ function showPosition({ state, ahead, opens_at, server_time }) {
   }
 }
 
-function duration(ms) {
-  const s = Math.ceil(ms / 1000);
+function showCountdown(seconds) {
+  if (seconds > 0) showFigure(duration(seconds), 'until the opening');
+  else show('waiting');
+}
+
+function duration(s) {
   if (s >= 2 * 86400) return `${Math.floor(s / 86400)} days`;
   const pad = (n) => String(Math.floor(n)).padStart(2, '0');
   return `${s >= 3600 ? `${Math.floor(s / 3600)}:` : ''}${pad(s / 60 % 60)}:${pad(s % 60)}`;
 }
 
-function ask(question, wrong) {
-  show(wrong ? 'wrong' : 'question');
-  setText('prompt', question);
-  $('question').reset();
-  $('question').hidden = false;
-  $('answer').focus();
+function showCaptcha({ url, audio, again }) {
+  show(again ? 'wrong' : 'captcha');
+  $(audio ? 'recording' : 'picture').src = url;
+  $('picture').hidden = audio;
+  $('recording').hidden = !audio;
+  setText('prompt', audio ? 'Play the recording, and type the six digits' : 'Type the six digits in the picture');
+  setText('renew', audio ? 'New recording' : 'New picture');
+  setText('switch', audio ? 'Show a picture' : 'Listen instead');
+  $('captcha').reset();
+  $('captcha').hidden = false;
+  $(audio ? 'recording' : 'answer').focus();
   return new Promise((resolve) => {
-    $('question').onsubmit = (event) => {
-      event.preventDefault();
-      $('question').hidden = true;
+    const finish = (result) => {
+      $('recording').pause();
+      $('captcha').hidden = true;
       show('joining');
-      resolve($('answer').value);
+      resolve(result);
+    };
+    $('renew').onclick = () => finish({ audio });
+    $('switch').onclick = () => finish({ audio: !audio });
+    $('captcha').onsubmit = (event) => {
+      event.preventDefault();
+      finish($('answer').value.normalize('NFKC').replace(/\s/g, '')); // Some keyboards type wide digits.
     };
   });
 }
@@ -98,9 +104,10 @@ import('../queue.js').then(({ wait }) => wait({
   identity: () => document.cookie.match(/(?:^|; )holdfast_identity=([^;]*)/)?.[1],
   used: new URLSearchParams(location.hash.slice(1)).get('used'),
   onPosition: showPosition,
-  onQuestion: ask,
+  onTick: showCountdown,
+  onCaptcha: showCaptcha,
   onActive: checkOut,
-  onRetry: () => setText('notice', 'Reconnecting. There is no need to reload.'),
+  onRetry: (code) => setText('notice', `${code === 'overloaded' ? 'The queue is busy' : 'Reconnecting'}. There is no need to reload.`),
 })).catch((error) => {
   console.error(error); // for the shop's developer
   show(error.code === 'identity_invalid' ? error.code : 'failed');

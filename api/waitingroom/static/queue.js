@@ -1,10 +1,14 @@
-// Holdfast's waiting room for browsers. The module joins a queue and polls the position. It never
-// orders: a hold for an absent user would block a unit until it expires.
+// Holdfast's module for browsers. wait joins a queue and polls the position, and countdown counts
+// down to a sale. The module never orders: a hold for an absent user would block a unit until it
+// expires.
 
 const timeoutMs = 10_000;
 const maxBackoffMs = 30_000;
 // Nodes accept one join and one poll per user in 500 ms. The limit on joins covers all SKUs.
 const minPauseMs = 600;
+const tickMs = 100;
+// A countdown notices within about this time that the sale was moved.
+const maxRefreshMs = 20_000;
 // The API is beside this module, also below a proxy's prefix.
 const base = new URL('.', import.meta.url);
 
@@ -34,14 +38,25 @@ export class QueueError extends Error {
  * @param {string | function(): (string | Promise<string>)} options.identity The identity token.
  * @param {function(object)} [options.onPosition] Receives each position.
  * @param {function(string)} [options.onActive] Receives the active ticket.
- * @param {function(string, boolean): (string | Promise<string>)} [options.onQuestion] Returns the
- *     user's answer. The second argument is true if the previous answer was not accepted.
+ * @param {function(number)} [options.onTick] Receives the seconds until the opening, down to 0.
+ * @param {function({url: string, audio: boolean, again: boolean}): *} [options.onCaptcha] Shows the
+ *     picture or recording at url. again is true if the previous answer was not accepted. It returns
+ *     the user's digits, or {audio: boolean} for another CAPTCHA, or a promise of either.
  * @param {function(string)} [options.onRetry] Receives the problem code, or "unreachable".
  * @param {string} [options.used] A ticket that an order refused with ticket_used. Polls do not
  *     detect that, so the module must be told to discard the ticket and to join again.
  * @param {AbortSignal} [options.signal]
  */
 export async function wait(options) {
+  const timer = new Countdown(options.onTick);
+  try {
+    return await awaitTurn(options, timer);
+  } finally {
+    timer.stop();
+  }
+}
+
+async function awaitTurn(options, timer) {
   const { sku, signal, onPosition, onActive } = options;
   const store = ticketStore(sku, userOf(await identityOf(options)));
   if (options.used) store.remove(options.used);
@@ -49,8 +64,10 @@ export async function wait(options) {
   for (;;) {
     let position;
     if (ticket) {
-      position = await call(options, 'position', { headers: { 'Queue-Ticket': ticket } }, 'ticket_required');
+      const headers = { 'Queue-Ticket': ticket };
+      position = await call(options, `${queuePath(sku)}/position`, { headers }, 'ticket_required');
     } else {
+      timer.stop();
       position = await join(options);
       // Another tab may have joined an earlier cohort in the meantime.
       ticket = store.get() ?? store.set(position.ticket);
@@ -63,6 +80,9 @@ export async function wait(options) {
       continue;
     }
     onPosition?.(position);
+    timer.observe(position.server_time);
+    if (position.state === 'upcoming') timer.start(position.opens_at);
+    else timer.stop();
     if (position.state === 'ended') return null;
     if (position.state === 'active') {
       onActive?.(ticket);
@@ -72,32 +92,136 @@ export async function wait(options) {
   }
 }
 
+/**
+ * Counts down by the server's clock, and resolves at zero. The SKU needs the setting public.
+ *
+ * @param {object} options
+ * @param {string} options.sku
+ * @param {'opens_at' | 'draw_at' | 'closes_at' | Date} [options.until] A time of the SKU, by default
+ *     opens_at, or any other time, such as the start of the user's wave.
+ * @param {function(number, object)} [options.onTick] Receives the seconds that remain, down to 0,
+ *     and the SKU's availability.
+ * @param {function(string)} [options.onRetry] Receives the problem code, or "unreachable".
+ * @param {AbortSignal} [options.signal]
+ */
+export async function countdown({ sku, until = 'opens_at', onTick, onRetry, signal }) {
+  const fixed = until instanceof Date && !isNaN(until);
+  if (!fixed && !['opens_at', 'draw_at', 'closes_at'].includes(until)) {
+    throw new TypeError('until must be opens_at, draw_at, closes_at or a valid Date.');
+  }
+  signal?.throwIfAborted();
+  const done = new AbortController();
+  signal?.addEventListener('abort', () => done.abort(), { signal: done.signal });
+  const options = { onRetry, signal: done.signal };
+  let availability, readAt;
+  const timer = new Countdown((seconds) => {
+    // The sale may have been moved while the tab was frozen, so the next response decides.
+    if (seconds === 0 && performance.now() - readAt > 3 * maxRefreshMs) return;
+    onTick?.(seconds, availability);
+    if (seconds === 0) done.abort();
+  });
+  done.signal.addEventListener('abort', () => timer.stop());
+  try {
+    for (;;) {
+      availability = await call(options, `v1/skus/${encodeURIComponent(sku)}/availability`);
+      timer.observe((await call(options, 'v1/time')).server_time);
+      readAt = performance.now();
+      // A SKU without opens_at is open. The other times can be set later.
+      const time = fixed ? until : { opens_at: 0, ...availability }[until];
+      let refreshMs = maxRefreshMs;
+      if (time === undefined) {
+        timer.stop();
+      } else {
+        timer.start(time);
+        refreshMs = Math.min(Math.max(timer.remainingMs() / 2, 2000), maxRefreshMs);
+      }
+      await sleep(jitter(refreshMs), done.signal);
+    }
+  } catch (error) {
+    signal?.throwIfAborted();
+    if (!done.signal.aborted) throw error;
+  } finally {
+    done.abort();
+  }
+}
+
+// Countdown reports the seconds until a time of the server. It never uses the device's date.
+//
+// The network and caches only make a server_time older, and performance.now() only falls behind,
+// when the device sleeps. So each response gives a lower bound of the server's clock, the highest
+// bound is the best, and the countdown does not end early.
+class Countdown {
+  #offsets = []; // of the last responses, so that a corrected server clock takes effect
+  #onTick;
+  #interval;
+  #end;
+
+  constructor(onTick) {
+    this.#onTick = onTick;
+  }
+
+  observe(serverTime) {
+    this.#offsets = [...this.#offsets.slice(-7), Date.parse(serverTime) - performance.now()];
+  }
+
+  remainingMs() {
+    return Math.max(0, this.#end - performance.now() - Math.max(...this.#offsets));
+  }
+
+  start(end) {
+    this.stop();
+    this.#end = new Date(end).getTime();
+    let reported;
+    const tick = () => {
+      const seconds = Math.ceil(this.remainingMs() / 1000);
+      if (seconds === reported) return;
+      reported = seconds;
+      this.#onTick?.(seconds);
+    };
+    this.#interval = setInterval(tick, tickMs);
+    tick();
+  }
+
+  stop() {
+    clearInterval(this.#interval);
+  }
+}
+
+const queuePath = (sku) => `v1/queues/${encodeURIComponent(sku)}`;
+
 // join answers challenges until a node issues a ticket.
 async function join(options) {
   let challenge, answer;
+  let audio = false;
   for (;;) {
     const token = await identityOf(options);
     if (!token) throw new QueueError({ code: 'identity_invalid', detail: 'There is no identity token.' });
-    const reply = await call(options, 'tickets', {
+    const reply = await call(options, `${queuePath(options.sku)}/tickets`, {
       method: 'POST',
       headers: { 'Content-Type': 'application/json' },
-      body: JSON.stringify({ identity_token: token, challenge, answer }),
+      body: JSON.stringify({ identity_token: token, challenge, answer, audio }),
     }, 'challenge_required');
     if (!reply.code) return reply;
-    const readyAt = performance.now() + Math.max(reply.wait_ms ?? 0, minPauseMs);
-    if (reply.question && reply.challenge !== challenge) { // An early join gets the same challenge.
-      if (!options.onQuestion) throw new QueueError(reply);
-      answer = await options.onQuestion(reply.question, answer !== undefined);
-    }
+    const receivedAt = performance.now();
     challenge = reply.challenge;
-    await sleep(readyAt - performance.now(), options.signal);
+    if (reply.captcha) { // An early join gets its challenge back without one.
+      if (!options.onCaptcha) throw new QueueError({ code: reply.code, detail: 'This SKU needs the option onCaptcha.' });
+      answer = await options.onCaptcha({ url: reply.captcha, audio, again: answer !== undefined });
+      if (typeof answer !== 'string') {
+        audio = Boolean(answer.audio);
+        challenge = undefined;
+        answer = undefined;
+      }
+    }
+    const waitMs = Math.max(challenge ? reply.wait_ms : 0, minPauseMs);
+    await sleep(receivedAt + waitMs - performance.now(), options.signal);
   }
 }
 
 // call returns a successful response or the expected problem. It retries while nodes are
-// unreachable or overloaded, which is safe because joins and polls are idempotent.
-async function call({ sku, signal, onRetry }, action, init, expected) {
-  const url = new URL(`v1/queues/${encodeURIComponent(sku)}/${action}`, base);
+// unreachable or overloaded, which at worst costs the user another CAPTCHA.
+async function call({ signal, onRetry }, path, init, expected) {
+  const url = new URL(path, base);
   for (let backoffMs = 1000; ; backoffMs = Math.min(2 * backoffMs, maxBackoffMs)) {
     signal?.throwIfAborted();
     let response, body;
@@ -111,7 +235,8 @@ async function call({ sku, signal, onRetry }, action, init, expected) {
     }
     clearTimeout(timer);
     signal?.throwIfAborted();
-    if (body?.code === expected || response?.ok && body?.state) return body;
+    if (expected && body?.code === expected) return body;
+    if (response?.ok && (body?.state || body?.server_time)) return body;
     if (body?.code && !body.retryable && response.status < 500) throw new QueueError(body);
     onRetry?.(body?.code ?? 'unreachable');
     const retryAfterMs = 1000 * Number(response?.headers.get('Retry-After')) || 0;
@@ -160,17 +285,24 @@ function userOf(token) {
 // jitter keeps browsers that failed together from retrying together.
 const jitter = (ms) => ms * (1 + Math.random() / 2);
 
+// sleep ends early if the device's date jumps against performance.now(). Either the device
+// has slept, which also stops its timers, or its date was changed. Only the server can tell which.
 function sleep(ms, signal) {
   return new Promise((resolve, reject) => {
     signal?.throwIfAborted();
-    const abort = () => {
+    const end = () => {
       clearTimeout(timer);
-      reject(signal.reason);
+      clearInterval(watch);
+      signal?.removeEventListener('abort', end);
+      if (signal?.aborted) reject(signal.reason);
+      else resolve();
     };
-    const timer = setTimeout(() => {
-      signal?.removeEventListener('abort', abort);
-      resolve();
-    }, Math.min(ms, 2 ** 31 - 1)); // A longer delay would overflow to 0.
-    signal?.addEventListener('abort', abort, { once: true });
+    const gap = () => Date.now() - performance.now();
+    const before = gap();
+    const watch = setInterval(() => {
+      if (Math.abs(gap() - before) > 1000) end();
+    }, minPauseMs);
+    const timer = setTimeout(end, Math.min(ms, 2 ** 31 - 1)); // A longer delay would overflow to 0.
+    signal?.addEventListener('abort', end);
   });
 }

@@ -185,7 +185,7 @@ func TestJSONOutputMatchesTheAPI(t *testing.T) {
 		`{"outcome":"fenced"}`: outcomeJSON{Outcome: "fenced"},
 		`{"skus":[{"sku":"s","id":"","stock":1,"available":0,"held":0,"sold":0,"sold_total":0,"returned_total":0,"shortfall":0,"entries":0,"mode":"",` +
 			`"hold_ttl_ms":0,"max_hold_ms":0,"late_payment_ms":0,"limit_per_user":0,"max_qty":0,"frozen":false,` +
-			`"hot":false,"queue":false,"think_ms":0,"max_unpaid":0,"public":false,"codes":false,` +
+			`"hot":false,"queue":false,"think_ms":0,"max_unpaid":0,"public":false,"codes":false,"captcha":false,` +
 			`"allocation":"","window_ms":0,"public_source":"","delete_after_ms":0,"auto_freeze":{},` +
 			`"shard":0,"leader":"","as_of_index":0,"opens_at":"2026-11-22T04:00:16.730Z","closes_at":null,` +
 			`"counted_at":"2026-11-22T04:00:16.730Z","draw_at":"2026-11-22T04:00:16.730Z",` +

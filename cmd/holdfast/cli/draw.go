@@ -14,12 +14,13 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast/api/waitingroom"
 	"holdfast/client"
 )
 
 func (a *app) drawCommand() *cobra.Command {
 	return groupCommand("draw", "Publish and verify the draw of a raffle", "  holdfast draw export sneaker > draw.json",
-		a.drawExportCommand(), a.drawVerifyCommand(), a.drawSubmitCommand())
+		a.drawExportCommand(), a.drawVerifyCommand(), a.drawPageCommand(), a.drawSubmitCommand())
 }
 
 func (a *app) drawExportCommand() *cobra.Command {
@@ -165,6 +166,19 @@ func (a *app) printRanking(ranking []client.DrawEntry) error {
 		fmt.Fprintln(w, id)
 	}
 	return w.Flush()
+}
+
+func (a *app) drawPageCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "page", Short: "Print a web page on which buyers verify a draw", Args: exactly(),
+		Example: "  holdfast draw page > draw.html",
+		Long: `Print a web page that makes the checks of 'holdfast draw verify' in the browser. It is one file, and
+needs no node. Publish it beside the export, and link to draw.html#file=draw.json.`,
+		RunE: func(*cobra.Command, []string) error {
+			_, err := io.WriteString(a.Out, waitingroom.DrawPage())
+			return err
+		},
+	}
 }
 
 func (a *app) drawSubmitCommand() *cobra.Command {

@@ -150,7 +150,6 @@ func (o *nodeOptions) accessFlags(f *pflag.FlagSet) {
 func (o *nodeOptions) waitingRoomFlags(f *pflag.FlagSet) {
 	f.StringVar(&o.WaitingRoom, "waiting-room", "", "listen address for browsers that wait in a queue (default: none)")
 	f.StringVar(&o.CheckoutURL, "checkout-url", "", "URL to which the waiting page posts an active ticket")
-	f.StringVar(&o.Questions, "questions", "", "YAML list of {question, answer} for challenges")
 }
 
 func (o *nodeOptions) logFlags(f *pflag.FlagSet) {

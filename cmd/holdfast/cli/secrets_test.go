@@ -74,8 +74,7 @@ func TestEveryFileFlagIsReloaded(t *testing.T) {
 	}{
 		{nodeFiles, map[string]string{
 			"tls-cert": cert, "tls-key": key, "peer-cert": cert, "peer-key": key, "peer-ca": ca,
-			"api-keys":  "- {name: shop, role: order, sha256: " + strings.Repeat("a", 64) + "}",
-			"questions": "- {question: Colour, answer: red}",
+			"api-keys": "- {name: shop, role: order, sha256: " + strings.Repeat("a", 64) + "}",
 		}},
 		{nodeFiles, map[string]string{"join-token-file": peer.NewToken()}},
 		{relayFiles, map[string]string{"secret-file": "whsec_" + strings.Repeat("A", 32), "api-key-file": apiKey, "ca": ca, "receiver-ca": ca}},

@@ -387,6 +387,8 @@ func TestAvailabilityBehindNginx(t *testing.T) {
 	p.call([]int{403}, "POST", shoe, "{}")
 	p.call(ok, "GET", shoe+"/variants", "")
 	p.call(notFound, "GET", p.stock+"/v1/skus/eu/shoe/availability", "")
+	p.call(ok, "GET", p.stock+"/v1/time", "")
+	p.call(ok, "GET", p.stock+"/queue.js", "")
 	p.call(notFound, "GET", p.stock+"/readyz", "")
 
 	// nginx normalizes both paths to the same $uri. As the key, that would give cap the 404.

@@ -39,8 +39,8 @@ type Config struct {
 	HTTP, Admin, Peer string
 	// The advertised addresses default to the bound addresses.
 	AdvertiseHTTP, AdvertiseAdmin, AdvertisePeer string
-	// WaitingRoom is the listen address for browsers, or empty. Questions is the path of a file.
-	WaitingRoom, CheckoutURL, Questions string
+	// WaitingRoom is the listen address for browsers, or empty.
+	WaitingRoom, CheckoutURL string
 
 	// Join lists peer addresses. A node with an empty data directory joins their cluster. If all
 	// listed nodes are empty, one of them creates the cluster.
@@ -365,8 +365,8 @@ func (c *Config) incompleteWaitingRoom(keys *access.Keys) string {
 			"add one to --api-keys with 'holdfast keys new --role identity'"
 	case c.WaitingRoom == "" && hasKey:
 		return "a key has the role identity, but browsers cannot reach this node; set --waiting-room"
-	case c.WaitingRoom == "" && (c.CheckoutURL != "" || c.Questions != ""):
-		return "--checkout-url and --questions have no effect; set --waiting-room"
+	case c.WaitingRoom == "" && c.CheckoutURL != "":
+		return "--checkout-url has no effect; set --waiting-room"
 	}
 	return ""
 }

@@ -3,7 +3,6 @@ package node
 import (
 	"errors"
 	"log/slog"
-	"sync/atomic"
 
 	"holdfast/api/access"
 	"holdfast/cluster/peer"
@@ -16,7 +15,6 @@ type Credentials struct {
 	keys        *access.Keys
 	certificate *access.Certificate
 	peerCert    *peer.Identity
-	questions   atomic.Pointer[[]access.Question]
 }
 
 // LoadCredentials reads the files, and adds them to a watcher that is not running yet, or is nil.
@@ -26,16 +24,12 @@ func (c *Config) LoadCredentials(w *secrets.Watcher) (_ *Credentials, err error)
 	w.Watch("API keys", func() error { return c.reload(cr.keys) }, a.APIKeys)
 	w.Watch("TLS certificate", func() error { return c.reload(cr.certificate) }, a.TLSCert, a.TLSKey)
 	w.Watch("peer credentials", func() error { return c.reload(cr.peerCert) }, a.PeerCert, a.PeerKey, a.PeerCA, a.JoinToken)
-	w.Watch("questions", func() error { return cr.loadQuestions(c.Questions) }, c.Questions)
 
 	if a.APIKeys != "" {
 		cr.keys, err = access.LoadKeys(a.APIKeys)
 	}
 	if err == nil && a.TLSCert != "" {
 		cr.certificate, err = access.LoadCertificate(a.TLSCert, a.TLSKey)
-	}
-	if err == nil && c.Questions != "" {
-		err = cr.loadQuestions(c.Questions)
 	}
 	if err == nil {
 		cr.peerCert, err = a.Identity(c.NodeID)
@@ -60,22 +54,6 @@ func (c *Config) reload(cr credential) error {
 		return err
 	}
 	cr.Log(c.Logger)
-	return nil
-}
-
-func (cr *Credentials) loadQuestions(path string) error {
-	questions, err := access.LoadQuestions(path)
-	if err != nil {
-		return err
-	}
-	cr.questions.Store(&questions)
-	return nil
-}
-
-func (cr *Credentials) currentQuestions() []access.Question {
-	if questions := cr.questions.Load(); questions != nil {
-		return *questions
-	}
 	return nil
 }
 

@@ -111,7 +111,7 @@ func (n *Node) discover(ctx context.Context, wait time.Duration) (table *meta.Ta
 // serveWhileJoining lets the public and the admin listener name the nodes that a new cluster waits
 // for. The caller must call stop, also after an error.
 func (n *Node) serveWhileJoining(reason func() string) (stop func() error, err error) {
-	joining := &api.Joining{Keys: n.keys, Certificate: n.certificate, Reason: reason}
+	joining := &api.Joining{Keys: n.keys, Certificate: n.certificate, Reason: reason, Full: n.joiningFull}
 	stops := make(map[interruptible]func())
 	stop = func() (err error) {
 		for l, stopServer := range stops {

@@ -23,6 +23,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"holdfast/actors"
 	"holdfast/api"
 	"holdfast/api/monitor"
@@ -57,6 +59,8 @@ type Node struct {
 	created  bool        // this process created the cluster
 	registry *monitor.Registry
 	voters   atomic.Pointer[voterHints] // of the table that voterAddrs last saw
+
+	joiningFull prometheus.Counter
 
 	*Credentials
 	watcher *secrets.Watcher
@@ -120,6 +124,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 		cfg: cfg, registry: monitor.NewRegistry(),
 		started: make(chan struct{}), served: make(chan error, 1), fatal: make(chan error, 1),
 	}
+	n.joiningFull = api.NewJoiningFull(n.registry)
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	for _, step := range []struct {
 		name string
@@ -388,7 +393,7 @@ func (n *Node) startAPI() (err error) {
 		MaxConns: c.MaxConns, MaxAdminConns: c.MaxAdminConns, BodyTimeout: c.BodyTimeout,
 		MaxWaitingRoomConns: c.MaxWaitingRoomConns, MaxQueuePolls: c.MaxQueuePolls,
 		IdleTimeout: c.IdleTimeout, TrustedProxies: proxies,
-		CheckoutURL: c.CheckoutURL, Questions: n.currentQuestions,
+		CheckoutURL: c.CheckoutURL,
 		// Batches must start to wait well before one SKU has used up its half.
 		BatchGateThreshold: max(1, c.MaxPending/4), MaxBatchWait: c.MaxBatchWait,
 		Build: c.Build, Logger: c.Logger, RequestLog: c.RequestLog, Registry: n.registry, Tracer: tracer,

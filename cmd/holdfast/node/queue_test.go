@@ -135,7 +135,6 @@ func TestWaitingRoomSettings(t *testing.T) {
 		"same port":        func(c *Config) { c.WaitingRoom = c.HTTP },
 		"--waiting-room: ": func(c *Config) { c.WaitingRoom = "8083" },
 		"--checkout-url: ": func(c *Config) { c.CheckoutURL = "//elsewhere.example" },
-		"questions":        func(c *Config) { c.Questions = filepath.Join(t.TempDir(), "missing.yaml") },
 	} {
 		c := DefaultConfig()
 		change(&c)

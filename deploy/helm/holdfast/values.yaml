@@ -87,8 +87,6 @@ waitingRoom:
   enabled: false
   # Where the built-in page posts an active ticket. Without it, there is no built-in page.
   checkoutUrl: ""
-  # Optional; has questions.yaml.
-  questionsSecretName: ""
   service: {type: ClusterIP, annotations: {}}
 
 relay:

@@ -167,6 +167,7 @@ var contained = []containment{
 	{"github.com/cespare/xxhash/v2", []string{everywhere}, nil},
 	{"github.com/HdrHistogram/hdrhistogram-go", []string{"bench", "cmd"}, aboveCore},
 	{"github.com/golang-jwt/jwt/v5", []string{"client", "api", "bench", "cmd"}, aboveCore},
+	{"github.com/dchest/captcha", []string{"api"}, nil},
 	{"github.com/google/uuid", []string{"api", "cluster", "cmd", node}, aboveCore},
 	{"github.com/KimMachineGun/automemlimit", []string{"cmd", node}, nil},
 	{"github.com/prometheus/client_golang", append([]string{"internal/secrets"}, aboveCore...), nil},

@@ -143,6 +143,8 @@ class SignatureTest(unittest.TestCase):
         token = sign_identity_token(user="Zoë", sku="lamp", ttl=60, key=KEY + b"\n")
         claims = json.loads(base64.urlsafe_b64decode(token.split(".")[1] + "=="))
         self.assertEqual(claims, {"sub": "Zoë", "aud": "lamp", "iat": NOW, "exp": NOW + 60})
+        token = sign_identity_token(user="ada", key=KEY, skip_captcha=True)
+        self.assertIn(b'"skip_captcha":true', base64.urlsafe_b64decode(token.split(".")[1] + "=="))
         for mistake in {"user": 7}, {"key": "identity.key"}, {"ttl": 0}:
             with self.assertRaises(InvalidArgumentError):
                 sign_identity_token(**{"user": "ada", "key": KEY, **mistake})

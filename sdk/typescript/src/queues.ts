@@ -43,6 +43,8 @@ export interface IdentityParams {
   sku?: string | undefined;
   /** Ends the validity before the cluster's `identity_ttl_ms`, which is ten minutes by default. */
   ttlMs?: number | undefined;
+  /** Lets a user whom the shop has checked in another way join without a CAPTCHA. */
+  skipCaptcha?: boolean | undefined;
 }
 
 /**
@@ -50,7 +52,7 @@ export interface IdentityParams {
  * with the role `identity`, or the content of its file.
  */
 export async function signIdentityToken(params: IdentityParams, key: string | Uint8Array): Promise<string> {
-  checkOptions(params, ['user', 'sku', 'ttlMs']);
+  checkOptions(params, ['user', 'sku', 'ttlMs', 'skipCaptcha']);
   const { user, sku, ttlMs } = params;
   if (!isText(user) || user === '' || (sku !== undefined && !isText(sku))) {
     throw invalidArgument(
@@ -66,7 +68,8 @@ export async function signIdentityToken(params: IdentityParams, key: string | Ui
   }
   // jose is an ES module, which CommonJS cannot require on all versions of Node.js 20.
   const { SignJWT } = await import('jose');
-  const token = new SignJWT().setProtectedHeader({ alg: 'HS256', typ: 'JWT' }).setSubject(user).setIssuedAt();
+  const claims = params.skipCaptcha === true ? { skip_captcha: true } : {};
+  const token = new SignJWT(claims).setProtectedHeader({ alg: 'HS256', typ: 'JWT' }).setSubject(user).setIssuedAt();
   if (sku !== undefined) token.setAudience(sku);
   if (ttlMs !== undefined) token.setExpirationTime(Math.ceil((Date.now() + ttlMs) / 1000));
   return token.sign(secret);

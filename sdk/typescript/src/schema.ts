@@ -1724,12 +1724,14 @@ export interface components {
             user: components["schemas"]["Name"];
         };
         JoinWithIdentity: {
-            /** @description A JWT (HS256) with sub and iat. aud (the SKU) and exp are optional. */
+            /** @description A JWT (HS256) with sub and iat. aud (the SKU), exp and skip_captcha are optional. */
             identity_token: string;
             /** @description From challenge_required. */
             challenge?: string;
-            /** @description Case and surrounding spaces are ignored. */
+            /** @description The digits of the challenge's captcha. Spaces are ignored. */
             answer?: string;
+            /** @description Makes a new captcha a recording. The default is false. */
+            audio?: boolean;
         };
         /** @description lines cannot be combined with variant, qty or amount. null leaves a field unchanged. */
         UpdateOrder: {
@@ -1824,6 +1826,8 @@ export interface components {
             hot?: boolean;
             /** @description Orders need an active ticket. Requires limit_per_user; not with on_payment. The default is false. */
             queue?: boolean;
+            /** @description A join on the waiting-room listener needs the digits of a generated picture or recording. The default is false. */
+            captcha?: boolean;
             /** @description Minimum time to join on the waiting-room listener. 0 is off. The default is 0. */
             think_ms?: number;
             /** @description Maximum open and held orders per user. 0 is unlimited. The default is 0. */
@@ -1925,6 +1929,7 @@ export interface components {
             closes_at?: components["schemas"]["TimeInput"];
             hot?: boolean | null;
             queue?: boolean | null;
+            captcha?: boolean | null;
             think_ms?: number | null;
             max_unpaid?: number | null;
             public?: boolean | null;
@@ -1954,6 +1959,7 @@ export interface components {
             closes_at?: components["schemas"]["TimeInput"];
             hot?: boolean | null;
             queue?: boolean | null;
+            captcha?: boolean | null;
             think_ms?: number | null;
             max_unpaid?: number | null;
             public?: boolean | null;
@@ -2028,6 +2034,7 @@ export interface components {
             closes_at?: components["schemas"]["TimeInput"];
             hot?: boolean | null;
             queue?: boolean | null;
+            captcha?: boolean | null;
             think_ms?: number | null;
             max_unpaid?: number | null;
             public?: boolean | null;
@@ -2317,6 +2324,7 @@ export interface components {
             closes_at: components["schemas"]["NullableTime"];
             hot: boolean;
             queue: boolean;
+            captcha: boolean;
             think_ms: components["schemas"]["Count"];
             max_unpaid: components["schemas"]["Count"];
             public: boolean;
@@ -2477,6 +2485,11 @@ export interface components {
             sku: components["schemas"]["SkuName"];
             state: components["schemas"]["SaleState"];
             available: components["schemas"]["Count"];
+            /** @description With waves, the start of the first wave. */
+            opens_at?: components["schemas"]["Time"];
+            /** @description The end of the entry period, once it is fixed. */
+            draw_at?: components["schemas"]["Time"];
+            closes_at?: components["schemas"]["Time"];
         };
         AvailabilityResults: {
             results: components["schemas"]["AvailabilityResult"][];
@@ -2678,8 +2691,8 @@ export interface components {
             ahead?: components["schemas"]["Count"];
             /** @description With challenge_required. */
             challenge?: string;
-            /** @description With challenge_required. */
-            question?: string;
+            /** @description A data URL of a PNG picture or a WAV recording with six digits, if the challenge is new and needs an answer. With challenge_required. */
+            captcha?: string;
             /** @description With challenge_required. */
             wait_ms?: components["schemas"]["Count"];
             /** @description The order's current revision. With revision_mismatch. */
@@ -5198,6 +5211,7 @@ export interface operations {
                      *           "hot": false,
                      *           "queue": false,
                      *           "think_ms": 0,
+                     *           "captcha": false,
                      *           "max_unpaid": 0,
                      *           "public": false,
                      *           "allocation": "first_come",
@@ -5364,6 +5378,7 @@ export interface operations {
                      *       "hot": false,
                      *       "queue": false,
                      *       "think_ms": 0,
+                     *       "captcha": false,
                      *       "max_unpaid": 0,
                      *       "public": false,
                      *       "allocation": "first_come",
@@ -5614,6 +5629,7 @@ export interface operations {
                      *       "hot": false,
                      *       "queue": false,
                      *       "think_ms": 0,
+                     *       "captcha": false,
                      *       "max_unpaid": 0,
                      *       "public": false,
                      *       "allocation": "first_come",

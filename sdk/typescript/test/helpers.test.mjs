@@ -151,6 +151,8 @@ test('an identity token has the requested claims, and needs a string as its user
     iat: 1000,
     exp: 1060,
   });
+  const checked = await signIdentityToken({ user: 'ada', skipCaptcha: true }, 'k'.repeat(32));
+  assert.equal(JSON.parse(Buffer.from(checked.split('.')[1], 'base64url')).skip_captcha, true);
   await assert.rejects(signIdentityToken({ user: 7 }, 'key'), /String\(id\)/);
   await assert.rejects(signIdentityToken({ user: 'ada' }, 'identity.key'), /not its path/);
   await assert.rejects(signIdentityToken({ user: 'ada' }, undefined), { code: 'invalid_argument' });

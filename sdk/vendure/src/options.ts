@@ -8,6 +8,7 @@ export const LOG = 'HoldfastPlugin';
 export type SkuSettings = Pick<
   UpdateSku,
   'hold_ttl_ms' | 'late_payment_ms' | 'max_qty' | 'max_unpaid' | 'opens_at' | 'closes_at' | 'think_ms' | 'public'
+  | 'captcha'
 >;
 
 export interface HoldfastPluginOptions extends Omit<HoldfastOptions, 'grouping'> {

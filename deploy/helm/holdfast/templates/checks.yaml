@@ -64,7 +64,7 @@
   "advertise-http" "site.domain" "advertise-admin" "site.domain" "advertise-peer" "site.domain"
   "api-keys" "apiKeys" "tls-cert" "tls" "tls-key" "tls" "insecure" "tls"
   "peer-cert" "peers" "peer-key" "peers" "peer-ca" "peers" "join-token-file" "peers"
-  "waiting-room" "waitingRoom" "checkout-url" "waitingRoom" "questions" "waitingRoom" }}
+  "waiting-room" "waitingRoom" "checkout-url" "waitingRoom" }}
 {{- range $setting, $owner := $owners }}
   {{- if hasKey $v.settings $setting }}
     {{- fail (printf "the chart manages settings.%s: remove it, and see %s in values.yaml" $setting $owner) }}

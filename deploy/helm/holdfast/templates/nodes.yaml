@@ -133,9 +133,6 @@ spec:
             {{- with $v.waitingRoom.checkoutUrl }}
             - {{ print "--checkout-url=" . | quote }}
             {{- end }}
-            {{- if $v.waitingRoom.questionsSecretName }}
-            - --questions=/run/holdfast/keys/questions.yaml
-            {{- end }}
             {{- end }}
             {{- /* The join timeout allows for new volumes and image pulls. toJson avoids 1e+06. */}}
             {{- range $flag, $value := mergeOverwrite (dict "join-timeout" "10m" "log-format" "json") $v.settings }}
@@ -233,9 +230,4 @@ spec:
               - secret:
                   name: {{ quote . }}
                   items: [{key: {{ quote $v.database.ca.key }}, path: database-ca.crt}]
-              {{- end }}
-              {{- with and $v.waitingRoom.enabled $v.waitingRoom.questionsSecretName }}
-              - secret:
-                  name: {{ quote . }}
-                  items: [{key: questions.yaml, path: questions.yaml}]
               {{- end }}

@@ -82,7 +82,12 @@ def _webhook_key(secret: str) -> bytes:
 
 
 def sign_identity_token(
-    *, user: str, key: str | bytes, sku: str | None = None, ttl: float | None = None
+    *,
+    user: str,
+    key: str | bytes,
+    sku: str | None = None,
+    ttl: float | None = None,
+    skip_captcha: bool = False,
 ) -> str:
     """Returns a token with which a browser can join the waiting room as this user.
 
@@ -91,6 +96,7 @@ def sign_identity_token(
         key: The API key with the role `identity`, or the content of its file.
         sku: Restricts the token to the queue of this SKU.
         ttl: Seconds of validity, if they should be fewer than the cluster's `identity_ttl_ms`.
+        skip_captcha: Lets a user whom the shop has checked in another way join without a CAPTCHA.
     """
     if not is_text(user) or not user or not (sku is None or is_text(sku)):
         raise InvalidArgumentError(
@@ -105,6 +111,8 @@ def sign_identity_token(
     claims: dict[str, object] = {"sub": user, "iat": int(now)}
     if sku is not None:
         claims["aud"] = sku
+    if skip_captcha is True:
+        claims["skip_captcha"] = True
     if ttl is not None:
         if not 0 < check_seconds("ttl", ttl) < math.inf:
             raise InvalidArgumentError("ttl must be a positive number of seconds.")

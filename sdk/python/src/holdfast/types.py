@@ -355,8 +355,9 @@ class Problem(TypedDict):
     """Estimated number of users ahead. With ticket_not_active."""
     challenge: NotRequired[str]
     """With challenge_required."""
-    question: NotRequired[str]
-    """With challenge_required."""
+    captcha: NotRequired[str]
+    """A data URL of a PNG picture or a WAV recording with six digits, if the challenge is new and
+    needs an answer. With challenge_required."""
     wait_ms: NotRequired[int]
     """With challenge_required."""
     revision: NotRequired[int]
@@ -836,6 +837,7 @@ class SkuSettings(TypedDict):
     closes_at: str | None
     hot: bool
     queue: bool
+    captcha: bool
     think_ms: int
     max_unpaid: int
     public: bool
@@ -980,6 +982,7 @@ class SkuItem(TypedDict):
     closes_at: NotRequired[datetime | str | None]
     hot: NotRequired[bool | None]
     queue: NotRequired[bool | None]
+    captcha: NotRequired[bool | None]
     think_ms: NotRequired[int | None]
     max_unpaid: NotRequired[int | None]
     public: NotRequired[bool | None]
@@ -1047,6 +1050,9 @@ class CreateSku(TypedDict):
     queue: NotRequired[bool]
     """Orders need an active ticket. Requires limit_per_user; not with on_payment. The default is
     false."""
+    captcha: NotRequired[bool]
+    """A join on the waiting-room listener needs the digits of a generated picture or recording. The
+    default is false."""
     think_ms: NotRequired[int]
     """Minimum time to join on the waiting-room listener. 0 is off. The default is 0."""
     max_unpaid: NotRequired[int]
@@ -1090,6 +1096,7 @@ class ExpectedSettings(TypedDict):
     closes_at: NotRequired[datetime | str | None]
     hot: NotRequired[bool | None]
     queue: NotRequired[bool | None]
+    captcha: NotRequired[bool | None]
     think_ms: NotRequired[int | None]
     max_unpaid: NotRequired[int | None]
     public: NotRequired[bool | None]
@@ -1109,6 +1116,7 @@ class UpdateSku(TypedDict):
     closes_at: NotRequired[datetime | str | None]
     hot: NotRequired[bool | None]
     queue: NotRequired[bool | None]
+    captcha: NotRequired[bool | None]
     think_ms: NotRequired[int | None]
     max_unpaid: NotRequired[int | None]
     public: NotRequired[bool | None]
