@@ -14,13 +14,7 @@ import (
 
 // authorize checks access and writes a denial to the audit log. r is nil if no route matched.
 func (req *request) authorize(r *route) *problem {
-	role := access.RoleAdmin
-	if !req.router.admin {
-		role = access.RoleOrder
-	} else if r != nil {
-		role = r.adminRole
-	}
-	p := req.checkAccess(role)
+	p := req.checkAccess(r)
 	if p == nil && req.scope.shadow && r != nil && r.shadow == shadowClosed {
 		p = explained(forbidden, "A shadow key works only on the public listener and under /v1/skus. Use a real key for this request.")
 	}
@@ -39,8 +33,9 @@ func (req *request) authorize(r *route) *problem {
 // preflight, so any web page could otherwise freeze a SKU on its visitor's machine.
 var crossOrigin = http.NewCrossOriginProtection()
 
-// checkAccess sets req.caller and checks that the caller has the given role.
-func (req *request) checkAccess(role access.Role) *problem {
+// checkAccess sets req.caller and checks that the caller has the role for r. Without a route, the
+// admin listener needs the role admin.
+func (req *request) checkAccess(r *route) *problem {
 	keys := req.server.cfg.Keys
 	if keys != nil {
 		var ok bool
@@ -50,6 +45,7 @@ func (req *request) checkAccess(role access.Role) *problem {
 		}
 		req.selectScope(req.caller)
 	}
+	role := req.router.neededRole(r, req.caller.Role)
 	// The checks for browsers pass without these headers, so a server's order skips their cost.
 	fromBrowser := len(req.r.Header["Origin"]) > 0 || len(req.r.Header["Sec-Fetch-Site"]) > 0
 	switch {

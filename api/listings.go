@@ -27,7 +27,7 @@ const (
 func listingRoutes() []*route {
 	return []*route{
 		newRoute(query, "GET /v1/orders", (*request).listOrders).withQuery(orderQuery...).forShadow(shadowOpen),
-		newRoute(query, "GET /v1/refunds", (*request).listRefunds).withQuery("limit", "cursor").forShadow(shadowOpen),
+		newRoute(query, "GET /v1/refunds", (*request).listRefunds).withQuery("order", "limit", "cursor").forShadow(shadowOpen),
 		newRoute(query, "POST /v1/availability:batch", (*request).getAvailabilities).forShadow(shadowOpen),
 	}
 }
@@ -81,7 +81,7 @@ func (req *request) writeList(b []byte, next *listCursor) *problem {
 }
 
 func (req *request) reader() ledger.Reader {
-	return ledger.Reader{Caller: req.caller.Name, Admin: req.isAdmin()}
+	return ledger.Reader{Caller: req.caller.Name, Admin: req.reachesAllOrders()}
 }
 
 // listRefunds returns one page, sorted by shard, SKU number and position. It takes two round trips
@@ -102,7 +102,12 @@ func (req *request) listRefunds() *problem {
 	ctx, cancel := req.context()
 	defer cancel()
 	plan := refundsPlan{reader: req.reader(), limit: limit}
-	if p := plan.find(ctx, req.scope.core, shards, *from); p != nil {
+	if req.query.Has("order") {
+		p = plan.addOrder(req.scope, req.query.Get("order"), *from)
+	} else {
+		p = plan.find(ctx, req.scope.core, shards, *from)
+	}
+	if p != nil {
 		return p
 	}
 	refunds, next, p := plan.read(ctx, req.scope.core)
@@ -166,6 +171,19 @@ func (r *refundsPlan) add(k stock.RefundSKU, start listCursor) {
 		Reader: r.reader, Ledger: stock.OrderID{Partition: k.Partition, SKU: k.Number},
 		Limit: r.limit, From: from, Examine: examine,
 	})
+}
+
+// addOrder plans the only query for the refunds of one order.
+func (r *refundsPlan) addOrder(sc *scope, text string, start listCursor) *problem {
+	id, ok := sc.orderID(text)
+	if !ok {
+		return invalid("order", "is not an order ID")
+	}
+	r.starts = append(r.starts, start)
+	r.queries = append(r.queries, &ledger.ListRefunds{
+		Reader: r.reader, Ledger: id, Limit: r.limit, From: uint64(start.From), Examine: stock.MaxExamined,
+	})
+	return nil
 }
 
 type dueRefund struct {

@@ -39,7 +39,7 @@ func (rt *router) buildOpenAPI() openAPIDocument {
 	paths := doc["paths"].(jsonObject)
 	for path, item := range paths {
 		if slices.ContainsFunc(rt.routes, func(r *route) bool { return r.name == r.method+" "+path }) {
-			delete(item.(jsonObject), "servers")
+			rt.localizePath(path, item.(jsonObject))
 		} else if !rt.admin {
 			delete(paths, path)
 		}
@@ -58,6 +58,18 @@ func (rt *router) buildOpenAPI() openAPIDocument {
 	_, _ = w.Write(text) // writes to memory cannot fail
 	_ = w.Close()
 	return openAPIDocument{json: text, gzip: compressed.Bytes(), etag: weakETag(text)}
+}
+
+// localizePath leaves the servers of a path only to the operations that this listener lacks.
+func (rt *router) localizePath(path string, item jsonObject) {
+	for method, value := range item {
+		operation, isOperation := value.(jsonObject)
+		name := strings.ToUpper(method) + " " + path
+		if isOperation && !slices.ContainsFunc(rt.routes, func(r *route) bool { return r.name == name }) {
+			operation["servers"] = item["servers"]
+		}
+	}
+	delete(item, "servers")
 }
 
 var componentRef = regexp.MustCompile(`"#/components/(\w+)/([\w-]+)"`)

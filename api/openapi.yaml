@@ -10,7 +10,9 @@ info:
   version: unknown
   license: {name: Apache License 2.0, identifier: Apache-2.0}
   description: |
-    The public listener serves orders. The admin listener serves SKUs and cluster operations.
+    The public listener serves orders. The admin listener serves SKUs and cluster operations,
+    and for staff also listOrders, getOrder, updateOrder, cancelOrder, returnOrder, listRefunds
+    and markRefunded.
     The waiting-room listener serves queues and availability to browsers, without API keys.
     See docs/reference/api.md in the repository for a guide.
 
@@ -648,10 +650,11 @@ paths:
       summary: List the refunds that are due
       description: |
         Lists the unpaid refunds of all SKUs, deleted SKUs included. A key sees only the refunds of its
-        name, and an admin key all. A page examines at most 4,096 records, so it may be short or empty.
-        Continue until next_cursor is absent.
+        name, and a read, support or admin key all. A page examines at most 4,096 records, so it may be
+        short or empty. Continue until next_cursor is absent.
       tags: [orders]
       parameters:
+        - $ref: '#/components/parameters/refundedOrder'
         - $ref: '#/components/parameters/limit'
         - $ref: '#/components/parameters/cursor'
       responses:
@@ -1832,7 +1835,8 @@ components:
       scheme: bearer
       description: |
         The role order grants the public listener. The roles view and read grant some queries of the
-        admin listener; see docs/operating/security.md. The role admin grants everything.
+        admin listener; see docs/operating/security.md. The role support also cancels, extends and
+        returns the orders of every key, and marks their refunds. The role admin grants everything.
 
         A shadow key sees and changes only shadow SKUs, and no other key sees them. On the admin
         listener, it may use only the paths under /v1/skus.
@@ -1954,6 +1958,11 @@ components:
       in: query
       description: The SKU to describe. The default is the first of skus.
       schema: {$ref: '#/components/schemas/SkuName'}
+    refundedOrder:
+      name: order
+      in: query
+      description: Lists only the refunds of the order with this ID.
+      schema: {$ref: '#/components/schemas/OrderIdInput'}
     explainedOrder:
       name: order
       in: query
@@ -2569,6 +2578,7 @@ components:
           format: int64
           minimum: 0
           maximum: 1000000000000000
+        reason: {$ref: '#/components/schemas/Reason', description: Only for the audit log.}
     ReturnItem:
       description: A call of returnOrder. See ReturnOrder.
       type: object
@@ -2586,6 +2596,7 @@ components:
           format: int64
           minimum: 1
         restock: {type: boolean}
+        reason: {$ref: '#/components/schemas/Reason', description: Only for the audit log.}
     PlaceBatch:
       type: object
       additionalProperties: false
@@ -2675,6 +2686,7 @@ components:
           format: int64
           minimum: 0
           maximum: 1000000000000000
+        reason: {$ref: '#/components/schemas/Reason', description: Only for the audit log.}
     ConfirmOrder:
       type: object
       additionalProperties: false
@@ -2697,6 +2709,7 @@ components:
       required: [payment_id]
       properties:
         payment_id: {$ref: '#/components/schemas/Name'}
+        reason: {$ref: '#/components/schemas/Reason', description: Only for the audit log.}
     CancelOrder:
       type: object
       additionalProperties: false
@@ -2718,6 +2731,7 @@ components:
           minimum: 1
           description: Defaults to all remaining units. With several lines, select one.
         restock: {type: boolean, description: Put the units on sale again. The default is true.}
+        reason: {$ref: '#/components/schemas/Reason', description: Only for the audit log.}
     CreateSku:
       description: >-
         Has either stock or variants; with codes, it needs neither.
@@ -4145,7 +4159,7 @@ components:
       properties:
         server_time: {$ref: '#/components/schemas/Time'}
         node: {type: string}
-        role: {type: string, enum: [view, read, admin]}
+        role: {type: string, enum: [view, read, support, admin]}
         seconds: {$ref: '#/components/schemas/WatchSeconds'}
         sku: {$ref: '#/components/schemas/WatchSku'}
         skus:
@@ -4342,6 +4356,7 @@ components:
         payment_id: {type: string}
         total: {$ref: '#/components/schemas/LineSum'}
         paid_amount: {$ref: '#/components/schemas/Amount', description: The amount that the payment has named.}
+        refund_amount: {$ref: '#/components/schemas/LineSum', description: What to pay back for this return.}
         owner: {type: string, description: The key name that a refund belongs to.}
         late: {type: boolean}
         reason: {type: string}

@@ -45,7 +45,7 @@ func TestEveryRouteIsDocumented(t *testing.T) {
 				if open := op.Security != nil && len(*op.Security) == 0; open != (routes[name].kind == probe) {
 					t.Errorf("%s: wrong security", name)
 				}
-				if local := len(doc.Paths.Value(op.path).Servers) == 0; local != slices.Contains(rt.routes, routes[name]) {
+				if local := len(doc.Paths.Value(op.path).Servers) == 0 && op.Servers == nil; local != slices.Contains(rt.routes, routes[name]) {
 					t.Errorf("%s: wrong servers", name)
 				}
 			}

@@ -82,7 +82,7 @@ func (c Check) fails() bool { return !c.passes() }
 
 func (req *request) getReady() *problem {
 	checks := slices.Clone(req.server.cfg.Ready())
-	if !req.router.admin || req.scope.shadow || req.checkAccess(access.RoleAdmin) != nil {
+	if !req.router.admin || req.scope.shadow || req.checkAccess(nil) != nil {
 		// Details contain host names and database errors, so only administrators see them.
 		for i := range checks {
 			if !checks[i].Public {

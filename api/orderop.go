@@ -39,7 +39,7 @@ var (
 	}
 	// refundOp is not paced, because the money has already been paid back.
 	refundOp = &orderOp{
-		fields:  []string{paymentIDAt: "payment_id"},
+		fields:  []string{paymentIDAt: "payment_id", "reason"},
 		newBody: func() opBody { return new(refundBody) },
 	}
 	cancelOp = &orderOp{
@@ -47,12 +47,12 @@ var (
 		newBody: func() opBody { return new(cancelBody) },
 	}
 	changeOp = &orderOp{
-		fields:  []string{"expires_at", "revision", "lines", "variant", "qty", "amount", "codes", "exclude", "expected_total"},
+		fields:  []string{"expires_at", "revision", "lines", "variant", "qty", "amount", "codes", "exclude", "expected_total", "reason"},
 		reads:   marks{retry: true, recovery: true},
 		newBody: func() opBody { return &changeBody{change: cart.Change{Revision: 1}} },
 	}
 	returnOp = &orderOp{
-		fields: []string{"sku", "variant", "ref", "qty", "restock"}, hasKey: true, reads: marks{retry: true},
+		fields: []string{"sku", "variant", "ref", "qty", "restock", "reason"}, hasKey: true, reads: marks{retry: true},
 		newBody: func() opBody { return &returnBody{ledger.Return{Restock: true}} },
 	}
 )
@@ -142,7 +142,7 @@ func (req *request) prepareOp(c *opCall, m marks) *problem {
 	head := command.Head()
 	*head = req.commandMeta()
 	head.Key = c.key
-	head.Admin = req.isAdmin()
+	head.Admin = req.reachesAllOrders()
 	switch b := c.body.(type) {
 	case *payBody:
 		b.Recovery = m.recovery
@@ -151,6 +151,9 @@ func (req *request) prepareOp(c *opCall, m marks) *problem {
 	case *changeBody:
 		if b.onlyExtends() {
 			return nil
+		}
+		if p := req.checkChangeOfLines(); p != nil {
+			return p
 		}
 		if hasTicket(b.change.Lines) && req.server.signer.Load() == nil {
 			return &problem{code: stock.NoLeader}
@@ -206,10 +209,13 @@ func (c *opCall) terms() (t *terms, lines int) {
 
 // needsOrder reports whether decideAudit or limitOp needs the outcome of c.lookup.
 func (req *request) needsOrder(l *limiter, c *opCall) bool {
-	return req.auditsForeignOrders() || c.isLimited(l)
+	return req.mayAuditOps() || c.isLimited(l)
 }
 
-func (req *request) auditsForeignOrders() bool {
+func (req *request) mayAuditOps() bool {
+	if req.audited {
+		return true
+	}
 	return req.caller.Role == access.RoleAdmin && req.auditsCommands()
 }
 
@@ -219,10 +225,10 @@ func (c *opCall) lookup() *ledger.GetOrder {
 	return &ledger.GetOrder{Order: c.order, Caller: c.command.Head().Caller}
 }
 
-// decideAudit marks an administrator's change to another owner's order. Owners never change, so
-// there is no race.
+// decideAudit marks the op of an audited request, and an administrator's change to another owner's
+// order. Owners never change, so there is no race.
 func (req *request) decideAudit(c *opCall, found *stock.Outcome) *problem {
-	if !req.auditsForeignOrders() {
+	if !req.mayAuditOps() {
 		return nil
 	}
 	if found.Code == stock.OrderNotFound && c.command.Target().OutlivesOrder() {
@@ -232,7 +238,7 @@ func (req *request) decideAudit(c *opCall, found *stock.Outcome) *problem {
 	if p := outcomeProblem(found, found.Order != nil); p != nil {
 		return p
 	}
-	c.audited = found.Order.Caller != req.caller.Name
+	c.audited = req.audited || found.Order.Caller != req.caller.Name
 	c.auditSKU = found.Order.SKU
 	return nil
 }

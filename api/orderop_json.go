@@ -44,6 +44,12 @@ func scanName(s *scanner, name string) (string, *problem) {
 	return text, cmp.Or(p, invalidIf(name, stock.CheckSKU(text)))
 }
 
+// skipReason validates a reason that only the audit log keeps, as a part of the body.
+func skipReason(s *scanner) *problem {
+	text, p := s.text("reason")
+	return cmp.Or(p, invalidIf("reason", stock.CheckText(text, 0, stock.MaxReasonBytes)))
+}
+
 const paymentIDAt = 0
 
 var paymentFields = []string{paymentIDAt: "payment_id", "revision", "amount"}
@@ -92,6 +98,9 @@ type refundBody struct{ ledger.MarkRefunded }
 func (b *refundBody) command() (ledger.Command, *stock.OrderID) { return &b.MarkRefunded, &b.Order }
 
 func (b *refundBody) scan(s *scanner, name string) (p *problem) {
+	if name == "reason" {
+		return skipReason(s)
+	}
 	b.PaymentID, p = s.text(name)
 	return p
 }
@@ -129,6 +138,8 @@ func (b *returnBody) scan(s *scanner, name string) (p *problem) {
 		b.Qty, p = scanPositive(s, name)
 	case "restock":
 		b.Restock, p = s.boolean(name)
+	case "reason":
+		p = skipReason(s)
 	}
 	return p
 }
@@ -147,6 +158,9 @@ type changeBody struct {
 func (b *changeBody) command() (ledger.Command, *stock.OrderID) { return &b.extend, &b.extend.Order }
 
 func (b *changeBody) scan(s *scanner, name string) (p *problem) {
+	if name == "reason" {
+		return skipReason(s)
+	}
 	if name == "codes" || name == "exclude" || name == "expected_total" {
 		return eitherProblem(b.terms.scan(s, name))
 	}

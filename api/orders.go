@@ -118,7 +118,7 @@ func (req *request) getOrder() *problem {
 		return &problem{code: stock.OrderNotFound}
 	}
 	out := req.do(&ledger.GetOrder{Order: id, Caller: req.caller.Name})
-	if out.Order != nil && !req.isAdmin() && out.Order.Caller != req.caller.Name {
+	if out.Order != nil && !req.reachesAllOrders() && out.Order.Caller != req.caller.Name {
 		out = stock.Outcome{Code: stock.OrderNotFound}
 	}
 	return req.writeOrder(http.StatusOK, &out)

@@ -118,7 +118,7 @@ type refReturned struct {
 
 func refReturn(b []byte) (back refReturned, v *refError) {
 	back.restock = true
-	v = refBody(b, []string{"sku", "variant", "ref", "qty", "restock"}, func(r *refParser, name string) (v *refError) {
+	v = refBody(b, []string{"sku", "variant", "ref", "qty", "restock", "reason"}, func(r *refParser, name string) (v *refError) {
 		switch name {
 		case "sku":
 			v = r.name(name, &back.sku)
@@ -130,12 +130,19 @@ func refReturn(b []byte) (back refReturned, v *refError) {
 			return first(v, refText(name, text, 0, 64))
 		case "qty":
 			back.qty, v = r.intInRange(name, 1, math.MaxInt64)
+		case "reason":
+			v = r.reason()
 		default:
 			back.restock, v = r.boolean(name)
 		}
 		return v
 	}, noCheck, noCheck)
 	return back, v
+}
+
+func (r *refParser) reason() *refError {
+	text, v := r.text("reason")
+	return first(v, refText("reason", text, 0, 256))
 }
 
 func (r *refParser) name(field string, dst *string) (v *refError) {

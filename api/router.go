@@ -51,7 +51,7 @@ func newRoute(kind routeKind, name string, handle handler) *route {
 	}
 }
 
-// allow opens a query of the admin listener to a read-only role.
+// allow opens a route of the admin listener to a role below admin.
 func (r *route) allow(role access.Role) *route {
 	r.adminRole = role
 	return r
@@ -181,7 +181,7 @@ func (rt *router) dispatch(req *request) *problem {
 	if req.r.ProtoMajor == 2 && req.r.ContentLength != 0 && !route.readsBody() {
 		transport.DiscardStreamBody(req.w, req.r)
 	}
-	req.audited = route.kind == command && rt.admin && req.auditsCommands()
+	req.audited = route.kind == command && req.auditsEveryCommand()
 	if route.kind == command && s.draining.Load() {
 		return &problem{code: stock.Draining, closeConn: true}
 	}
@@ -224,7 +224,7 @@ func (rt *router) find(r *http.Request, params *[2]string) (*route, *problem) {
 		}
 	}
 	switch {
-	case len(allow) > 0:
+	case len(allow) > 0 && rt.otherListener(r, segments) == "":
 		return nil, wrongMethod(allow)
 	case !clean:
 		return nil, &problem{code: badPath}

@@ -44,7 +44,7 @@ func (req *request) listOrders() *problem {
 
 // parseSearch rejects an empty filter, so that a shop's unset variable cannot list all orders.
 func (req *request) parseSearch() (q search.Query, p *problem) {
-	q = search.Query{Reader: req.reader(), Party: req.caller.Party(), Staff: req.router.admin, Cursor: req.query.Get("cursor")}
+	q = search.Query{Reader: req.reader(), Party: req.caller.Party(), Staff: req.isFromStaff(), Cursor: req.query.Get("cursor")}
 	q.Limit, p = pageSize(req.query, defaultPageSize, maxPageSize)
 	require := func(name string, valid bool, reason string) {
 		if !valid && req.query.Has(name) {

@@ -102,7 +102,7 @@ func New(cfg Config) (*Server, error) {
 		commonRoutes(shadowOpen))
 	s.public = s.newRouter(publicName, public, cfg.MaxConns, boundConns)
 	admin := slices.Concat(skuRoutes(), drawRoutes(), userRoutes(), promotionRoutes(), clusterRoutes(),
-		commonRoutes(shadowClosed), diagnosticRoutes(scrape))
+		staffRoutes(public), commonRoutes(shadowClosed), diagnosticRoutes(scrape))
 	if cfg.Monitor != nil {
 		admin = append(admin, monitorRoutes()...)
 	}

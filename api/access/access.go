@@ -36,7 +36,7 @@ var (
 	ErrCertificate = errors.New("access: TLS certificate")
 	ErrName        = errors.New("access: name must be 1 to 64 of A-Z a-z 0-9 . _ - and start with a letter or digit")
 	ErrShadowRole  = errors.New("access: a shadow key must have the role order or admin")
-	ErrRole        = errors.New("access: role must be order, view, read, admin or identity")
+	ErrRole        = errors.New("access: role must be order, view, read, support, admin or identity")
 )
 
 const (
@@ -54,16 +54,17 @@ type Role string
 
 // The roles.
 const (
-	RoleOrder Role = "order" // public listener only
-	RoleView  Role = "view"  // reads without user or order data, on the admin listener
-	RoleRead  Role = "read"  // like RoleView, and the audit log
-	RoleAdmin Role = "admin" // everything
+	RoleOrder   Role = "order"   // public listener only
+	RoleView    Role = "view"    // reads without user or order data, on the admin listener
+	RoleRead    Role = "read"    // like RoleView, and orders and the audit log
+	RoleSupport Role = "support" // like RoleRead, and cancels, extends, returns and marks refunds
+	RoleAdmin   Role = "admin"   // everything
 	// RoleIdentity grants no route. Its key is the HS256 secret of identity tokens.
 	RoleIdentity Role = "identity"
 )
 
 // Roles lists all roles.
-var Roles = []Role{RoleOrder, RoleView, RoleRead, RoleAdmin, RoleIdentity}
+var Roles = []Role{RoleOrder, RoleView, RoleRead, RoleSupport, RoleAdmin, RoleIdentity}
 
 // ParseRole returns the named role or ErrRole.
 func ParseRole(name string) (Role, error) {
@@ -77,6 +78,9 @@ func ParseRole(name string) (Role, error) {
 func (r Role) Includes(other Role) bool {
 	if r == other || r == RoleAdmin {
 		return true
+	}
+	if r == RoleSupport {
+		return RoleRead.Includes(other)
 	}
 	return r == RoleRead && other == RoleView
 }

@@ -142,6 +142,10 @@ func (m *Monitor) Explain(_ context.Context, q explain.Query) *explain.Explanati
 		bought := &e.Events[2]
 		bought.Total = new(int64(4750))
 		bought.PaidAmount = new(int64(5200))
+		returned := *bought
+		returned.Type = "order.returned"
+		returned.RefundAmount = bought.Total
+		e.Events = append(e.Events, returned)
 	}
 	return e.Explain(at(40).Time)
 }

@@ -313,6 +313,7 @@ func factOf(e *stock.Event) locatedFact {
 		if e.Type == stock.EventRefundDue || e.Type == stock.EventRefunded {
 			f.PaidAmount = optionalAmount(e.Amount)
 		}
+		f.RefundAmount = optionalAmount(e.RefundAmount)
 		f.Late = e.Late
 		f.Owner = strings.Clone(e.Owner)
 		f.Score = e.Score

@@ -211,7 +211,8 @@ func (l *Ledger) RefundSKU() stock.RefundSKU {
 // ListRefunds reads up to Limit unpaid refunds of a ledger, in the order of their records.
 type ListRefunds struct {
 	Reader
-	// Ledger has only the partition and the number, which also reach a deleted SKU.
+	// Ledger has the partition and the number, which also reach a deleted SKU. If it is the whole ID
+	// of an order, the page has only the refunds of that order.
 	Ledger stock.OrderID
 	Limit  int
 	// The query examines up to Examine records, starting at position From.
@@ -223,7 +224,13 @@ type ListRefunds struct {
 func (*ListRefunds) Kind() Kind { return kindListRefunds }
 
 // Target implements [Request].
-func (q *ListRefunds) Target() Target { return orderTarget(q.Ledger) }
+func (q *ListRefunds) Target() Target {
+	return orderTarget(stock.OrderID{Partition: q.Ledger.Partition, SKU: q.Ledger.SKU})
+}
+
+func (q *ListRefunds) selects(l *Ledger, f *refundRecord) bool {
+	return q.Ledger.Counter == 0 || l.orderOfRefund(f) == q.Ledger
+}
 
 func (q *ListRefunds) fields(codec *stock.Codec) {
 	codeKind(codec, kindListRefunds, 6)
@@ -248,7 +255,7 @@ func (q *ListRefunds) answer(_ *Admission, l *Ledger, _ stock.Time, _ *Flight) (
 			i += paged.PageRows - i%paged.PageRows
 			continue
 		}
-		if f.unpaid() && q.mayRead(l, f.caller) {
+		if f.unpaid() && q.mayRead(l, f.caller) && q.selects(l, f) {
 			if len(page.Refunds) == q.Limit {
 				break
 			}

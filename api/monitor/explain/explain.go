@@ -79,6 +79,8 @@ type Fact struct {
 	// Total is what the order costs. PaidAmount is what the payment has named, also for a refund.
 	Total      *int64 `json:"total,omitempty"`
 	PaidAmount *int64 `json:"paid_amount,omitempty"`
+	// RefundAmount is what to pay back for an order.returned.
+	RefundAmount *int64 `json:"refund_amount,omitempty"`
 	// Score is set for order.entered, and Won for the order.held of an entry.
 	Score     int32  `json:"score,omitempty"`
 	Won       bool   `json:"won,omitempty"`

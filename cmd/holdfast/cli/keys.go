@@ -43,10 +43,11 @@ func (a *app) newKeyCommand() *cobra.Command {
   holdfast keys new --name ops --role admin --key-file ops.key >> keys.yaml`,
 		Long: `Print a new 256-bit API key and its entry for the --api-keys file. The entry holds only a hash,
 except for the role identity: that key signs identity tokens (HS256), and the entry contains it.
+The role support finds, cancels, extends and returns the orders of every key, and marks refunds.
 To rotate a key, add a second one with the same name: idempotency keys are scoped to the name.`,
 	}
 	name := cmd.Flags().String("name", "", "caller name: 1 to 64 characters from A-Z a-z 0-9 . _ - (required)")
-	role := cmd.Flags().String("role", "", "order (public listener), view or read (read-only), admin or identity (required)")
+	role := cmd.Flags().String("role", "", "order (public listener), view or read (read-only), support, admin or identity (required)")
 	file := cmd.Flags().String("key-file", "", "new file (mode 0600) to write the key to instead of printing it")
 	shadow := cmd.Flags().Bool("shadow", false, "confine the key to shadow SKUs, for rehearsals (roles order and admin)")
 	cmd.RunE = func(*cobra.Command, []string) error { return a.newKey(*name, *role, *file, *shadow) }
@@ -56,7 +57,7 @@ To rotate a key, add a second one with the same name: idempotency keys are scope
 func (a *app) newKey(name, roleName, file string, shadow bool) error {
 	role, err := access.ParseRole(roleName)
 	if err != nil {
-		return usagef("--role must be order, view, read, admin or identity, not %q", roleName)
+		return usagef("--role must be order, view, read, support, admin or identity, not %q", roleName)
 	}
 	key, err := access.NewKey(rand.Reader)
 	if err != nil {

@@ -149,7 +149,7 @@ CALLS = {
     "fenceKey": lambda h: h.orders.fence("lamp", "k"),
     "getAvailability": lambda h: h.skus.availability("lamp"),
     "getAvailabilities": lambda h: h.skus.availabilities(["lamp"]),
-    "listRefunds": lambda h: next(h.payments.list_refunds(limit=1)),
+    "listRefunds": lambda h: next(h.payments.list_refunds(order="o", limit=1)),
     "joinQueue": lambda h: h.queues.join("lamp", {"user": "ada"}),
     "getPosition": lambda h: h.queues.position("lamp", "ticket"),
     "listSkus": lambda h: next(h.skus.list(prefix="l", shortfall=True, limit=1)),

@@ -118,7 +118,7 @@ export class Payments {
   }
 
   /** Iterates over the refunds that you still owe. `limit` is the size of a page. */
-  listRefunds(params: { limit?: number } = {}, options: CallOptions = {}): AsyncGenerator<DueRefund, void> {
+  listRefunds(params: { order?: string; limit?: number } = {}, options: CallOptions = {}): AsyncGenerator<DueRefund, void> {
     return this.#retrier.list({ method: 'GET', path: '/v1/refunds', expect: 'refunds' }, params, options);
   }
 

@@ -380,8 +380,8 @@ export interface paths {
         /**
          * List the refunds that are due
          * @description Lists the unpaid refunds of all SKUs, deleted SKUs included. A key sees only the refunds of its
-         *     name, and an admin key all. A page examines at most 4,096 records, so it may be short or empty.
-         *     Continue until next_cursor is absent.
+         *     name, and a read, support or admin key all. A page examines at most 4,096 records, so it may be
+         *     short or empty. Continue until next_cursor is absent.
          */
         get: operations["listRefunds"];
         put?: never;
@@ -1696,6 +1696,8 @@ export interface components {
             qty?: number | null;
             /** Format: int64 */
             amount?: number | null;
+            /** @description Only for the audit log. */
+            reason?: components["schemas"]["Reason"];
         };
         /** @description A call of returnOrder. See ReturnOrder. */
         ReturnItem: {
@@ -1709,6 +1711,8 @@ export interface components {
             /** Format: int64 */
             qty?: number;
             restock?: boolean;
+            /** @description Only for the audit log. */
+            reason?: components["schemas"]["Reason"];
         };
         PlaceBatch: {
             orders: components["schemas"]["BatchItem"][];
@@ -1760,6 +1764,8 @@ export interface components {
              * @description The new amount of an order with one line. Required if the order has an amount.
              */
             amount?: number | null;
+            /** @description Only for the audit log. */
+            reason?: components["schemas"]["Reason"];
         };
         ConfirmOrder: {
             payment_id: components["schemas"]["Name"];
@@ -1770,6 +1776,8 @@ export interface components {
         };
         MarkRefunded: {
             payment_id: components["schemas"]["Name"];
+            /** @description Only for the audit log. */
+            reason?: components["schemas"]["Reason"];
         };
         CancelOrder: {
             reason?: components["schemas"]["Reason"];
@@ -1787,6 +1795,8 @@ export interface components {
             qty?: number;
             /** @description Put the units on sale again. The default is true. */
             restock?: boolean;
+            /** @description Only for the audit log. */
+            reason?: components["schemas"]["Reason"];
         };
         /** @description Has either stock or variants; with codes, it needs neither. Orders are accepted while opens_at <= time < closes_at. */
         CreateSku: {
@@ -2931,7 +2941,7 @@ export interface components {
             server_time: components["schemas"]["Time"];
             node: string;
             /** @enum {string} */
-            role: "view" | "read" | "admin";
+            role: "view" | "read" | "support" | "admin";
             seconds: components["schemas"]["WatchSeconds"];
             sku: components["schemas"]["WatchSku"];
             /** @description The busiest SKUs first. */
@@ -3107,6 +3117,8 @@ export interface components {
             total?: components["schemas"]["LineSum"];
             /** @description The amount that the payment has named. */
             paid_amount?: components["schemas"]["Amount"];
+            /** @description What to pay back for this return. */
+            refund_amount?: components["schemas"]["LineSum"];
             /** @description The key name that a refund belongs to. */
             owner?: string;
             late?: boolean;
@@ -3949,6 +3961,8 @@ export interface components {
         cursor: string;
         /** @description The SKU to describe. The default is the first of skus. */
         watchedSku: components["schemas"]["SkuName"];
+        /** @description Lists only the refunds of the order with this ID. */
+        refundedOrder: components["schemas"]["OrderIdInput"];
         /** @description The ID of an order. */
         explainedOrder: components["schemas"]["OrderIdInput"];
         /** @description The SKU, together with user or key. */
@@ -5043,6 +5057,8 @@ export interface operations {
     listRefunds: {
         parameters: {
             query?: {
+                /** @description Lists only the refunds of the order with this ID. */
+                order?: components["parameters"]["refundedOrder"];
                 /** @description Page size. */
                 limit?: components["parameters"]["limit"];
                 /** @description The next_cursor of the previous page. */

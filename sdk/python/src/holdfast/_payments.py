@@ -103,11 +103,11 @@ class AsyncPayments:
         return cast(Refund, await self._write(request, retry, timeout))
 
     def list_refunds(
-        self, *, limit: int | None = None, timeout: float | None = None
+        self, *, order: str | None = None, limit: int | None = None, timeout: float | None = None
     ) -> AsyncIterator[DueRefund]:
         """Iterates over the refunds that you still owe. `limit` is the size of a page."""
         request = Request("GET", "/v1/refunds", ("refunds",))
-        return self._retrier.items(request, {"limit": limit}, timeout)
+        return self._retrier.items(request, {"order": order, "limit": limit}, timeout)
 
     async def settle(
         self,

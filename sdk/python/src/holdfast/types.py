@@ -494,6 +494,8 @@ class ChangeItem(TypedDict):
     variant: NotRequired[str | None]
     qty: NotRequired[int | None]
     amount: NotRequired[int | None]
+    reason: NotRequired[str]
+    """Only for the audit log."""
 
 
 class ReturnItem(TypedDict):
@@ -507,6 +509,8 @@ class ReturnItem(TypedDict):
     ref: NotRequired[str]
     qty: NotRequired[int]
     restock: NotRequired[bool]
+    reason: NotRequired[str]
+    """Only for the audit log."""
 
 
 BatchItem: TypeAlias = (
@@ -623,6 +627,8 @@ class UpdateOrder(TypedDict):
     """The new quantity of an order with one line."""
     amount: NotRequired[int | None]
     """The new amount of an order with one line. Required if the order has an amount."""
+    reason: NotRequired[str]
+    """Only for the audit log."""
 
 
 class ConfirmOrder(TypedDict):
@@ -637,6 +643,8 @@ class ConfirmOrder(TypedDict):
 
 class MarkRefunded(TypedDict):
     payment_id: str
+    reason: NotRequired[str]
+    """Only for the audit log."""
 
 
 class Refund(TypedDict):
@@ -663,6 +671,8 @@ class ReturnOrder(TypedDict):
     """Defaults to all remaining units. With several lines, select one."""
     restock: NotRequired[bool]
     """Put the units on sale again. The default is true."""
+    reason: NotRequired[str]
+    """Only for the audit log."""
 
 
 class AcceptedOutcome(TypedDict):

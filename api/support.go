@@ -1,0 +1,68 @@
+// This file opens orders to a shop's staff. The routes in staffRoles accept a support key, and the
+// admin listener serves them too, because the console can reach only that listener.
+//
+// Invariants:
+//
+//   - No request of a support key takes units or pays for them. So placements, payments, batches
+//     and changes of an order's lines stay closed to it.
+//   - Each command of a support key is in the audit log; see auditsEveryCommand.
+
+package api
+
+import "holdfast/api/access"
+
+// staffRoles has the role that each route needs on the admin listener.
+var staffRoles = map[string]access.Role{
+	"GET /v1/orders":               access.RoleRead,
+	"GET /v1/orders/{id}":          access.RoleRead,
+	"GET /v1/refunds":              access.RoleRead,
+	"PATCH /v1/orders/{id}":        access.RoleSupport,
+	"POST /v1/orders/{id}/cancel":  access.RoleSupport,
+	"POST /v1/orders/{id}/return":  access.RoleSupport,
+	"POST /v1/orders/{id}/refunds": access.RoleSupport,
+}
+
+// staffRoutes returns the admin listener's copies of the public routes in staffRoles.
+func staffRoutes(public []*route) (routes []*route) {
+	for _, r := range public {
+		if role, ok := staffRoles[r.name]; ok {
+			routes = append(routes, new(*r).allow(role).forShadow(shadowClosed))
+		}
+	}
+	return routes
+}
+
+// neededRole returns the role that a key with the role have must include. r is nil if no route
+// matched.
+func (rt *router) neededRole(r *route, have access.Role) access.Role {
+	switch {
+	case rt.admin && r == nil:
+		return access.RoleAdmin
+	case rt.admin:
+		return r.adminRole
+	case have == access.RoleSupport && r != nil && staffRoles[r.name] != "":
+		return access.RoleSupport
+	}
+	return access.RoleOrder
+}
+
+// reachesAllOrders reports whether an authorized request applies to the orders of every key.
+func (req *request) reachesAllOrders() bool {
+	return req.caller.Role.Includes(access.RoleRead) || req.isAdmin()
+}
+
+// auditsEveryCommand reports whether a command is audited even if it concerns the caller's own
+// order. A support key can have the name of a shop's key.
+func (req *request) auditsEveryCommand() bool { return req.isFromStaff() && req.auditsCommands() }
+
+func (req *request) isFromStaff() bool {
+	return req.router.admin || req.caller.Role == access.RoleSupport
+}
+
+// checkChangeOfLines rejects a support key, because new lines take stock and set prices.
+func (req *request) checkChangeOfLines() *problem {
+	if req.caller.Role != access.RoleSupport {
+		return nil
+	}
+	return explained(forbidden, "A support key can change only expires_at. To change the lines, use the shop's key or an admin key.")
+}
