@@ -5,8 +5,7 @@ const keyedAttempts = 3, retryMs = 1000;
 
 // rolesThatMay has the roles for each kind of control. It only hides what the node would refuse.
 export const rolesThatMay = {
-  orders: ['read', 'support', 'admin'], // see orders and their users
-  read: ['read', 'admin'], // see promotions and the audit log
+  read: ['read', 'support', 'admin'], // see orders, promotions and the audit log
   support: ['support', 'admin'], // change orders
   admin: ['admin'],
 };
@@ -67,10 +66,10 @@ export function keepDoubt(earlier, error) {
 
 // keyedSender returns a function that posts a command with an idempotency key. It keeps the key
 // while the outcome is unknown, also between calls, so each dialog needs its own sender.
-export function keyedSender() {
+export function keyedSender(newKey = () => `console-${randomID()}`) {
   let key, last;
   return async (path, body) => {
-    if (!last?.unknown) key = `console-${randomID()}`;
+    if (!last?.unknown) key = newKey();
     for (let attempt = 1; ; attempt++) {
       const headers = { 'Idempotency-Key': key, 'Idempotency-Retry': String(Boolean(last?.unknown)) };
       try {
@@ -84,6 +83,7 @@ export function keyedSender() {
   };
 }
 
+export const orderPath = (id) => `v1/orders/${encodeURIComponent(id)}`;
 export const skuPath = (sku) => `v1/skus/${encodeURIComponent(sku)}`;
 export const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 

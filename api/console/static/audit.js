@@ -2,7 +2,7 @@
 
 import { call } from './api.js';
 import { card, h, table } from './dom.js';
-import { moment, number, words } from './format.js';
+import { moment, number, orderLink, words } from './format.js';
 
 const pageSize = 100;
 const refreshMs = 3000; // Every request reads a file on every node.
@@ -58,6 +58,10 @@ function commands(entries) {
 }
 
 const actions = [
+  [/^POST \/v1\/orders\/(\w+)\/cancel$/, 'Cancel order'],
+  [/^POST \/v1\/orders\/(\w+)\/return$/, 'Return units of order'],
+  [/^POST \/v1\/orders\/(\w+)\/refunds$/, 'Mark a refund of order'],
+  [/^PATCH \/v1\/orders\/(\w+)$/, 'Change order'],
   [/^POST .*\/freeze$/, 'Freeze'],
   [/^POST .*\/unfreeze$/, 'Unfreeze'],
   [/^POST .*\/cluster\/reopen$/, 'Reopen after a restore'],
@@ -80,8 +84,11 @@ const actions = [
 function row(e, now) {
   const { reason, expected, ...change } = e.change?.constructor === Object ? e.change : {};
   const [pattern, verb] = (e.event !== 'denied' && actions.find(([p]) => p.test(e.call))) || [];
-  const action = verb ? [verb, e.call.match(pattern)[1], e.sku].filter(Boolean).join(' ') : e.call;
-  const fields = Object.entries(change).map(([name, v]) => `${name} ${expected?.[name] === undefined ? '' : `${valueText(expected[name])} → `}${valueText(v)}`);
+  const target = verb && e.call.match(pattern)[1];
+  const subject = e.call.includes(' /v1/orders/') ? h('a', { href: orderLink(target) }, target) : target || e.sku;
+  const action = verb ? [verb, subject && [' ', subject]] : e.call;
+  const fields = Object.entries(change).filter(([name, v]) => name !== 'ref' || v)
+    .map(([name, v]) => `${name} ${expected?.[name] === undefined ? '' : `${valueText(expected[name])} → `}${valueText(v)}`);
   if (e.omitted) fields.push(`${number(e.omitted)} earlier denials omitted`);
   const [colour, text] = result(e);
   return h('tr',

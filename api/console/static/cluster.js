@@ -4,8 +4,7 @@ import { rebalance, transfer } from './actions.js';
 import { call, consoleURL } from './api.js';
 import { meter } from './charts.js';
 import { card, h, pill, table } from './dom.js';
-import { explainLink } from './explain.js';
-import { clock, compact, eventText, millis, moment, number, percent } from './format.js';
+import { clock, compact, eventText, millis, moment, number, orderLink, percent } from './format.js';
 import { latencyPanel, pipelinePanel, ratePanel } from './traffic.js';
 
 const shownEvents = 12, shownChanges = 5;
@@ -137,6 +136,6 @@ export function eventList(events, most) {
   return h('ul.events', newest.map((e) => h('li',
     h('time.note', clock(e.at)),
     h('span', { 'data-colour': (e.type === 'node_unreachable' || e.type === 'frozen') && 'bad' }, eventText(e)),
-    e.order && h('span.note', h('a', { href: explainLink({ order: e.order }) }, e.order)),
+    e.order && h('span.note', h('a', { href: orderLink(e.order) }, e.order)),
     e.available != null && h('span.note', `${number(e.available)} available`))));
 }

@@ -38,6 +38,9 @@ export function amount(minor, code = currency()) {
   return money.format(`${minor}E-${money.resolvedOptions().maximumFractionDigits}`);
 }
 
+export const amountUnit = () => `in ${currency() || 'minor units, such as cents'}`;
+export const amountWithUnit = (minor) => (currency() ? amount(minor) : `${amount(minor)} (${amountUnit()})`);
+
 // Times are in the browser's time zone, and name it. Only the ticks of a chart use timeOfDay.
 const withZone = new Intl.DateTimeFormat('en-GB', { timeStyle: 'long' });
 export const timeOfDay = (time) => new Date(time).toLocaleTimeString('en-GB');
@@ -49,6 +52,14 @@ export const zoneName = withZone.resolvedOptions().timeZone;
 export function moment(time, now) {
   const day = (t) => new Date(t).toLocaleDateString('en-GB', { day: 'numeric', month: 'short', year: 'numeric' });
   return day(time) === day(now) ? clock(time) : `${day(time)} ${clock(time)}`;
+}
+
+export const orderLink = (id) => `#order/${encodeURIComponent(id)}`;
+
+// ordersLink omits the empty filters.
+export function ordersLink(query = {}) {
+  const filters = Object.entries(query).filter(([, value]) => value);
+  return filters.length > 0 ? `#orders/${new URLSearchParams(filters)}` : '#orders';
 }
 
 export const saleLink = (sku) => (sku ? `#sale/${encodeURIComponent(sku)}` : '#sale');
@@ -67,6 +78,11 @@ export function decode(text) {
 // itemName names a SKU, or one of its variants.
 export const itemName = (sku, variant) => (variant ? `${sku} (${variant})` : sku);
 
+export function lineText({ sku, variant, kind, ref, qty, returned_qty: returned }) {
+  const label = kind === 'goods' ? ref && ` “${ref}”` : ` (${kind} of ${ref})`;
+  return `${number(qty)} × ${itemName(sku, variant)}${label ?? ''}${returned ? ` (${number(returned)} returned)` : ''}`;
+}
+
 export const words = (code) => code.replaceAll('_', ' ');
 
 const states = {
@@ -82,6 +98,33 @@ const states = {
 
 // saleState returns the colour class, symbol and label of a SKU's state.
 export const saleState = (state) => states[state] ?? ['muted', '○', words(state)];
+
+export const orderStates = {
+  held: ['held', '●'],
+  open: ['held', '○'],
+  entered: ['available', '○'],
+  confirmed: ['good', '✓'],
+  returned: ['muted', '■'],
+  cancelled: ['muted', '■'],
+  expired: ['muted', '■'],
+  lost: ['muted', '■'],
+};
+
+// orderState is like saleState, for an order.
+export const orderState = (state) => [...orderStates[state] ?? ['muted', '○'], state];
+
+const refundReasons = {
+  duplicate: 'Charged twice',
+  too_late: 'Paid after the deadline',
+  cancelled: 'Paid after the cancellation',
+  returned: 'Paid after the return',
+  changed: 'Paid for items that had changed',
+  underpaid: 'Paid less than the total',
+  not_won: 'Paid for an entry that had not won',
+  unreported: 'Never reported as a payment',
+};
+
+export const refundReason = (code) => refundReasons[code] ?? refusal(code);
 
 const refusals = {
   limit_exceeded: 'Limit per user reached',

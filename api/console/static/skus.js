@@ -4,8 +4,7 @@
 import { call, may, skuPath } from './api.js';
 import { ask, askAfter, inform } from './dialog.js';
 import { h, pagerBar, table } from './dom.js';
-import { explainLink } from './explain.js';
-import { clock, editLink, itemName, moment, number, plural, saleLink, saleState, skusLink, sum } from './format.js';
+import { clock, editLink, itemName, moment, number, orderLink, plural, saleLink, saleState, skusLink, sum } from './format.js';
 import { findVariant, scanVariants, variantField } from './variants.js';
 
 const pageSize = 25;
@@ -242,7 +241,7 @@ async function showShortfall(state, { sku, variant }) {
   const unitsOf = (o) => sum(o.lines.filter((line) => line.sku === sku && line.variant === variant).map((line) => line.qty));
   const listed = sum(orders.map(unitsOf));
   const orderRow = (o) => h('tr',
-    h('th', { scope: 'row' }, h('a', { href: explainLink({ order: o.id }) }, o.id), h('div.note', o.user)),
+    h('th', { scope: 'row' }, h('a', { href: orderLink(o.id) }, o.id), h('div.note', o.user)),
     h('td.right', number(unitsOf(o))),
     h('td.right.when', o.expires_at && moment(o.expires_at, state.now)));
   inform(`${name} is ${plural(shortfall, 'unit')} short`,

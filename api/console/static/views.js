@@ -17,17 +17,27 @@ import { saleActions } from './actions.js';
 import { auditView, loadAudit } from './audit.js';
 import { clusterView, loadCluster } from './cluster.js';
 import { creationView, editorActions, editorHeading, editorUnsaved, editorView, loadEditor, openCreation, openEditor } from './editor.js';
-import { explainView, loadExplain, openExplain } from './explain.js';
-import { decode, saleLink, skusLink } from './format.js';
+import { decode, ordersLink, saleLink, skusLink } from './format.js';
 import { limitsView, loadLimits } from './limits.js';
+import { loadOrder, openOrder, orderActions, orderHeading, orderView } from './order.js';
+import { loadOrders, openOrders, ordersActions, ordersView } from './orders.js';
 import { loadPromotions, openPromotions, promotionsView } from './promotions.js';
+import { loadRefunds, refundsActions, refundsView } from './refunds.js';
 import { saleHeading, saleView } from './sale.js';
 import { loadSKUs, openSKUs, skusActions, skusView } from './skus.js';
 import { loadVariants } from './variants.js';
 
 export const views = {
   sale: { title: 'Sale', describe: saleView, load: loadVariants, heading: saleHeading, actions: saleActions, link: (s) => saleLink(s.sku) },
-  explain: { title: 'Explain', needs: 'orders', describe: explainView, open: openExplain, load: loadExplain },
+  orders: {
+    title: 'Orders', needs: 'read', describe: ordersView, open: openOrders, load: loadOrders, actions: ordersActions,
+    link: (s) => ordersLink(s.view === 'order' ? s.orders?.query : {}),
+  },
+  order: {
+    title: 'Order', parent: 'orders', needs: 'read', describe: orderView, open: openOrder, load: loadOrder,
+    heading: orderHeading, actions: orderActions,
+  },
+  refunds: { title: 'Refunds', needs: 'read', describe: refundsView, open: () => ({}), load: loadRefunds, actions: refundsActions },
   skus: {
     title: 'SKUs', describe: skusView, open: (rest) => openSKUs(decode(rest)), load: loadSKUs, actions: skusActions,
     link: (s) => skusLink(s.skus.prefix),

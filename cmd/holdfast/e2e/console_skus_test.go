@@ -172,7 +172,7 @@ func checkCart(b *browser, node consoleNode) {
 	b.Press(".shortfall")
 	b.Await("dialog tbody a", placed.ID)
 	b.Press("dialog tbody a")
-	b.Await(".summary", "holds 1 unit of seat")
+	b.Await(".timeline", "Held1 ")
 	b.Await(".timeline", "shoe-02")
 }
 

@@ -38,7 +38,7 @@ func launchConsole(t *testing.T) consoleNode {
 	t.Helper()
 	c := consoleNode{keys: make(map[access.Role]string)}
 	var entries string
-	for _, role := range []access.Role{access.RoleAdmin, access.RoleRead, access.RoleView, access.RoleOrder} {
+	for _, role := range []access.Role{access.RoleAdmin, access.RoleSupport, access.RoleRead, access.RoleView, access.RoleOrder} {
 		c.keys[role] = "hf_" + rand.Text()
 		entry, err := access.KeyFileLine(access.Caller{Name: string(role) + "-key", Role: role}, c.keys[role])
 		if err != nil {
@@ -163,7 +163,7 @@ func TestConsole(t *testing.T) {
 	checkRoles(b, node)
 	b.Press("#sign-out")
 	b.signIn(node.keys[access.RoleRead])
-	b.Await("nav", "Explain")
+	b.Await("nav", "Orders")
 	checkExplain(b, node)
 }
 
@@ -204,8 +204,8 @@ func TestConsoleShowsADraw(t *testing.T) {
 	var facts string
 	for _, user := range []string{"ada", "bob"} {
 		b.Until("the entry's end is explained", func() bool {
-			b.Open(page + "#explain/sku=ticket&user=" + user)
-			b.Until("the search ends", func() bool { return b.Text(".verdict, .error") != "" })
+			b.Open(page + "#orders/sku=ticket&q=" + user)
+			b.Until("the search ends", func() bool { return b.Text(".verdict") != "" })
 			return strings.Contains(b.Text(".timeline"), "Won") || strings.Contains(b.Text(".timeline"), "Lost")
 		})
 		facts += b.Text(".timeline")
@@ -222,7 +222,7 @@ func checkExplain(b *browser, node consoleNode) {
 	if _, err := node.client.PlaceOrder(waittest.Context(b.t), "late", client.NewOrder{SKU: "sneaker", User: "ada"}); client.CodeOf(err) != "frozen" {
 		b.t.Fatal(err)
 	}
-	b.Open(node.url + "#explain/sku=sneaker&user=ada")
+	b.Open(node.url + "#orders/sku=sneaker&q=ada")
 	b.Await("#verdict", "Sales frozen")
 	b.Await(".summary", "ada sent 1 order")
 	_, err := node.client.CreateSKU(waittest.Context(b.t), client.SKUSpec{SKU: "cap", Stock: 1, HoldTTLMS: 3_600_000})
@@ -234,6 +234,8 @@ func checkExplain(b *browser, node consoleNode) {
 	b.Press("nav a[href='#cluster']") // The Sale view hides orders during an alert.
 	b.Await(".events", "ada: order held")
 	b.Press(".events a")
+	b.Await(".timeline", "Held1 unit")
+	b.searchOrders("cart", "cap") // an idempotency key
 	b.Await(".summary", "of ada holds 1 unit of cap")
 }
 
@@ -249,7 +251,7 @@ func checkRoles(b *browser, node consoleNode) {
 	b.Open(node.url + "#key=" + node.keys[access.RoleView])
 	b.Await("#equation", "stock 1,050")
 	if address, header := b.Eval("location.href"), b.Text("header"); address != node.url+"#sale" ||
-		strings.Contains(header, "Adjust") || strings.Contains(header, "Audit") || strings.Contains(header, "Explain") {
+		strings.Contains(header, "Adjust") || strings.Contains(header, "Audit") || strings.Contains(header, "Orders") {
 		b.t.Errorf("a wall display at %s offers: %s", address, header)
 	}
 }
@@ -291,9 +293,7 @@ func TestConsoleEscapesInput(t *testing.T) {
 	if _, err := c.PlaceOrder(waittest.Context(t), "k", client.NewOrder{SKU: name, User: reason}); client.CodeOf(err) != "frozen" {
 		t.Fatal(err)
 	}
-	b.Press("nav a[href='#explain']")
-	b.Await("main", "Find out why")
-	b.TypeInto("[name=subject]", reason+kb.Enter)
+	b.searchOrders(reason, name)
 	shows(".summary", reason+" sent 1 order")
 	if failed := b.Failed(); len(failed) > 0 {
 		t.Errorf("failed requests: %q", failed)
@@ -352,11 +352,9 @@ func TestConsoleAccessibility(t *testing.T) {
 	// The sale has ended, so the order is refused.
 	_, _ = c.PlaceOrder(waittest.Context(t), "late", client.NewOrder{SKU: sku, User: "ada"})
 	f.Nodes[2].Kill()
-	b.Press("nav a[href='#explain']")
-	b.Await("main", "Find out why")
-	b.TypeInto("[name=subject]", "ada"+kb.Enter)
+	b.searchOrders("ada", sku)
 	b.Await(".verdict", "The facts of n3 are missing")
-	b.CheckAccessible(axe, "Explain")
+	b.CheckAccessible(axe, "Refusals of a user")
 }
 
 // submitUntilDone repeats an action, which can time out on a busy machine.
