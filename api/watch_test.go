@@ -41,7 +41,7 @@ func TestRoles(t *testing.T) {
 					t.Errorf("%s, admin listener %t, %s: status %d", role, rt.admin, r.name, a.status)
 				case !want && calls != s.core.Calls()+int64(len(s.cluster.Calls())):
 					t.Errorf("%s, %s: a forbidden request was executed", role, r.name)
-				case slices.Contains(support, r.name): // These show users, and have their own tests.
+				case slices.Contains(support, r.name): // See support_test.go.
 				case want && granted[role] != nil && (a.status != 200 || r.kind == command || strings.Contains(a.body, "secret-")):
 					t.Errorf("%s, %s: %d %.200s", role, r.name, a.status, a.body)
 				}

@@ -211,8 +211,8 @@ func (l *Ledger) RefundSKU() stock.RefundSKU {
 // ListRefunds reads up to Limit unpaid refunds of a ledger, in the order of their records.
 type ListRefunds struct {
 	Reader
-	// Ledger has the partition and the number, which also reach a deleted SKU. If it is the whole ID
-	// of an order, the page has only the refunds of that order.
+	// Ledger has the partition and the number, which also reach a deleted SKU. If it is the whole
+	// ID of an order, the page has only the refunds of that order.
 	Ledger stock.OrderID
 	Limit  int
 	// The query examines up to Examine records, starting at position From.
