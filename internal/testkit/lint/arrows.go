@@ -115,6 +115,7 @@ var restrictions = []restriction{
 	{"sdk/conformance/godriver", []string{"client"}}, // A driver sees only what a shop sees.
 	{"sdk/examples", []string{"client"}},
 	{"sdk/examples/shop", []string{"client", "sdk/sdktest"}},
+	{"sdk/examples/spring-shop", []string{"sdk/sdktest", "storage/mysqltest"}},
 }
 
 // forTests adds to the restriction of a directory, for test files and test support.
