@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -73,6 +74,7 @@ func TestDocsChartOfTheComparison(t *testing.T) {
 	}
 	docstest.File(t, "docs/images/compare.svg", svg)
 	docstest.Section(t, "README.md", "chart of the comparison", "\n!["+alt+"](docs/images/compare.svg)\n\n")
+	docstest.Section(t, "README.zh-CN.md", "chart of the comparison", "\n!["+inChinese(t, alt)+"](docs/images/compare.svg)\n\n")
 	docstest.Section(t, "docs/reference/benchmarks.md", "chart of the comparison", "\n!["+alt+"](../images/compare.svg)\n\n")
 }
 
@@ -126,6 +128,41 @@ func TestDocsChartOfLatency(t *testing.T) {
 	for page, dir := range map[string]string{"README.md": "docs", "docs/reference/benchmarks.md": ".."} {
 		docstest.Section(t, page, "chart of latency", format.When(svg != "", text+"("+dir+"/images/latency.svg)\n")+"\n")
 	}
+	text = fmt.Sprintf("\n下图中，秒杀的下单和支付请求按预定节奏到达，所有等待时间都计入延迟。"+
+		"每个点取 %d 轮测试的中位数，每轮 %g 秒。曲线止于该系统还能跟上的最高速率。\n\n![%s](docs/images/latency.svg)\n",
+		c.Rounds, c.DurationS, inChinese(t, alt))
+	docstest.Section(t, "README.zh-CN.md", "chart of latency", format.When(svg != "", text)+"\n")
+}
+
+// chinesePhrases has patterns and their translations, in the order in which they are applied.
+var chinesePhrases = [][2]string{
+	{`Bar chart of operations per second`, "每秒操作数的柱状图"},
+	{`Line charts of latency against offered load`, "延迟随负载变化的折线图"},
+	{`A drop, ordered and paid`, "秒杀下单并支付"},
+	{`Hold, pay, expire`, "预扣、支付、超时释放"},
+	{`Median latency of one caller`, "单并发的延迟中位数"},
+	{`One order per request`, "每个请求一笔订单"},
+	{`Batches of ([\d,]+)`, "每批 $1 笔"},
+	{`Carts`, "购物车"},
+	{`client`, "客户端"},
+	{`callers`, "并发"},
+	{` with grouping ?`, "（合并请求）"},
+	{` with (\d+) shards? ?`, "（$1 个分片）"},
+	{`p50 (\S+) and p99 (\S+) at (\S+) per second`, "每秒 $3 次时 p50 为 $1、p99 为 $2"},
+	{`, `, "，"},
+	{`: `, "："},
+	{`\.( |$)`, "。"},
+}
+
+// inChinese translates the text alternative of a chart.
+func inChinese(t *testing.T, alt string) string {
+	for _, phrase := range chinesePhrases {
+		alt = regexp.MustCompile(phrase[0]).ReplaceAllString(alt, phrase[1])
+	}
+	if word := regexp.MustCompile(`\b[a-z]{3,}\b`).FindString(alt); word != "" {
+		t.Errorf("add a translation of %q to chinesePhrases: %s", word, alt)
+	}
+	return alt
 }
 
 func TestCurveCountsARoundThatFellBehindAsSlowest(t *testing.T) {

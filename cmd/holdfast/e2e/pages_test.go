@@ -44,6 +44,7 @@ var testedPages = []struct {
 	{page: "docs/guides/promotions.md", needs: [][2]string{{"curl", "curl"}, {"jq", "jq"}}, guide: true},
 	{page: "docs/tutorials/checkout.md", needs: [][2]string{{"curl", "curl"}, {"jq", "jq"}}, guide: true},
 	{page: "docs/guides/codes.md", needs: [][2]string{{"curl", "curl"}, {"jq", "jq"}}, guide: true},
+	{page: "docs/guides/from-redis.md", needs: [][2]string{{"redis-server", "redis-server"}, {"jq", "jq"}, {"sqlite3", "sqlite3"}}, guide: true},
 	{page: "docs/guides/reconciliation.md", needs: [][2]string{{"curl", "curl"}, {"jq", "jq"}}, guide: true},
 	{page: "docs/operating/rehearsal.md", needs: [][2]string{{"jq", "jq"}}, guide: true},
 	{page: "docs/operating/recovery.md", needs: [][2]string{{"awk", "mawk"}}, guide: true},
