@@ -60,6 +60,7 @@ var rules = []rule{
 	{"cited-tests", checkCitedTests},
 	{"references", checkReferences},
 	{"index", checkIndex},
+	{"translations", checkTranslations},
 	{"promises", checkPromises},
 	{"shared-resources", checkSharedResources},
 }

@@ -25,7 +25,7 @@ func one(path, text string) map[string]string { return map[string]string{path: t
 func TestRules(t *testing.T) {
 	seen := map[string][2]int{}
 	for _, s := range slices.Concat(layoutSamples(), importSamples(), groupSamples(), shapeSamples(), bannedSamples(),
-		statementSamples(), pageSamples(), proseSamples(), commandSamples()) {
+		statementSamples(), pageSamples(), proseSamples(), translationSamples(), commandSamples()) {
 		counts := seen[s.rule]
 		if len(s.want) > 0 {
 			counts[0]++
@@ -348,6 +348,23 @@ func proseSamples() []sample {
 		{"markers", "part of a word", comment("The parser understands masks."), nil},
 		{"anchors", "missing", one("a.md", "# A\n[b](#b)"), []string{"a.md:2: #b"}},
 		{"anchors", "present", one("a.md", "# A, b\n[b](a.md#a-b)"), nil},
+	}
+}
+
+func translationSamples() []sample {
+	const original = "# Sale\nThree nodes sell 1,000 units with `serve`: [more](b.md).\n## Run\n```sh\n# now\nrun --fast\n```\n"
+	const translated = "# 秒杀\n[用](b.zh-CN.md) `serve` 卖 1,000 件，需要 3 个节点。\n## 运行\n```sh\n# now\nrun --fast\n```\n"
+	with := func(from, to string) map[string]string {
+		return map[string]string{"a.md": original, "a.zh-CN.md": strings.Replace(translated, from, to, 1)}
+	}
+	return []sample{
+		{"translations", "equal in another order", with("", ""), nil},
+		{"translations", "another figure", with("1,000", "1,001"), []string{"a.zh-CN.md:1: 1,000", "a.zh-CN.md:1: 1,001"}},
+		{"translations", "a figure in words is missing", with("3", "几"), []string{`a.zh-CN.md:1: "3"`}},
+		{"translations", "another command", with("fast", "slow"), []string{"a.zh-CN.md:3: --fast", "a.zh-CN.md:3: --slow"}},
+		{"translations", "a name is missing", with("`serve`", ""), []string{"a.zh-CN.md:1: serve"}},
+		{"translations", "a link is missing", with("(b.zh-CN.md)", ""), []string{"a.zh-CN.md:1: b.md"}},
+		{"translations", "a section is missing", with("## ", ""), []string{"a.zh-CN.md:0: 1 headings"}},
 	}
 }
 
