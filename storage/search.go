@@ -16,7 +16,7 @@ import (
 )
 
 // SearchRows is the most orders that a step examines.
-const SearchRows = 4096
+const SearchRows = 2048
 
 // ErrNotSearchable means that the node's sink lacks orders of the partitions.
 var ErrNotSearchable = errors.New("storage: the sink lacks orders of the shard")

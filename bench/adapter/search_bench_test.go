@@ -40,7 +40,7 @@ func BenchmarkSearch(b *testing.B) {
 		skus[i] = sale.SKU{Name: fmt.Sprint("sku-", i), Stock: 100, LimitPerUser: 1, HoldTTL: time.Hour}
 	}
 	benchtest.Must(b, nodes.Create(b.Context(), skus))
-	s.place(*searchOrders, func(i int64) (string, string) {
+	s.place(skus, *searchOrders, func(i int64) (string, string) {
 		return skus[i%int64(len(skus))].Name, fmt.Sprint("user-", i/searchBenchPerUser)
 	})
 	var reads, rates []float64
@@ -80,8 +80,9 @@ func (s *searchBench) catchUp() {
 }
 
 // place returns the rate at which n orders are accepted.
-func (s *searchBench) place(n int64, orderOf func(i int64) (sku, user string)) float64 {
+func (s *searchBench) place(skus []sale.SKU, n int64, orderOf func(i int64) (sku, user string)) float64 {
 	log := sale.NewLog(cartBenchClients)
+	log.AddSKUs(skus...)
 	var next atomic.Int64
 	var clients sync.WaitGroup
 	start := time.Now()
@@ -112,7 +113,7 @@ func (s *searchBench) nextUser() string {
 func (s *searchBench) compareReads() float64 {
 	s.catchUp()
 	var byUser, byID time.Duration
-	for i := range 300 {
+	for i := range 150 {
 		c := s.nodes.Nodes[i%len(s.nodes.Nodes)].Client
 		start := time.Now()
 		page, err := c.Orders(s.Context(), client.OrderFilter{User: s.nextUser()}, "", 0)
@@ -148,19 +149,19 @@ func (s *searchBench) sell(staff int) float64 {
 			}
 		})
 	}
-	return s.place(sku.Stock, func(i int64) (string, string) { return sku.Name, fmt.Sprint("buyer-", i) })
+	return s.place([]sale.SKU{sku}, sku.Stock, func(i int64) (string, string) { return sku.Name, fmt.Sprint("buyer-", i) })
 }
 
-// search follows the cursors up to the first orders.
+// search follows the cursors up to the first orders. It completes its page after ctx has ended, so
+// that no scan is left to slow down the next sale.
 func (s *searchBench) search(ctx context.Context, c *client.Client, f client.OrderFilter) {
 	f.AllUsers = true
-	for cursor := ""; ; {
-		page, err := c.Orders(ctx, f, cursor, 0)
-		if err == nil {
-			s.pages.Add(1)
-		} else if ctx.Err() == nil {
+	for cursor := ""; ctx.Err() == nil; {
+		page, err := c.Orders(s.Context(), f, cursor, 0)
+		if err != nil {
 			s.Error(err)
 		}
+		s.pages.Add(1)
 		cursor = page.NextCursor
 		if cursor == "" || len(page.Orders) > 0 {
 			return

@@ -17,12 +17,12 @@ const (
 	rowCost          = 30 * time.Nanosecond   // for each unit of stock.Found.Work
 	orderCost        = 10 * time.Microsecond  // reading and encoding an order of the page
 	databaseReadCost = time.Millisecond       // connecting, and reading one order
-	databaseStepCost = 10 * time.Millisecond  // examining storage.SearchRows orders
+	databaseStepCost = 8 * time.Millisecond   // examining storage.SearchRows orders
 )
 
 const (
-	// A pacer grants a fortieth of one processor during a sale, and otherwise half of it.
-	saleSlowdown  = 40
+	// A pacer grants a fiftieth of one processor during a sale, and otherwise half of it.
+	saleSlowdown  = 50
 	quietSlowdown = 2
 	// saleChanges is the number of changed rows per second from which a node is in a sale. It is
 	// measured over at least samplePeriod.
@@ -31,7 +31,7 @@ const (
 	// saleCooldown keeps a short stall from counting as the end of a sale.
 	saleCooldown = time.Second
 	// burst is the longest idle time whose budget is saved, so that a small search need not wait.
-	burst = 250 * time.Millisecond
+	burst = 100 * time.Millisecond
 )
 
 // pacer is a token bucket for processor time. Steps start in the order of their arrival, so
@@ -91,11 +91,12 @@ func (p *pacer) slowdownLocked(now time.Time) time.Duration {
 	if p.changes == nil {
 		return 0
 	}
-	if elapsed := now.Sub(p.sampledAt); elapsed >= samplePeriod {
-		sample := p.changes()
-		if float64(sample-p.sample) >= saleChanges*elapsed.Seconds() {
-			p.saleUntil = now.Add(saleCooldown)
-		}
+	sample := p.changes()
+	elapsed := now.Sub(p.sampledAt)
+	if float64(sample-p.sample) >= saleChanges*max(elapsed, samplePeriod).Seconds() {
+		p.saleUntil = now.Add(saleCooldown)
+	}
+	if elapsed >= samplePeriod {
 		p.sample = sample
 		p.sampledAt = now
 	}

@@ -16,7 +16,7 @@ const (
 	// indexedUsers is the number of a SKU's users that the index has. A SKU with rows of further
 	// users is crowded, and every search looks into it. Few SKUs are that large, and most orders of
 	// a flash sale thus cost the index neither time nor memory.
-	indexedUsers = 1 << 15
+	indexedUsers = 1 << 13
 	// fewSKUs is the most entries with one hash in userIndex.few, where each insert reads them.
 	fewSKUs = 8
 )
@@ -29,7 +29,11 @@ type userIndex struct {
 	few     hashindex.Index
 	many    map[uint32]skuNumbers
 	crowded skuNumbers
+	// added waits for insertAddedLocked, which must precede any other use of few and many.
+	added []indexEntry
 }
+
+type indexEntry struct{ hash, number uint32 }
 
 // skuNumbers is sorted.
 type skuNumbers []uint32
@@ -67,6 +71,29 @@ func (x *userIndex) appendFew(numbers []uint32, hash uint32) []uint32 {
 func (x *userIndex) add(hash, number uint32) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
+	x.added = append(x.added, indexEntry{hash, number})
+	if len(x.added) == hashindex.BatchSize {
+		x.insertAddedLocked()
+	}
+}
+
+// insertAddedLocked overlaps the cache misses of the entries, which are half of their cost.
+func (x *userIndex) insertAddedLocked() {
+	if len(x.added) == 0 {
+		return
+	}
+	var prefetcher hashindex.Prefetcher
+	for _, e := range x.added {
+		prefetcher.AddIndex(&x.few, e.hash)
+	}
+	prefetcher.Fetch()
+	for _, e := range x.added {
+		x.insertLocked(e.hash, e.number)
+	}
+	x.added = x.added[:0]
+}
+
+func (x *userIndex) insertLocked(hash, number uint32) {
 	if numbers, ok := x.many[hash]; ok {
 		x.many[hash] = numbers.with(number)
 		return
@@ -91,6 +118,7 @@ func (x *userIndex) add(hash, number uint32) {
 func (x *userIndex) remove(hash, number uint32) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
+	x.insertAddedLocked()
 	switch numbers := x.many[hash]; len(numbers) {
 	case 0:
 		x.few.Remove(hash, number)
@@ -114,6 +142,7 @@ func (x *userIndex) setCrowded(number uint32, crowded bool) {
 func (x *userIndex) candidates(user string, r Reach, n int) skuNumbers {
 	hash := nameHash(xxhash.Sum64String(user))
 	x.mu.Lock()
+	x.insertAddedLocked()
 	all := x.appendFew(slices.Concat(x.many[hash].highest(r, n), x.crowded.highest(r, n)), hash)
 	x.mu.Unlock()
 	slices.Sort(all)

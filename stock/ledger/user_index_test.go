@@ -27,7 +27,7 @@ func (b *Book) FindAll(q FindOrders) (ids []stock.OrderID) {
 // SurplusIndexEntries returns the entries of the user index minus the entries that it should have.
 func (b *Book) SurplusIndexEntries() int {
 	x := b.journal.users
-	n := x.few.Len() + len(x.crowded)
+	n := x.few.Len() + len(x.crowded) + len(x.added)
 	for _, numbers := range x.many {
 		n += len(numbers)
 	}
@@ -104,6 +104,25 @@ func BenchmarkUserIndex(b *testing.B) {
 				b.ReportMetric(float64(with-heap())/orders, "B/order")
 				book.Hash() // keeps the rest alive
 			}
+		})
+	}
+}
+
+// BenchmarkSearchWork measures a unit of work, which the pacer of cluster/search estimates.
+func BenchmarkSearchWork(b *testing.B) {
+	const skus = 2500
+	book, _ := soldBook(b, skus, 100*skus, func(i int) (int, int) { return i % skus, i })
+	for name, filter := range map[string]stock.OrderFilter{"none": {}, "payment": {PaymentID: "unknown"}, "sku": {SKU: "sku-7"}} {
+		b.Run("filter="+name, func(b *testing.B) {
+			work := 0
+			for b.Loop() {
+				for spans := []stock.RowSpan{{High: stock.TopRow}}; len(spans) > 0; {
+					found := (&FindOrders{Filter: filter, Span: spans[0], Limit: 100}).AnswerShard(book, nil).Page.Found
+					work += found.Work
+					spans = found.Rest
+				}
+			}
+			b.ReportMetric(float64(b.Elapsed())/float64(work), "ns/work")
 		})
 	}
 }
