@@ -9,6 +9,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"holdfast/cluster/search"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
 )
@@ -120,6 +121,20 @@ func TestListsRejectBadQueries(t *testing.T) {
 			t.Errorf("%s: field %v", call, got)
 		}
 	}
+}
+
+// partialOrderPage returns the page of a search whose first step uses up the node's budget.
+func partialOrderPage(t *testing.T) string {
+	s := newFixture(t, func(c *Config) {
+		c.Search = search.Config{Database: new(search.Database), Changes: func() int64 { return 0 }}
+	})
+	found := &stock.Found{Rest: []stock.RowSpan{{High: 1}}, Work: 1 << 30, Evicted: true}
+	s.core.Before = fixedOutcome(stock.Outcome{Code: stock.OK, Page: &stock.Page{Found: found}})
+	page := s.public("GET /v1/orders", "").body
+	if bound := s.want(s.public("GET /v1/orders", ""), 503, "overloaded")["bound"]; bound != boundSearches {
+		t.Errorf("the next search has the bound %v", bound)
+	}
+	return page
 }
 
 // refundsOf makes n refunds of a new SKU due, and returns their payment IDs.

@@ -179,6 +179,7 @@ func TestEveryDocumentedFieldOccurs(t *testing.T) {
 	seen.addText(t, "Reopened", s.admin("POST /v1/cluster/reopen", "").body)
 	s.core.Before = fixedOutcome(stock.Outcome{Code: stock.OK, Refund: &stock.Refund{Reason: stock.RefundTooLate}})
 	seen.addText(t, "Payment", s.public(pay, `{"payment_id":"after the eviction"}`).body)
+	seen.addText(t, "OrderPage", partialOrderPage(t))
 	seen.addText(t, "Sku", newTwins(t).using(shadowKey).admin("PUT /v1/skus/cap", `{"stock":1}`).body)
 
 	for name, schema := range spec().Components.Schemas {
