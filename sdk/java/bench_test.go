@@ -22,7 +22,7 @@ const (
 	hotSKU    = "hot"
 	warmup    = time.Second
 	measured  = 3 * time.Second
-	jitWarmup = 8 * time.Second
+	jitWarmup = 15 * time.Second // per style; the compiler shares the cores with the nodes
 )
 
 // load places orders, and returns their rate after the warm-up and the number of all of them.
@@ -33,7 +33,7 @@ type load func(nodes string, duration time.Duration) (rate float64, accepted int
 // all three sides, in alternating order and each on three new node processes. One JVM with default
 // flags serves all iterations after a warm-up, as in a shop. The goal is a median ratio of 0.6.
 //
-//	go test ./sdk/java -run '^$' -bench OrdersAgainstGo -benchtime 5x
+//	go test ./sdk/java -run '^$' -bench OrdersAgainstGo -benchtime 4x
 func BenchmarkOrdersAgainstGo(b *testing.B) {
 	javaLoad := startJVM(b)
 	loads := map[string]load{"go": goLoad(b), "async": javaLoad("async"), "blocking": javaLoad("blocking")}

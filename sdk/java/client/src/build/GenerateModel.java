@@ -33,8 +33,8 @@ public final class GenerateModel {
   private static final Set<String> OTHER_OPERATIONS = Set.of("createQuote", "readFeed");
   private static final List<String> OTHER_SCHEMAS = List.of("Version");
 
-  /** In these objects, an absent time is unchanged and null clears it. */
-  private static final Set<String> PATCHES = Set.of("UpdateSku", "SkuItem");
+  /** In these objects, an absent time is ignored and null means "no time". */
+  private static final Set<String> PATCHES = Set.of("UpdateSku", "SkuItem", "ExpectedSettings");
 
   private static final Map<String, String> PRIMITIVES =
       Map.of("Long", "long", "Integer", "int", "Boolean", "boolean", "Double", "double");
@@ -166,7 +166,7 @@ public final class GenerateModel {
       }
       if (PATCHES.contains(owner) && nullable && type.equals("Instant")) {
         type = "TimeChange";
-        doc = "Unchanged if it is not set.";
+        doc = "Ignored if it is not set.";
       }
       fields.add(
           new Field(
@@ -320,12 +320,12 @@ public final class GenerateModel {
                 fields,
                 "",
                 f -> "  private %s %s;\n".formatted(isRequest ? f.boxed() : f.type(), f.name())),
-            join(fields, "", GenerateModel::settersOf),
+            join(fields, "", f -> settersOf(name, f)),
             join(required, "", f -> check.formatted(name, f.name())),
             join(fields, ", ", Field::name));
   }
 
-  private static String settersOf(Field field) {
+  private static String settersOf(String owner, Field field) {
     String name = field.name();
     String type = field.type();
     String doc =
@@ -340,10 +340,16 @@ public final class GenerateModel {
               name,
               "%1$s == null ? null : new TimeChange(%1$s)".formatted(name))
           + setter(
-              "Removes this time.",
+              "Sends null, which means no time.",
               "clear" + capitalize(name) + "()",
               name,
               "new TimeChange(null)");
+    }
+    if (owner.equals("ListOrdersParams") && type.equals("String") && !name.equals("cursor")) {
+      // A filter that is null by mistake would list the orders of all users.
+      String checked =
+          "Objects.requireNonNull(%1$s, \"%1$s is null. To match all orders, do not set it.\")";
+      return setter(doc, taking.apply(type), name, checked.formatted(name));
     }
     String setters = setter(doc, taking.apply(type), name, name);
     if (type.equals("Long")) {

@@ -25,6 +25,11 @@ import java.util.function.Predicate;
 final class Dispatcher {
   private static final long CALLBACK_GRACE_MS = 1000;
 
+  /**
+   * With so many running calls, a new call waits in its lane anyway, so it need not wake the loop.
+   */
+  private static final int BUSY_CALLS = 256;
+
   private final EventLoop loop = new EventLoop();
   private final Call.Context context;
   private final Duration timeout;
@@ -75,7 +80,7 @@ final class Dispatcher {
     if (Thread.currentThread().isInterrupted()) {
       pending.call.stop(Failure.ABORTED);
     } else {
-      pending.admit(loop::execute);
+      pending.admit(this::enqueue);
     }
     try {
       pending.call.result.get();
@@ -89,7 +94,7 @@ final class Dispatcher {
   }
 
   <T> CompletableFuture<T> submit(Operation<T> operation) {
-    return submit(operation, loop::execute);
+    return submit(operation, this::enqueue);
   }
 
   private <T> CompletableFuture<T> submit(Operation<T> operation, Executor starter) {
@@ -112,6 +117,14 @@ final class Dispatcher {
     operations.forEach((key, operation) -> futures.put(key, submit(operation, starts::add)));
     loop.execute(() -> starts.forEach(Runnable::run));
     return Collections.unmodifiableMap(futures);
+  }
+
+  private void enqueue(Runnable start) {
+    if (runningCalls() > BUSY_CALLS) {
+      loop.executeSoon(start);
+    } else {
+      loop.execute(start);
+    }
   }
 
   /** A result must reach its caller even if an executor is full or shut down. */

@@ -25,6 +25,7 @@ final class EventLoop {
   private final Queue<Runnable> inbox = new ConcurrentLinkedQueue<>();
 
   private final AtomicBoolean awake = new AtomicBoolean();
+  private final AtomicBoolean wakeScheduled = new AtomicBoolean();
 
   EventLoop() {
     executor.setRemoveOnCancelPolicy(true);
@@ -47,6 +48,21 @@ final class EventLoop {
   void execute(Runnable task) {
     inbox.add(task);
     wake();
+  }
+
+  /**
+   * Like {@link #execute}, but the tasks of up to a millisecond share one wake-up of the thread.
+   */
+  void executeSoon(Runnable task) {
+    inbox.add(task);
+    if (wakeScheduled.compareAndSet(false, true)) {
+      schedule(
+          1,
+          () -> {
+            wakeScheduled.set(false);
+            wake();
+          });
+    }
   }
 
   Future<?> schedule(long delayMs, Runnable task) {

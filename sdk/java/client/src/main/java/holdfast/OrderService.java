@@ -127,7 +127,10 @@ public final class OrderService {
     return Request.forOrder("orders.get", "GET", id, "").returning(Order.class, "state", options);
   }
 
-  /** Iterates over the orders that match all filters, newest first. */
+  /**
+   * Iterates over the orders that match all filters. Orders in memory are current and come newest
+   * first. The source {@code DATABASE} also has evicted orders, but may lag.
+   */
   public PagedIterable<Order> list(ListOrdersParams params) {
     return list(params, RequestOptions.DEFAULT);
   }

@@ -1,5 +1,6 @@
 package holdfast;
 
+import holdfast.model.ListOrdersParams;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertThrows;
@@ -50,6 +51,11 @@ class EncodingTest {
     var count = CountSku.builder().soldSeen(0).countedAt(Instant.EPOCH);
     assertTrue(
         assertThrows(IllegalStateException.class, count::build).getMessage().contains("onHand"));
+  }
+
+  @Test
+  void nullUserDoesNotListAllOrders() {
+    assertThrows(NullPointerException.class, () -> ListOrdersParams.builder().user(null));
   }
 
   @Test
