@@ -181,7 +181,7 @@ final class Exchange {
     String advice =
         error instanceof SSLException
             ? "Check that the node uses TLS, that its certificate has this host name, and that"
-                  + " caCertificate has its CA."
+                + " caCertificate has its CA."
             : "Check the address, and that the node is running.";
     return Failure.noResponse(
         NotExecutedException.UNREACHABLE,

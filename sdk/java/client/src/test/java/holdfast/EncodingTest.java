@@ -1,6 +1,5 @@
 package holdfast;
 
-import holdfast.model.ListOrdersParams;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertThrows;
@@ -11,6 +10,7 @@ import holdfast.model.EvictedOrder;
 import holdfast.model.FeedEvent;
 import holdfast.model.Line;
 import holdfast.model.LineKind;
+import holdfast.model.ListOrdersParams;
 import holdfast.model.Payment;
 import holdfast.model.PlaceSingleOrder;
 import holdfast.model.RefundDuePayment;
