@@ -120,13 +120,13 @@ export class Form {
       event.preventDefault();
       if (creates || this.edited.length > 0) this.#submit(state, save);
     };
-    // A creation cannot be undone, so Enter in an input must not submit a half-filled form.
-    const onkeydown = (event) => !(creates && event.key === 'Enter' && event.target.matches('input'));
     const shown = this.fields.filter((field) => !hidden.includes(field.name));
     const disabled = Boolean(readOnly || this.busy || this.failure?.unknown);
     const section = (group) => h('section.card.group', h('h2', group),
       h('fieldset.fields', { disabled }, shown.filter((field) => field.group === group).map((field) => this.#describeField(state, field, creates))));
-    return h('form.settings', { onsubmit, onkeydown },
+    return h('form.settings', { onsubmit },
+      // A creation cannot be undone. This default button keeps Enter from submitting a half-filled form.
+      creates && h('button', { disabled: true, hidden: true }),
       readOnly && h('p.note', 'Only a key with the role admin can change these settings.'),
       [...new Set(shown.map((field) => field.group))].map(section),
       (this.edited.length > 0 || action.alwaysOffered) && this.#saveBar(action, disabled));

@@ -126,7 +126,8 @@ func checkFullCreation(b *browser, node consoleNode, axe string) {
 	b.saveFails("allocation", "requires “Limit per user”")
 	b.CheckAccessible(axe, "New SKU")
 
-	b.jumpTo("nav a[href='#cluster']")
+	// Enter on a link would reach the dialog too, because chromedp sends its events separately.
+	b.Eval("location.hash = '#cluster'")
 	b.Await("dialog[open] :focus", "Keep editing")
 	b.Press("dialog :focus")
 	b.fill("limit_per_user", "2")
@@ -150,7 +151,7 @@ func checkEditing(b *browser, node consoleNode, axe string) {
 	b.CheckAccessible(axe, "Edit SKU")
 	b.doubleClick("#save")
 	b.awaitNotice("The settings of " + markupSKU + " are saved")
-	b.wantSent(`{"max_qty":2,"opens_at":null,"expected":{"max_qty":4,"opens_at":"2097-07-01T08:00:00.000Z"},"reason":"press release"}`)
+	b.wantSent(`{"opens_at":null,"max_qty":2,"expected":{"opens_at":"2097-07-01T08:00:00.000Z","max_qty":4},"reason":"press release"}`)
 	b.wantStored(node.client, markupPath, `"max_qty":2`, `"opens_at":null`, `"max_unpaid":9`)
 
 	b.jumpTo("#add-variant")

@@ -35,8 +35,8 @@ func TestConsoleScreenshots(t *testing.T) {
 	_, err := serving.Retrying.CreateSKU(waittest.Context(t),
 		client.SKUSpec{SKU: "sneaker", Stock: 100_000, HoldTTLMS: 60_000, LimitPerUser: 1, OpensAt: &opensAt, Hot: true})
 	b.Must(err)
-	b.Preload("localStorage.setItem('currency', 'EUR')")
 	b.Open("http://" + serving.Addrs[1])
+	b.Eval("localStorage.setItem('currency', 'EUR')")
 	ctx, stop := context.WithCancel(t.Context())
 	var buyers sync.WaitGroup
 	defer buyers.Wait()

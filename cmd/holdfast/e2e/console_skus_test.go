@@ -124,6 +124,7 @@ func checkOnlyShort(b *browser) {
 	browsertest.Run(b.Browser, chromedp.KeyEvent(" "))
 	b.Await("#range", "1 to 1 of 1")
 	b.TypeInto("#prefix", "eu/")
+	b.Until("the address keeps the search", func() bool { return b.Eval("location.hash") == "#skus/eu%2F" })
 	b.Await("tbody th", markupSKU)
 }
 
