@@ -205,6 +205,9 @@ func (r *refundsPlan) read(ctx context.Context, core Core) (refunds []dueRefund,
 		}
 		at := r.starts[i]
 		for _, f := range out.Page.Refunds {
+			if f.RefundedAt != 0 {
+				continue
+			}
 			if len(refunds) == r.limit {
 				at.From = uint32(f.Position)
 				return refunds, &at, nil

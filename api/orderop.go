@@ -196,7 +196,7 @@ func (req *request) admitSingleOp(c *opCall) *problem {
 	if t, lines := c.terms(); t != nil {
 		return req.completeTerms(t, lines)
 	}
-	return nil
+	return req.checkMarkOfRefund(c)
 }
 
 // terms returns those of a priced change with the number of its lines, or nil.

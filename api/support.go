@@ -9,7 +9,13 @@
 
 package api
 
-import "holdfast/api/access"
+import (
+	"slices"
+
+	"holdfast/api/access"
+	"holdfast/stock"
+	"holdfast/stock/ledger"
+)
 
 // staffRoles has the role that each route needs on the admin listener.
 var staffRoles = map[string]access.Role{
@@ -65,4 +71,24 @@ func (req *request) checkChangeOfLines() *problem {
 		return nil
 	}
 	return explained(forbidden, "A support key can change only expires_at. To change the lines, use the shop's key or an admin key.")
+}
+
+// checkMarkOfRefund keeps a support key from marking a payment that has no refund. If the shop
+// reported that payment later, it would neither buy the order nor become due. A refund only moves
+// from due to paid, so the check also holds for the command, and for its repetition.
+func (req *request) checkMarkOfRefund(c *opCall) *problem {
+	mark, isMark := c.body.(*refundBody)
+	if !isMark || req.caller.Role != access.RoleSupport {
+		return nil
+	}
+	out := req.do(&ledger.ListRefunds{Reader: req.reader(), Ledger: c.order, Limit: stock.MaxPageSize, Examine: stock.MaxExamined})
+	req.timeout -= req.coreEnd.Sub(req.coreStart)
+	if p := outcomeProblem(&out, out.Page != nil); p != nil {
+		return p
+	}
+	if slices.ContainsFunc(out.Page.Refunds, func(f stock.DueRefund) bool { return f.PaymentID == mark.PaymentID }) {
+		return nil
+	}
+	return explained(forbidden, "No refund of this payment is due, so a support key cannot mark it. Compare it with GET /v1/refunds. "+
+		"If the payment has bought the order, return the units instead.")
 }

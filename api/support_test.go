@@ -107,3 +107,18 @@ func TestRefundsOfOneOrder(t *testing.T) {
 	}
 	s.want(s.public("GET /v1/refunds?order=ann", ""), 400, "invalid_value")
 }
+
+func TestSupportMarksOnlyRefundsThatAreDue(t *testing.T) {
+	s := newSupportCase(t)
+	s.key = "sam"
+	for _, send := range s.listeners() { // The second round repeats the mark.
+		s.want(send("POST /v1/orders/"+s.sold+"/refunds", `{"payment_id":"second"}`), 200, "")
+		s.want(send("POST /v1/orders/"+s.sold+"/refunds", `{"payment_id":"typo"}`), 403, "forbidden")
+		s.want(send("POST /v1/orders/"+s.held+"/refunds", `{"payment_id":"second"}`), 403, "forbidden")
+	}
+	if due, _ := s.list("GET /v1/refunds?limit=1&order="+s.sold, "refunds", "payment_id"); len(due) > 0 {
+		t.Errorf("still due: %v", due)
+	}
+	s.key = "shop"
+	s.want(s.public("POST /v1/orders/"+s.held+"/confirm", `{"payment_id":"second"}`), 200, "")
+}

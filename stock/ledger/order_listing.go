@@ -212,7 +212,7 @@ func (l *Ledger) RefundSKU() stock.RefundSKU {
 type ListRefunds struct {
 	Reader
 	// Ledger has the partition and the number, which also reach a deleted SKU. If it is the whole
-	// ID of an order, the page has only the refunds of that order.
+	// ID of an order, the page has only the refunds of that order, including the paid ones.
 	Ledger stock.OrderID
 	Limit  int
 	// The query examines up to Examine records, starting at position From.
@@ -228,10 +228,6 @@ func (q *ListRefunds) Target() Target {
 	return orderTarget(stock.OrderID{Partition: q.Ledger.Partition, SKU: q.Ledger.SKU})
 }
 
-func (q *ListRefunds) selects(l *Ledger, f *refundRecord) bool {
-	return q.Ledger.Counter == 0 || l.orderOfRefund(f) == q.Ledger
-}
-
 func (q *ListRefunds) fields(codec *stock.Codec) {
 	codeKind(codec, kindListRefunds, 6)
 	codeReader(codec, &q.Reader)
@@ -245,6 +241,10 @@ func (q *ListRefunds) maxPageBytes() int { return min(q.Limit, q.Examine) * stoc
 
 func (q *ListRefunds) answer(_ *Admission, l *Ledger, _ stock.Time, _ *Flight) (Action, stock.Outcome) {
 	page := &stock.Page{SKU: l.spec.SKU, Number: l.number}
+	if q.Ledger.Counter != 0 {
+		q.listOrder(l, page)
+		return Reply, stock.Outcome{Code: stock.OK, Page: page}
+	}
 	if !q.Admin && l.useOf(q.Caller).refundsDue == 0 {
 		return Reply, stock.Outcome{Code: stock.OK, Page: page}
 	}
@@ -255,7 +255,7 @@ func (q *ListRefunds) answer(_ *Admission, l *Ledger, _ stock.Time, _ *Flight) (
 			i += paged.PageRows - i%paged.PageRows
 			continue
 		}
-		if f.unpaid() && q.mayRead(l, f.caller) && q.selects(l, f) {
+		if f.unpaid() && q.mayRead(l, f.caller) {
 			if len(page.Refunds) == q.Limit {
 				break
 			}
@@ -267,4 +267,19 @@ func (q *ListRefunds) answer(_ *Admission, l *Ledger, _ stock.Time, _ *Flight) (
 		page.Next = i
 	}
 	return Reply, stock.Outcome{Code: stock.OK, Page: page}
+}
+
+// listOrder fills a page with the refunds of the order q.Ledger.
+func (q *ListRefunds) listOrder(l *Ledger, page *stock.Page) {
+	for _, i := range l.refundsFor(q.Ledger) {
+		f := l.refunds.At(i)
+		if i < q.From || f.declined() || !q.mayRead(l, f.caller) {
+			continue
+		}
+		if len(page.Refunds) == min(q.Limit, q.Examine) {
+			page.Next = i
+			return
+		}
+		page.Refunds = append(page.Refunds, stock.DueRefund{Refund: *l.viewRefund(f), Position: i})
+	}
 }
