@@ -24,7 +24,7 @@ import (
 // maxPromotionsBodyBytes leaves room for indentation. The set's limit is for compact JSON.
 const maxPromotionsBodyBytes = 4 * pricing.MaxSetBytes
 
-// The set contains the codes, so the role view cannot read it.
+// The set contains the codes, so the roles view and support cannot read it.
 func promotionRoutes() []*route {
 	return []*route{
 		newRoute(query, "GET /v1/promotions", (*request).getPromotions).allow(access.RoleRead),

@@ -5,6 +5,8 @@
 //
 //   - No request of a support key takes units or pays for them. So placements, payments, batches
 //     and changes of an order's lines stay closed to it.
+//   - A support key sees only the codes that orders have used. So the promotions, the feed and the
+//     audit log stay closed to it.
 //   - Each command of a support key is in the audit log; see auditsEveryCommand.
 
 package api
@@ -28,6 +30,9 @@ var staffRoles = map[string]access.Role{
 	"POST /v1/orders/{id}/refunds": access.RoleSupport,
 }
 
+// isForSupport includes the timeline of an order, which only the admin listener serves.
+func (r *route) isForSupport() bool { return staffRoles[r.name] != "" || r.name == "GET /v1/explain" }
+
 // staffRoutes returns the admin listener's copies of the public routes in staffRoles.
 func staffRoutes(public []*route) (routes []*route) {
 	for _, r := range public {
@@ -44,17 +49,17 @@ func (rt *router) neededRole(r *route, have access.Role) access.Role {
 	switch {
 	case rt.admin && r == nil:
 		return access.RoleAdmin
+	case have == access.RoleSupport && r != nil && r.isForSupport():
+		return access.RoleSupport
 	case rt.admin:
 		return r.adminRole
-	case have == access.RoleSupport && r != nil && staffRoles[r.name] != "":
-		return access.RoleSupport
 	}
 	return access.RoleOrder
 }
 
 // reachesAllOrders reports whether an authorized request applies to the orders of every key.
 func (req *request) reachesAllOrders() bool {
-	return req.caller.Role.Includes(access.RoleRead) || req.isAdmin()
+	return req.caller.Role == access.RoleRead || req.caller.Role == access.RoleSupport || req.isAdmin()
 }
 
 // auditsEveryCommand reports whether a command is audited even if it concerns the caller's own

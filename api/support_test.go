@@ -122,3 +122,10 @@ func TestSupportMarksOnlyRefundsThatAreDue(t *testing.T) {
 	s.key = "shop"
 	s.want(s.public("POST /v1/orders/"+s.held+"/confirm", `{"payment_id":"second"}`), 200, "")
 }
+
+func TestSupportCannotListUnusedCodes(t *testing.T) {
+	s := newSupportCase(t)
+	s.using("ops").sku("coupon", `{"codes":true,"variants":[{"variant":"SECRET"}]}`)
+	s.key = "sam"
+	s.want(s.admin("GET /v1/skus/coupon/variants", ""), 403, "forbidden")
+}

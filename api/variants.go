@@ -82,7 +82,8 @@ func (req *request) listVariants(sku string) *problem {
 	return req.writeList(appendArray(append(req.out, `{"variants":`...), out.Page.Variants, appendVariant), next)
 }
 
-// guardCodes keeps a page of single-use codes from a view key. number is that of the page's SKU.
+// guardCodes keeps a page of single-use codes from view and support keys. number is that of the
+// page's SKU.
 func (req *request) guardCodes(ctx context.Context, sku string, number uint32) *problem {
 	if req.isAdmin() || req.caller.Role.Includes(access.RoleRead) {
 		return nil

@@ -20,7 +20,7 @@ func TestRoles(t *testing.T) {
 	orders := []string{"GET /v1/orders", "GET /v1/orders/{id}", "GET /v1/refunds"}
 	support := append([]string{"PATCH /v1/orders/{id}", "POST /v1/orders/{id}/cancel", "POST /v1/orders/{id}/return", "POST /v1/orders/{id}/refunds"}, orders...)
 	granted["read"] = append(granted["read"], orders...)
-	granted["support"] = granted["read"]
+	granted["support"] = append([]string{"GET /v1/explain"}, view...)
 	s := newFixture(t, withKeys(t, entryOf("shop", "order", "order"), entryOf("wall", "view", "view"),
 		entryOf("feed", "read", "read"), entryOf("sam", "support", "support"), entryOf("ops", "admin", "admin")))
 	s.key = "admin"

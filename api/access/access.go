@@ -57,7 +57,7 @@ const (
 	RoleOrder   Role = "order"   // public listener only
 	RoleView    Role = "view"    // reads without user or order data, on the admin listener
 	RoleRead    Role = "read"    // like RoleView, and orders and the audit log
-	RoleSupport Role = "support" // like RoleRead, and cancels, extends, returns and marks refunds
+	RoleSupport Role = "support" // like RoleView, and finds, cancels, extends and returns orders
 	RoleAdmin   Role = "admin"   // everything
 	// RoleIdentity grants no route. Its key is the HS256 secret of identity tokens.
 	RoleIdentity Role = "identity"
@@ -79,10 +79,7 @@ func (r Role) Includes(other Role) bool {
 	if r == other || r == RoleAdmin {
 		return true
 	}
-	if r == RoleSupport {
-		return RoleRead.Includes(other)
-	}
-	return r == RoleRead && other == RoleView
+	return other == RoleView && (r == RoleRead || r == RoleSupport)
 }
 
 // Caller is the identity behind a key. Several keys may share a name.

@@ -5,7 +5,8 @@ const keyedAttempts = 3, retryMs = 1000;
 
 // rolesThatMay has the roles for each kind of control. It only hides what the node would refuse.
 export const rolesThatMay = {
-  read: ['read', 'support', 'admin'], // see orders, promotions and the audit log
+  read: ['read', 'admin'], // see promotions and the audit log, which contain unused codes
+  orders: ['read', 'support', 'admin'], // see orders and refunds
   support: ['support', 'admin'], // change orders
   admin: ['admin'],
 };

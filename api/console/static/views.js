@@ -30,14 +30,14 @@ import { loadVariants } from './variants.js';
 export const views = {
   sale: { title: 'Sale', describe: saleView, load: loadVariants, heading: saleHeading, actions: saleActions, link: (s) => saleLink(s.sku) },
   orders: {
-    title: 'Orders', needs: 'read', describe: ordersView, open: openOrders, load: loadOrders, actions: ordersActions,
+    title: 'Orders', needs: 'orders', describe: ordersView, open: openOrders, load: loadOrders, actions: ordersActions,
     link: (s) => ordersLink(s.view === 'order' ? s.orders?.query : {}),
   },
   order: {
-    title: 'Order', parent: 'orders', needs: 'read', describe: orderView, open: openOrder, load: loadOrder,
+    title: 'Order', parent: 'orders', needs: 'orders', describe: orderView, open: openOrder, load: loadOrder,
     heading: orderHeading, actions: orderActions,
   },
-  refunds: { title: 'Refunds', needs: 'read', describe: refundsView, open: () => ({}), load: loadRefunds, actions: refundsActions },
+  refunds: { title: 'Refunds', needs: 'orders', describe: refundsView, open: () => ({}), load: loadRefunds, actions: refundsActions },
   skus: {
     title: 'SKUs', describe: skusView, open: (rest) => openSKUs(decode(rest)), load: loadSKUs, actions: skusActions,
     link: (s) => skusLink(s.skus.prefix),

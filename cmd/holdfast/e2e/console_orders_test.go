@@ -109,12 +109,16 @@ func TestConsoleOrders(t *testing.T) {
 	d.checkUnpaidOrder()
 	d.checkList()
 	d.checkFailedReads(cart)
+	d.checkOldOrder(cart)
 
+	d.Eval("sessionStorage.setItem('key', %q)", node.keys[access.RoleRead])
+	d.Await("nav", "Audit log")
 	d.Press("nav a[href='#audit']")
 	for _, entry := range []string{"Mark a refund of order " + cart, "Return units of order " + cart, "too dim✓ donesupport-key", "slow bank✓", "called us✓"} {
 		d.Await("tbody", entry)
 	}
-	d.checkOldOrder(cart)
+	d.Eval("sessionStorage.setItem('key', %q)", node.keys[access.RoleSupport])
+	d.Await("main", "This key cannot open this view")
 	d.checkWrongRoles(node, cart)
 }
 
