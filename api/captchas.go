@@ -3,7 +3,7 @@
 // Invariants:
 //
 //   - Only a user with a valid identity token causes a rendering.
-//   - A user's further CAPTCHAs get only the rate that the first ones of other users leave.
+//   - A user's further CAPTCHAs in a medium get only the rate that the first ones of others leave.
 //   - Pictures and recordings share the rate equally, so a flood of one leaves half to the other.
 //   - A rendering holds no turn of the joins, so answers do not wait for it.
 
@@ -58,11 +58,12 @@ func (req *request) challenge(signer *waitingroom.Signer, j *waitingroom.Join, q
 		return p
 	}
 	req.endTurn()
-	from := sender{caller: mediumPicture, repeated: !captchas.users.FirstCaptcha(j.User, now)}
+	from := sender{caller: mediumPicture}
 	if j.Audio {
 		from.caller = mediumAudio
 		from.moreLines = picturesPerRecording - 1
 	}
+	from.repeated = !captchas.users.FirstCaptcha(j.User, from.caller, now)
 	if !captchas.rate.allow(from, captchas.burst) {
 		return overloaded(boundCaptchas)
 	}

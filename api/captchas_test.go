@@ -125,7 +125,8 @@ func TestCaptchaFloodLeavesRoomForOthers(t *testing.T) {
 			}
 			s.wantMembers(s.want(last, 503, "overloaded"), `{"bound":"captchas"}`)
 			s.captcha("bob", false)
-			s.captcha("eve", true)
+			s.pass(time.Second / 2)
+			s.captcha("bob", true) // The page always starts with a picture.
 			s.want(s.join(s.identity("ann"), m["challenge"], solution), 201, "")
 		})
 	}

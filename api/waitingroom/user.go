@@ -121,9 +121,10 @@ func (w *Window) Allow(action Action, who Subject, now stock.Time) bool {
 	return w.record(action, who, now, WindowMS, WindowMS)
 }
 
-// FirstCaptcha is like Allow for the rendering of a CAPTCHA, with a longer window.
-func (w *Window) FirstCaptcha(user string, now stock.Time) bool {
-	return w.record(rendering, Subject{Name: user}, now, captchaWindowMS, captchaWindowMS)
+// FirstCaptcha is like Allow for the rendering of a CAPTCHA, with a longer window. Each medium
+// has its own, because a user who needs a recording has just received a picture.
+func (w *Window) FirstCaptcha(user, medium string, now stock.Time) bool {
+	return w.record(rendering, Subject{Caller: medium, Name: user}, now, captchaWindowMS, captchaWindowMS)
 }
 
 // record stores a time, unless it is less than beforeMS before or afterMS after the stored time.
