@@ -10,8 +10,7 @@ import (
 	"holdfast/stock/ledger"
 )
 
-// indexRounds is enough for the shards, their hot SKUs, and the rest of a long list. A user with
-// even more orders is searched by a paced scan.
+// indexRounds is enough for the shards, their hot SKUs, and a SKU that has just become hot.
 const indexRounds = 3
 
 func (c *call) searchMemory(ctx context.Context) (page Page, err error) {
@@ -53,6 +52,7 @@ func (c *call) findMatches(ctx context.Context) error {
 }
 
 // lookUpUser searches all shards at once, and reports whether it has examined all their rows.
+// Its steps are not paced, so it gives up once they have done the work of one whole step.
 func (c *call) lookUpUser(ctx context.Context) (complete bool, _ error) {
 	var steps []ledger.Request
 	for at := c.cursor.from; at.before(c.cursor.current().end); at = (position{at.shard + 1, stock.TopRow}) {
@@ -67,13 +67,15 @@ func (c *call) lookUpUser(ctx context.Context) (complete bool, _ error) {
 		}
 		c.memoryPacer.settle(cost, cost)
 	}
-	for round := 0; round < indexRounds && len(steps) > 0; round++ {
+	work := 0
+	for round := 0; round < indexRounds && work < ledger.MaxSearchWork && len(steps) > 0; round++ {
 		var next []ledger.Request
 		for i, out := range c.core.DoAll(ctx, steps) {
 			if out.Code != stock.OK {
 				return false, &ShardError{out}
 			}
 			c.collect(out.Page)
+			work += out.Page.Found.Work
 			for _, span := range out.Page.Found.Rest {
 				step := *steps[i].(*ledger.FindOrders)
 				step.Span = span

@@ -207,3 +207,13 @@ func TestSearchFailsRatherThanOmitOrders(t *testing.T) {
 		}
 	}
 }
+
+func TestLongListOfAUserNeedsTheBudget(t *testing.T) {
+	s := newShards(4000)
+	searcher := duringSale()
+	searcher.memoryPacer.freeAt = time.Now().Add(time.Hour)
+	_, err := s.find(searcher, Query{Filter: stock.OrderFilter{User: "guest"}, Limit: 1000}, time.Minute)
+	if !errors.Is(err, ErrBusy) || s.calls > 2 {
+		t.Errorf("%d round trips without a budget: %v", s.calls, err)
+	}
+}
