@@ -4,6 +4,7 @@ import static org.springframework.util.StringUtils.hasText;
 
 import holdfast.ClientListener;
 import holdfast.HoldfastClient;
+import java.time.Duration;
 import java.util.List;
 import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
@@ -26,6 +27,8 @@ import org.springframework.context.annotation.Import;
   MetricsConfiguration.class
 })
 public final class HoldfastAutoConfiguration {
+  private static final Duration MIN_TIMEOUT = Duration.ofMillis(100);
+
   @Bean
   @ConditionalOnMissingBean
   HoldfastClient holdfastClient(
@@ -43,10 +46,10 @@ public final class HoldfastAutoConfiguration {
         HoldfastClient.builder()
             .nodes(properties.nodes())
             .adminNodes(properties.adminNodes())
-            .apiKey(properties.apiKey())
-            .adminApiKey(properties.adminApiKey())
-            .timeout(properties.timeout())
-            .attemptTimeout(properties.attemptTimeout())
+            .apiKey(checkedKey("holdfast.api-key", properties.apiKey()))
+            .adminApiKey(checkedKey("holdfast.admin-api-key", properties.adminApiKey()))
+            .timeout(checkedTimeout("holdfast.timeout", properties.timeout()))
+            .attemptTimeout(checkedTimeout("holdfast.attempt-timeout", properties.attemptTimeout()))
             .grouping(properties.grouping())
             .maxCalls(properties.maxCalls())
             .listener(allOf(listeners.orderedStream().toList()));
@@ -56,6 +59,27 @@ public final class HoldfastAutoConfiguration {
     }
     customizers.orderedStream().forEach(customizer -> customizer.customize(builder));
     return builder.build();
+  }
+
+  /** Spring binds a placeholder that it cannot resolve as text. */
+  private static String checkedKey(String property, String key) {
+    if (key != null && key.startsWith("${")) {
+      throw new InvalidConfigurationPropertyValueException(
+          property, key, "The placeholder has no value. Set its variable to the API key.");
+    }
+    return key;
+  }
+
+  /** With "timeout: 10", an idle shop would work, and a sale would have unknown outcomes. */
+  private static Duration checkedTimeout(String property, Duration timeout) {
+    if (timeout.compareTo(MIN_TIMEOUT) < 0) {
+      throw new InvalidConfigurationPropertyValueException(
+          property,
+          timeout.toMillis() + "ms",
+          "The minimum is %dms. A plain number means milliseconds, so add a unit, as in 10s."
+              .formatted(MIN_TIMEOUT.toMillis()));
+    }
+    return timeout;
   }
 
   private static ClientListener allOf(List<ClientListener> listeners) {

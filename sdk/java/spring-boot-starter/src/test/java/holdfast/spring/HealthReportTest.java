@@ -75,6 +75,22 @@ class HealthReportTest {
             });
   }
 
+  @Test
+  void adminListenerInNodesIsDown(HoldfastNode node) {
+    await()
+        .atMost(PATIENCE)
+        .until(() -> check(node.adminUrl()).details().get("client").contains("public listener"));
+  }
+
+  @Test
+  void clientWithOnlyAdminNodesIsUp(HoldfastNode node) {
+    try (var client = HoldfastClient.builder().adminNodes(node.adminUrl()).build()) {
+      await()
+          .atMost(PATIENCE)
+          .until(() -> HealthReport.check(Map.of("client", client)).status(), "UP"::equals);
+    }
+  }
+
   private String unreadyUrl() {
     return "http://127.0.0.1:" + unready.getAddress().getPort();
   }

@@ -34,7 +34,11 @@ class HoldfastAutoConfigurationTest {
     "holdfast.time-limit=1s, holdfast.time-limit",
     "holdfast.timeout=soon, holdfast.timeout",
     "holdfast.timeout=-1s, timeout",
-    "holdfast.attempt-timeout=-1s, attemptTimeout",
+    "holdfast.timeout=10, add a unit",
+    "holdfast.attempt-timeout=5, holdfast.attempt-timeout",
+    "holdfast.attempt-timeout=2m, attemptTimeout",
+    "holdfast.api-key=${UNSET_KEY}, The placeholder has no value",
+    "holdfast.admin-api-key=${UNSET_KEY}, holdfast.admin-api-key",
     "holdfast.ssl-bundle=absent, absent"
   })
   void badPropertyFailsTheStart(String property, String message) {

@@ -1,6 +1,7 @@
 package holdfast.spring;
 
 import static org.assertj.core.api.Assertions.assertThat;
+import static org.awaitility.Awaitility.await;
 
 import holdfast.HoldfastClient;
 import holdfast.PlaceResult;
@@ -9,8 +10,10 @@ import holdfast.model.CreateSku;
 import holdfast.model.PlaceSingleOrder;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Map;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.springframework.boot.autoconfigure.AutoConfigurations;
@@ -60,6 +63,17 @@ class SecureNodeTest {
                 assertThat(context.getBean(HoldfastProperties.class).toString())
                     .doesNotContain("hf_");
               });
+      assertUnhealthyWithoutKey(node.url().replace("http:", "https:"), certificate);
+    }
+  }
+
+  private static void assertUnhealthyWithoutKey(String url, Path certificate) {
+    try (var client = HoldfastClient.builder().nodes(url).caCertificate(certificate).build()) {
+      await()
+          .atMost(Duration.ofMinutes(1))
+          .until(
+              () -> HealthReport.check(Map.of("client", client)).details().get("client"),
+              cause -> cause.contains("no API key"));
     }
   }
 
