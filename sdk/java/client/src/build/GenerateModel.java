@@ -269,7 +269,14 @@ public final class GenerateModel {
     %5$s    return builder;
       }
 
-    %6$s}
+      /** Omits the absent fields. */
+      @Override
+      public String toString() {
+        var joiner = new StringJoiner(", ", "%1$s[", "]");
+    %6$s    return joiner.toString();
+      }
+
+    %7$s}
     """
         .formatted(
             name,
@@ -277,7 +284,13 @@ public final class GenerateModel {
             parents.isEmpty() ? "" : " implements " + parents,
             join(fields, "", GenerateModel::defensiveCopy),
             join(fields, "", f -> "    builder.%1$s = %1$s;\n".formatted(f.name())),
+            join(fields, "", GenerateModel::printIfPresent),
             builderOf(name, fields).indent(2));
+  }
+
+  private static String printIfPresent(Field field) {
+    String condition = field.isPrimitive() ? "" : "if (%s != null) ".formatted(field.name());
+    return "    %1$sjoiner.add(\"%2$s=\" + %2$s);\n".formatted(condition, field.name());
   }
 
   private static String defensiveCopy(Field field) {

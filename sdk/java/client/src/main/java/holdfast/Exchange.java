@@ -11,6 +11,7 @@ import java.net.http.HttpHeaders;
 import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
 import java.nio.ByteBuffer;
+import java.nio.channels.UnresolvedAddressException;
 import java.time.DateTimeException;
 import java.time.Duration;
 import java.time.Instant;
@@ -175,19 +176,32 @@ final class Exchange {
       return Failure.noResponse(
           NotExecutedException.CONNECTION_LOST,
           true,
-          "The connection to " + node.url + " broke (" + error + ").",
+          "The connection to "
+              + node.url
+              + " broke ("
+              + error
+              + "). If that persists, check the port, the scheme and the node's log.",
           error);
     }
-    String advice =
-        error instanceof SSLException
-            ? "Check that the node uses TLS, that its certificate has this host name, and that"
-                + " caCertificate has its CA."
-            : "Check the address, and that the node is running.";
     return Failure.noResponse(
         NotExecutedException.UNREACHABLE,
         false,
-        "Cannot reach " + node.url + " (" + error + "). " + advice,
+        "Cannot reach " + node.url + " (" + error + "). " + connectAdvice(error),
         error);
+  }
+
+  /** The JDK's ConnectException has no message, so only its causes show an unknown host. */
+  static String connectAdvice(Throwable error) {
+    if (error instanceof SSLException) {
+      return "Check that the node uses TLS, that its certificate has this host name, and that"
+          + " caCertificate has its CA.";
+    }
+    for (Throwable cause = error; cause != null; cause = cause.getCause()) {
+      if (cause instanceof UnresolvedAddressException) {
+        return "The host name does not resolve. Check its spelling and your DNS.";
+      }
+    }
+    return "Check the address, and that the node is running.";
   }
 
   /** Collects a response, unless it is too large. */

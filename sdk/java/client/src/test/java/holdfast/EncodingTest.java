@@ -14,7 +14,9 @@ import holdfast.model.ListOrdersParams;
 import holdfast.model.Payment;
 import holdfast.model.PlaceSingleOrder;
 import holdfast.model.RefundDuePayment;
+import java.net.ConnectException;
 import java.net.http.HttpHeaders;
+import java.nio.channels.UnresolvedAddressException;
 import java.time.Instant;
 import java.util.List;
 import java.util.Map;
@@ -51,6 +53,17 @@ class EncodingTest {
     var count = CountSku.builder().soldSeen(0).countedAt(Instant.EPOCH);
     assertTrue(
         assertThrows(IllegalStateException.class, count::build).getMessage().contains("onHand"));
+  }
+
+  @Test
+  void recordsPrintOnlyPresentFields() {
+    assertEquals("Line[sku=a, qty=1]", read("{'sku':'a','qty':1}", Line.class).toString());
+  }
+
+  @Test
+  void unknownHostIsNamedAsTheCause() {
+    Throwable error = new ConnectException().initCause(new UnresolvedAddressException());
+    assertTrue(Exchange.connectAdvice(error).contains("does not resolve"));
   }
 
   @Test
