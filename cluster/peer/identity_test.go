@@ -169,7 +169,7 @@ func TestInvalidCertificateFilesAreRejected(t *testing.T) {
 		"no certificate":     {cert + "x", key, made.CA, os.ErrNotExist, "node-n1.crtx"},
 		"another's key":      {cert, made.Nodes[1].Key, made.CA, ErrCertFiles, "private key does not match"},
 		"no authority":       {cert, key, made.CA + "x", os.ErrNotExist, "ca.crtx"},
-		"a key as authority": {cert, key, key, ErrCertFiles, "contains no certificate"},
+		"a key as authority": {cert, key, key, ErrCertFiles, "contains no certificate in PEM format"},
 		"another authority":  {cert, key, strange.CA, ErrUnverified, "not in --peer-ca"},
 		"another node":       {made.Nodes[1].Cert, made.Nodes[1].Key, made.CA, ErrWrongNode, "node n1 has a certificate of node n2"},
 		"an authority's own": {made.CA, made.CAKey, made.CA, ErrWrongNode, "names no node (holdfast://node/ID)"},

@@ -73,7 +73,7 @@ func ReadCAs(path string) (*x509.CertPool, error) {
 	}
 	pool := x509.NewCertPool()
 	if !pool.AppendCertsFromPEM(data) {
-		return nil, fmt.Errorf("%s contains no certificate", path)
+		return nil, fmt.Errorf("%s contains no certificate in PEM format; convert a Java trust store with 'keytool -list -rfc'", path)
 	}
 	return pool, nil
 }

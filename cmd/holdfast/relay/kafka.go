@@ -175,7 +175,7 @@ var (
 	kafkaUntrusted   = &cause{"untrusted", false, "pass the certificate of the brokers' CA with --kafka-ca FILE"}
 	kafkaCertificate = &cause{"certificate", false, "each broker needs a valid certificate for its address; if it has one, check this machine's clock"}
 	kafkaHandshake   = &cause{"handshake", false, "the broker rejected the TLS handshake; pass a certificate that it trusts with --kafka-cert and --kafka-key"}
-	kafkaClosed      = &cause{"closed", false, "unless the broker is restarting, match --kafka-tls, --kafka-cert and --kafka-sasl to its listener; without TLS, pass --kafka-tls=false"}
+	kafkaClosed      = &cause{"closed", false, "unless the broker is restarting, check its port, and match --kafka-tls, --kafka-cert and --kafka-sasl to its listener; without TLS, pass --kafka-tls=false"}
 	kafkaLogin       = &cause{"unauthorized", false, "check --kafka-user and --kafka-password-file, and that the listener offers the mechanism in --kafka-sasl"}
 	kafkaForbidden   = &cause{"forbidden", false, "grant the relay's user the operation Write on the topic"}
 	kafkaNoTopic     = &cause{"not_found", false, "create the topic, or correct --kafka-topic; the relay creates no topics"}
