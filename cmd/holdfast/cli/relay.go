@@ -64,6 +64,7 @@ The relay exits with 1 if the receiver responds with 410, or if the cluster reje
 		if o.kafka.chosen() && !f.Changed("max-page-bytes") {
 			o.relay.MaxBytes = relay.DefaultKafkaPageBytes
 		}
+		o.kafka.Types = o.relay.Query.Types
 		o.kafka.ExplicitTLS = f.Changed("kafka-tls")
 		o.relay.ExplicitCursor = f.Changed("cursor")
 		o.relay.Logger = slog.New(slog.NewTextHandler(a.Err, nil))

@@ -72,6 +72,15 @@ func TestKafkaRelay(t *testing.T) {
 		launchKafkaRelay(t, t.TempDir(), n.Ready.Admin, kafka.Addr, "events")
 		compareTopicWithFeed(t, kafka, "events", c)
 	})
+	t.Run("compacted topic", func(t *testing.T) {
+		fake := kfake.MustCluster()
+		t.Cleanup(fake.Close)
+		kafka := kafkatest.Cluster{Addr: fake.ListenAddrs()[0]}
+		kafka.CreateTopic(t, "latest", 1)
+		kafka.Configure(t, "latest", "cleanup.policy", "compact")
+		launchKafkaRelay(t, t.TempDir(), n.Ready.Admin, kafka.Addr, "latest").awaitLog(t, "attempt=1 reason=compacted")
+		launchKafkaRelay(t, t.TempDir(), n.Ready.Admin, kafka.Addr, "latest", "--types", "stock").awaitEvents(t, 1)
+	})
 	t.Run("TLS and SASL", func(t *testing.T) {
 		pemFile := kafkatest.NewPEMFile(t)
 		pair, err := tls.LoadX509KeyPair(pemFile, pemFile)

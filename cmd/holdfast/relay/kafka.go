@@ -35,6 +35,8 @@ const (
 type KafkaConfig struct {
 	Brokers []string // as HOST:PORT
 	Topic   string
+	// Types are those of the relay's query. They determine whether the topic may be compacted.
+	Types []string
 	// TLS applies only with ExplicitTLS. Otherwise TLS is used unless all brokers are on loopback.
 	TLS, ExplicitTLS bool
 	// SASL names the mechanism, or is empty for none.
@@ -103,10 +105,10 @@ func (k *Kafka) LogStatus(ctx context.Context, log *slog.Logger) {
 	p, err := k.connect(attempt, k.credentials.Load())
 	if err == nil {
 		defer p.client.Close()
+		err = k.checkCompaction(attempt, p, nil)
+	}
+	if err == nil {
 		log.Info("connected to Kafka", "topic", k.cfg.Topic, "tls", k.cfg.TLS)
-		if p.isCompacted(attempt, k.cfg.Topic) {
-			log.Warn("the topic is compacted, so Kafka keeps only the last event of each SKU; unless you only mirror the stock, set cleanup.policy=delete")
-		}
 	} else if ctx.Err() == nil {
 		fail := k.failure(err)
 		log.Error("cannot use Kafka; events will be retried", "reason", fail.cause.name, "error", fail.err, "advice", fail.cause.advice)
@@ -130,7 +132,11 @@ func (k *Kafka) deliver(ctx context.Context, m *message) *failure {
 		k.producer = p
 		k.connectedWith = credentials
 	}
-	if err := k.producer.produce(ctx, m.events); err != nil {
+	err := k.checkCompaction(ctx, k.producer, m.events)
+	if err == nil {
+		err = k.producer.produce(ctx, m.events)
+	}
+	if err != nil {
 		k.disconnect()
 		return k.failure(err)
 	}
@@ -177,8 +183,9 @@ var (
 	kafkaHandshake   = &cause{"handshake", false, "the broker rejected the TLS handshake; pass a certificate that it trusts with --kafka-cert and --kafka-key"}
 	kafkaClosed      = &cause{"closed", false, "unless the broker is restarting, check its port, and match --kafka-tls, --kafka-cert and --kafka-sasl to its listener; without TLS, pass --kafka-tls=false"}
 	kafkaLogin       = &cause{"unauthorized", false, "check --kafka-user and --kafka-password-file, and that the listener offers the mechanism in --kafka-sasl"}
-	kafkaForbidden   = &cause{"forbidden", false, "grant the relay's user the operation Write on the topic"}
+	kafkaForbidden   = &cause{"forbidden", false, "grant the relay's user the operations Write and DescribeConfigs on the topic"}
 	kafkaNoTopic     = &cause{"not_found", false, "create the topic, or correct --kafka-topic; the relay creates no topics"}
+	kafkaCompacted   = &cause{"compacted", false, "set the topic's cleanup.policy to delete, or choose another --kafka-topic; only --types stock allows compaction"}
 	kafkaReplicas    = &cause{"replicas", false, "a partition has no leader, or fewer in-sync replicas than min.insync.replicas; start the missing brokers"}
 	kafkaTimeout     = &cause{"timeout", false, "the events may have been stored; check the brokers, or raise --receiver-timeout"}
 	kafkaTooLarge    = &cause{"too_large", true, "raise the topic's max.message.bytes; if single events fit, you can lower --max-page-bytes instead"}
@@ -192,6 +199,8 @@ func kafkaCause(err error) *cause {
 	}
 	network, _ := errors.AsType[*net.OpError](err)
 	switch {
+	case errors.Is(err, errCompacted):
+		return kafkaCompacted
 	case is[x509.UnknownAuthorityError](err):
 		return kafkaUntrusted
 	case is[*tls.CertificateVerificationError](err):

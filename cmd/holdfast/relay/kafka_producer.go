@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"math"
 	"net"
-	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -41,6 +39,8 @@ type producer struct {
 	batched   chan struct{}
 	// connectErr is the last failure to connect during the current operation.
 	connectErr atomic.Pointer[error]
+	// policyValidUntil is when the topic's cleanup.policy must be read again.
+	policyValidUntil time.Time
 }
 
 // newProducer connects, and checks that the topic exists.
@@ -85,20 +85,6 @@ func (p *producer) findTopic(ctx context.Context, topic string) error {
 		return kerr.UnknownTopicOrPartition
 	}
 	return kerr.ErrorForCode(resp.Topics[0].ErrorCode)
-}
-
-// isCompacted returns false if the user may not read the topic's configuration.
-func (p *producer) isCompacted(ctx context.Context, topic string) bool {
-	req := kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{{
-		ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic, ConfigNames: []string{"cleanup.policy"},
-	}}}
-	resp, err := req.RequestWith(ctx, p.client)
-	if err != nil || len(resp.Resources) == 0 {
-		return false
-	}
-	return slices.ContainsFunc(resp.Resources[0].Configs, func(c kmsg.DescribeConfigsResponseResourceConfig) bool {
-		return c.Value != nil && strings.Contains(*c.Value, "compact")
-	})
 }
 
 // produce returns nil when all in-sync replicas have the events. It needs at least one event.

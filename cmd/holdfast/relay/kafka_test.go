@@ -139,6 +139,12 @@ func advertiseClosedPort(req kmsg.Request) kmsg.Response {
 	return resp
 }
 
+func denyConfigs(req kmsg.Request) kmsg.Response {
+	resp := req.ResponseKind().(*kmsg.DescribeConfigsResponse)
+	resp.Resources = []kmsg.DescribeConfigsResponseResource{{ErrorCode: kerr.TopicAuthorizationFailed.Code}}
+	return resp
+}
+
 func TestKafkaProducerIsIdempotentAndWaitsForAllReplicas(t *testing.T) {
 	f := newKafkaFixture(t)
 	f.brokers.ControlKey(kmsg.Produce.Int16(), func(r kmsg.Request) (kmsg.Response, error, bool) {
@@ -170,6 +176,8 @@ func TestKafkaFailuresLoseNothing(t *testing.T) {
 		"broker is down":   {cfg: KafkaConfig{Brokers: []string{"127.0.0.1:1"}}, want: kafkaUnreachable},
 		"missing topic":    {cfg: KafkaConfig{Topic: "other"}, want: kafkaNoTopic},
 		"no permission":    {respond: rejectWith(kerr.TopicAuthorizationFailed), want: kafkaForbidden},
+		"hidden policy":    {key: kmsg.DescribeConfigs, respond: denyConfigs, want: kafkaForbidden},
+		"missing policy":   {key: kmsg.DescribeConfigs, respond: kmsg.Request.ResponseKind, want: kafkaRejected},
 		"too few replicas": {respond: rejectWith(kerr.NotEnoughReplicas), want: kafkaReplicas},
 		"invalid record":   {respond: rejectWith(kerr.InvalidRecord), want: kafkaInvalid},
 		"no response":      {cfg: KafkaConfig{Timeout: time.Second}, respond: func(kmsg.Request) kmsg.Response { return nil }, want: kafkaTimeout},
@@ -230,18 +238,51 @@ func TestKafkaLargeEventIsNotOvertaken(t *testing.T) {
 	})
 }
 
-func TestKafkaWarnsOfCompaction(t *testing.T) {
+func TestKafkaWaitsWhileTopicIsCompacted(t *testing.T) {
 	f := newKafkaFixture(t)
-	k, err := NewKafka(KafkaConfig{Brokers: []string{f.Addr}, Topic: topic, Timeout: waittest.Patience})
-	if err != nil {
-		t.Fatal(err)
+	f.Configure(t, topic, "cleanup.policy", "compact")
+	f.start(KafkaConfig{})
+	f.awaitLog(kafkaCompacted.advice, 1)
+	f.Configure(t, topic, "cleanup.policy", "delete")
+	if n := f.wantRecords(); n > 0 {
+		t.Errorf("%d records were written to the compacted topic", n)
 	}
-	for warnings, policy := range []string{"delete", "compact"} {
-		f.Configure(t, topic, "cleanup.policy", policy)
-		k.LogStatus(t.Context(), f.cfg.Logger)
-		if strings.Count(f.journal.String(), "is compacted") != warnings {
-			t.Errorf("%s: %s", policy, &f.journal)
-		}
+}
+
+// The topic becomes compacted while the relay is connected.
+func TestKafkaAllowsCompactionOnlyForStock(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		types, event    string
+		starts, accepts bool
+	}{
+		"all types":               {"", "stock.depleted", false, false},
+		"stock":                   {"stock", "stock.depleted", true, true},
+		"stock and orders":        {"stock order.confirmed", "stock.depleted", false, false},
+		"prefix of stock and sku": {"s", "stock.depleted", false, false},
+		"order in the state file": {"stock", "order.confirmed", true, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newKafkaFixture(t)
+			k, err := NewKafka(KafkaConfig{Brokers: []string{f.Addr}, Topic: topic, Types: strings.Fields(c.types), Timeout: waittest.Patience})
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer k.disconnect()
+			m := &message{events: []item{{event: []byte("{}"), labels: labels{SKU: "lamp", Type: c.event}}}}
+			if fail := k.deliver(t.Context(), m); fail != nil {
+				t.Fatal(fail.err)
+			}
+			f.Configure(t, topic, "cleanup.policy", "delete,compact")
+			k.producer.policyValidUntil = k.producer.policyValidUntil.Add(-policyLifetime)
+			if fail := k.deliver(t.Context(), m); (fail == nil) != c.accepts {
+				t.Errorf("the delivery returns %+v", fail)
+			}
+			k.LogStatus(t.Context(), f.cfg.Logger)
+			if strings.Contains(f.journal.String(), kafkaCompacted.advice) == c.starts {
+				t.Errorf("log: %s", &f.journal)
+			}
+		})
 	}
 }
 
