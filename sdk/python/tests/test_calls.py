@@ -115,7 +115,11 @@ class RetryTest(unittest.TestCase):
         def count(client):
             return client.skus.count("lamp", {})
 
+        def configure(client):
+            return client.skus.update("lamp", {})
+
         for call, refusal, kind in (
+            (configure, problem(409, "settings_changed"), OutcomeUnknownError),
             (count, problem(409, "stale_count"), OutcomeUnknownError),
             (update, problem(409, "revision_mismatch", revision=4), RefusedError),
             (update, problem(409, "revision_mismatch", revision=5), OutcomeUnknownError),

@@ -85,7 +85,10 @@ export class Skus {
   /** Changes the settings for future orders. To change the stock, use `adjust` or `count`. */
   async update(sku: string, params: UpdateSku & IfId, options: WriteOptions = {}): Promise<Sku> {
     const { if_id, ...body } = params;
-    return this.#retrier.write(skuCall('PATCH', sku, query({ if_id })), body, options);
+    // An earlier attempt may have been applied before another update changed the settings again.
+    const covers = (refusal: Problem) => refusal.code !== 'settings_changed';
+    const nextStep = 'Read the SKU, or repeat the update with retry: true.';
+    return this.#retrier.write({ ...skuCall('PATCH', sku, query({ if_id })), covers, nextStep }, body, options);
   }
 
   /** Adds `delta` units, or removes available units. Each adjustment needs a separate key. */

@@ -234,6 +234,11 @@ test('a stale count after a lost response, and an erasure after a 503, are unkno
   await assert.rejects(holdfast.skus.eraseUser('ada'), { name: 'OutcomeUnknownError' });
 });
 
+test('changed settings after a lost response are unknown', async (t) => {
+  const { holdfast } = await scripted(t, 'drop', problem(409, 'settings_changed'));
+  await assert.rejects(holdfast.skus.update('lamp', {}), { name: 'OutcomeUnknownError' });
+});
+
 test('a node that is not ready is a result', async (t) => {
   const checks = [{ name: 'leader', ok: false }];
   const { holdfast } = await scripted(t, problem(503, 'no_leader', { checks }));

@@ -113,8 +113,11 @@ class AsyncSkus:
         timeout: float | None = None,
     ) -> Sku:
         """Changes the settings for future orders. To change the stock, use `adjust` or `count`."""
-        request = _request("PATCH", sku, query({"if_id": if_id}), params)
-        return await self._write(request, retry, timeout)
+        call = Call(_request("PATCH", sku, query({"if_id": if_id}), params), retry)
+        # An earlier attempt may have been applied before another update changed the settings again.
+        call.covers = lambda refusal: refusal["code"] != "settings_changed"
+        call.next_step = "Read the SKU, or repeat the update with retry=True."
+        return cast(Sku, (await self._retrier.succeed(call, timeout)).body)
 
     async def adjust(
         self,

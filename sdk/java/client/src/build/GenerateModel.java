@@ -346,6 +346,11 @@ public final class GenerateModel {
             .formatted(
                 field.wireName(), field.required() ? ", which is required" : "", field.doc());
     UnaryOperator<String> taking = parameter -> "%1$s(%2$s %1$s)".formatted(name, parameter);
+    if (type.equals("TimeChange") && owner.equals("ExpectedSettings")) {
+      // opensAt(sku.opensAt()) must remain a condition if the SKU has no such time.
+      String value = "new TimeChange(" + name + ")";
+      return setter(doc + " Null expects no time.", taking.apply("Instant"), name, value);
+    }
     if (type.equals("TimeChange")) {
       return setter(
               doc,

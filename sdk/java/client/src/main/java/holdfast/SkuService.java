@@ -262,7 +262,11 @@ public final class SkuService {
   }
 
   private Operation<Sku> updateOperation(String sku, UpdateSku params, RequestOptions options) {
-    return returningSku(Request.forSku("skus.update", "PATCH", sku, "").body(params), options);
+    var request = Request.forSku("skus.update", "PATCH", sku, "").body(params);
+    // An earlier attempt may have been applied before another update changed the settings again.
+    request.coversEarlier = refusal -> !refusal.code().equals(ProblemCode.SETTINGS_CHANGED);
+    request.nextStep = "Read the SKU, or repeat the call with the option retry(true).";
+    return returningSku(request, options);
   }
 
   /** Adds units, or removes available units. Each adjustment needs a separate idempotency key. */

@@ -18,6 +18,7 @@ import holdfast.model.ConflictingState;
 import holdfast.model.Draw;
 import holdfast.model.DrawEntry;
 import holdfast.model.DrawState;
+import holdfast.model.ExpectedSettings;
 import holdfast.model.FailedItem;
 import holdfast.model.ListOrdersParams;
 import holdfast.model.OrderPage;
@@ -68,6 +69,17 @@ class ServicesTest {
       assertFalse(
           assertThrows(IllegalArgumentException.class, call).getMessage().contains("secret"));
     }
+  }
+
+  @Test
+  void conditionalUpdateExpectsNoTimeAndStaysInDoubt() throws Exception {
+    var update = UpdateSku.builder().expected(ExpectedSettings.builder().opensAt(null).build());
+    var updated = node.client().skus().updateAsync("lamp", update.build());
+    FakeNode.Received first = node.next();
+    first.respond(problem(504, "outcome_unknown"));
+    node.next().respond(problem(409, "settings_changed"));
+    assertEquals("{\"expected\":{\"opens_at\":null}}", first.body());
+    failureOf(OutcomeUnknownException.class, updated);
   }
 
   @Test
