@@ -15,11 +15,11 @@ import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Executor;
 import java.util.concurrent.ForkJoinPool;
 import java.util.concurrent.ForkJoinWorkerThread;
-import java.util.concurrent.RejectedExecutionException;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 import java.util.function.Predicate;
+import java.util.function.UnaryOperator;
 
 /** Passes calls from the application's threads to the event loop, and their results back. */
 final class Dispatcher {
@@ -40,7 +40,7 @@ final class Dispatcher {
   /** A call has a permit until its result is delivered, so this bounds all queues of the client. */
   private final Semaphore permits;
 
-  /** Completes futures. It adds a thread while a callback waits for another call. */
+  /** Completes futures. It adds a thread while a callback waits for another future. */
   private final ForkJoinPool callbacks =
       new ForkJoinPool(Runtime.getRuntime().availableProcessors(), CallbackThread::new, null, true);
 
@@ -82,13 +82,16 @@ final class Dispatcher {
     } else {
       pending.admit(this::enqueue);
     }
+    // In a ForkJoinPool, waiting for a future starts another thread. At the pool's limit it throws,
+    // which would hide the outcome of a running call.
+    var ended = new Semaphore(0);
+    pending.call.result.thenRun(ended::release);
     try {
-      pending.call.result.get();
+      ended.acquire();
     } catch (InterruptedException e) {
       pending.abort();
+      ended.acquireUninterruptibly();
       Thread.currentThread().interrupt();
-    } catch (ExecutionException e) {
-      throw new AssertionError("A call's result is never an exception.", e);
     }
     return pending.finish();
   }
@@ -127,11 +130,11 @@ final class Dispatcher {
     }
   }
 
-  /** A result must reach its caller even if an executor is full or shut down. */
+  /** A result must reach its caller even if an executor is full, shut down or broken. */
   private static void executeOr(Executor preferred, Executor fallback, Runnable task) {
     try {
       preferred.execute(task);
-    } catch (RejectedExecutionException e) {
+    } catch (RuntimeException e) {
       fallback.execute(task);
     }
   }
@@ -225,19 +228,34 @@ final class Dispatcher {
       loop.execute(() -> call.stop(Failure.ABORTED));
     }
 
-    /** Cannot wait for the loop, so it assumes that a write may have been executed. */
     @Override
     public boolean cancel(boolean mayInterruptIfRunning) {
+      giveUp(outcome -> new CancellationException(outcome.getMessage()).initCause(outcome));
+      return isCancelled();
+    }
+
+    /** Ends the call after {@code orTimeout}, or a later retry could place an unnoticed order. */
+    @Override
+    public boolean completeExceptionally(Throwable error) {
+      if (error instanceof TimeoutException) {
+        return giveUp(outcome -> new TimeoutException(outcome.getMessage()).initCause(outcome));
+      }
+      return super.completeExceptionally(error);
+    }
+
+    /** Cannot wait for the loop, so it assumes that a write may have been executed. */
+    private boolean giveUp(UnaryOperator<Throwable> wrap) {
       if (isDone()) {
-        return isCancelled();
+        return false;
       }
       try {
-        operation.finish().apply(new Call.Result(Failure.ABORTED, !call.request.readOnly, 0));
+        var aborted = new Call.Result(Failure.ABORTED, !call.request.readOnly, 0);
+        return complete(operation.finish().apply(aborted));
       } catch (HoldfastException outcome) {
-        completeExceptionally(new CancellationException(outcome.getMessage()).initCause(outcome));
+        return super.completeExceptionally(wrap.apply(outcome));
+      } finally {
+        abort();
       }
-      abort();
-      return isCancelled();
     }
 
     void deliver() {
@@ -285,7 +303,7 @@ final class Dispatcher {
             code,
             result.attempts(),
             Duration.ofNanos(System.nanoTime() - startNanos));
-      } catch (RuntimeException e) {
+      } catch (RuntimeException | Error e) {
         EventLoop.LOG.log(Level.WARNING, "The listener of the Holdfast client has failed.", e);
       }
     }

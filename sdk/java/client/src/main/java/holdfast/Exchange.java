@@ -164,6 +164,7 @@ final class Exchange {
             .anyMatch(
                 e ->
                     e instanceof ProtocolException
+                        || e instanceof NumberFormatException
                         || String.valueOf(e.getMessage()).contains("Bearer"));
     if (quotesKey) {
       return Failure.noResponse(

@@ -21,11 +21,12 @@ import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.CountDownLatch;
-import java.util.concurrent.ExecutorService;
-import java.util.concurrent.Executors;
+import java.util.concurrent.Executor;
 import java.util.concurrent.ForkJoinPool;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.Semaphore;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TimeoutException;
 import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
@@ -70,13 +71,38 @@ class ConcurrencyTest {
     assertEquals(HELD, read.get());
   }
 
+  /** The common pool is in this state when 256 of its tasks wait. */
+  @Test
+  void blockingCallWorksInPoolWithoutSpareThreads() throws Exception {
+    var threads = ForkJoinPool.defaultForkJoinWorkerThreadFactory;
+    var pool = new ForkJoinPool(1, threads, null, false, 1, 1, 1, null, 1, TimeUnit.SECONDS);
+    OrderService orders = node.client().orders();
+    var placed = pool.submit(() -> orders.place(ADA));
+    node.next().respond(HELD);
+    assertInstanceOf(PlaceResult.Accepted.class, placed.get());
+  }
+
+  @Test
+  void timeoutOfFutureEndsTheCallAndKeepsItsKey() throws Exception {
+    var codes = new LinkedBlockingQueue<String>();
+    ClientListener listener = (operation, outcome, code, attempts, duration) -> codes.add(code);
+    var placed = node.client(b -> b.listener(listener)).orders().placeAsync(ADA);
+    String key = node.next().header("Idempotency-Key");
+    Throwable cause =
+        failureOf(TimeoutException.class, placed.orTimeout(0, TimeUnit.SECONDS)).getCause();
+    assertEquals(key, assertInstanceOf(OrderOutcomeUnknownException.class, cause).getKey());
+    assertEquals("aborted", codes.take());
+  }
+
   @Test
   void resultSurvivesBrokenExecutorAndListener() throws Exception {
-    ExecutorService stopped = Executors.newSingleThreadExecutor();
-    stopped.shutdown();
+    Executor stopped =
+        task -> {
+          throw new IllegalStateException("expected by the test");
+        };
     ClientListener broken =
         (operation, outcome, code, attempts, duration) -> {
-          throw new IllegalStateException("expected by the test");
+          throw new NoClassDefFoundError("expected by the test");
         };
     var placed = node.client(b -> b.executor(stopped).listener(broken)).orders().placeAsync(ADA);
     node.next().respond(HELD);
