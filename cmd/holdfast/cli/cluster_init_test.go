@@ -214,6 +214,7 @@ func TestInitRejectsBadArguments(t *testing.T) {
 		"": "NODE is missing", "--add a": "does not exist", "--renew": "does not exist", "a --days 0": "--days",
 		"10.0.0.256": "host name", "a';b": "host name", "0.0.0.0": "own address", "fe80::1%eth0": "own address",
 		"https://a": "scheme", "a:0": "port", "a:65533": "port", "a,b": "spaces separate", "a,zone=": "the zone must",
+		"zone=a": "after a comma", "site=b": "after a comma",
 		"../x=a": "an ID has", "operator=a": "an ID has", "x=a x=b": "another node", "a A": "overlaps",
 		"a a:8083": "overlaps", "a localhost": "loopback", "a --tls-name a:1": "--tls-name",
 	} {

@@ -60,6 +60,9 @@ func ParseNode(text string) (Node, error) {
 		address = rest
 	}
 	options := map[string]*string{"zone": &n.Zone, "site": &n.Site}
+	if options[n.ID] != nil {
+		return n, fmt.Errorf("the %s follows its node after a comma, without a space, as in 10.0.0.1,%s", n.ID, text)
+	}
 	for _, option := range parts[1:] {
 		name, value, _ := strings.Cut(option, "=")
 		field := options[name]
