@@ -125,16 +125,17 @@ func (c *Client) ReportPayment(ctx context.Context, id string, charge Charge) (P
 }
 
 // MarkRefunded records that a payment was paid back, even before it was reported. For the payment
-// that bought the order, it fails with payment_bought_order; use Return instead.
+// that bought the order, it fails with payment_bought_order; use Return instead. WithReason adds a
+// reason for the audit log.
 func (c *Client) MarkRefunded(ctx context.Context, id, paymentID string) (Refund, error) {
-	return do[Refund](ctx, c, c.orderCall("POST", id, "/refunds", object{"payment_id": paymentID}))
+	return do[Refund](ctx, c, c.orderCall("POST", id, "/refunds", c.withReason(object{"payment_id": paymentID})))
 }
 
 // UpdateOrder changes an unpaid order. It needs no key: the server recognizes a repetition of the
 // latest change, and refuses older changes with revision_mismatch.
 func (c *Client) UpdateOrder(ctx context.Context, id string, p OrderPatch) (Order, error) {
 	cmd := command{op: opChange, id: id, lines: p.Lines}
-	cmd.validUTF8 = validLines(p.Lines) && validTexts(p.Variant) && validTexts(p.Exclude...)
+	cmd.validUTF8 = validLines(p.Lines) && validTexts(p.Variant, p.Reason) && validTexts(p.Exclude...)
 	k := c.orderCall("PATCH", id, "", nil)
 	o, err := orderOf(c.submit(ctx, k, &cmd, p.appendFields))
 	if refusal, ok := errors.AsType[*Problem](err); ok && k.inDoubt && refusal.Revision > max(p.Revision, 1)+1 {
@@ -155,7 +156,7 @@ func (c *Client) Cancel(ctx context.Context, id, reason string) (Order, error) {
 // lines have amounts, Order.RefundAmount is what to pay back.
 func (c *Client) Return(ctx context.Context, key, id string, units ReturnUnits) (Order, error) {
 	cmd := command{op: opReturn, id: id}
-	cmd.validUTF8 = validTexts(units.SKU, units.Variant) && (units.Ref == nil || validTexts(*units.Ref))
+	cmd.validUTF8 = validTexts(units.SKU, units.Variant, units.Reason) && (units.Ref == nil || validTexts(*units.Ref))
 	k := c.orderCall("POST", id, "/return", nil).withKey(key)
 	return orderOf(c.submit(ctx, k, &cmd, units.appendFields))
 }
@@ -219,6 +220,13 @@ func (c *Client) Orders(ctx context.Context, f OrderFilter, cursor string, limit
 // cursor selects the first page, and limit 0 selects 100 refunds.
 func (c *Client) RefundsDue(ctx context.Context, cursor string, limit int) (RefundPage, error) {
 	return do[RefundPage](ctx, c, c.public.call("GET", "/v1/refunds?"+pageQuery(cursor, limit).Encode(), nil))
+}
+
+// RefundsDueOf is RefundsDue for the order with this ID.
+func (c *Client) RefundsDueOf(ctx context.Context, id, cursor string, limit int) (RefundPage, error) {
+	query := pageQuery(cursor, limit)
+	query.Set("order", id)
+	return do[RefundPage](ctx, c, c.public.call("GET", "/v1/refunds?"+query.Encode(), nil))
 }
 
 func pageQuery(cursor string, limit int) url.Values {
@@ -395,8 +403,8 @@ func (c *Client) CallAdminIfMatch(ctx context.Context, method, path, etag string
 	return k.header.Get("ETag"), err
 }
 
-// WithReason returns a client that shares c's connections. Its Freeze, Unfreeze and UpdateSKU
-// send reason for the audit log, as do transfers of leadership and rebalancing.
+// WithReason returns a client that shares c's connections. Its Freeze, Unfreeze, UpdateSKU and
+// MarkRefunded send reason for the audit log, as do transfers of leadership and rebalancing.
 func (c *Client) WithReason(reason string) *Client {
 	with := *c
 	with.reason = reason

@@ -129,15 +129,16 @@ func (p *OrderPatch) appendFields(b []byte) []byte {
 	b = listField(b, "codes", p.Codes)
 	b = listField(b, "exclude", p.Exclude)
 	b = amountField(b, "expected_total", p.ExpectedTotal)
-	if p.ExpiresAt.IsZero() {
-		return b
+	if !p.ExpiresAt.IsZero() {
+		expires := p.ExpiresAt.Truncate(time.Millisecond) // The API rejects more decimals.
+		b = textField(b, "expires_at", expires.Format(time.RFC3339Nano))
 	}
-	expires := p.ExpiresAt.Truncate(time.Millisecond) // The API rejects more decimals.
-	return textField(b, "expires_at", expires.Format(time.RFC3339Nano))
+	return textField(b, "reason", p.Reason)
 }
 
 func (u *ReturnUnits) appendFields(b []byte) []byte {
 	b = intField(b, "qty", u.Qty)
+	b = textField(b, "reason", u.Reason)
 	if u.Ref != nil {
 		b = requiredField(b, "ref", *u.Ref)
 	}

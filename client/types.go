@@ -22,6 +22,8 @@ type OrderPatch struct {
 	Exclude       []string  `json:"exclude,omitempty"`
 	ExpectedTotal *int64    `json:"expected_total,omitempty"`
 	ExpiresAt     time.Time `json:"expires_at,omitzero"`
+	// Reason is only for the audit log.
+	Reason string `json:"reason,omitempty"`
 }
 
 // Charge is a payment that the shop reports.
@@ -73,6 +75,8 @@ type ReturnUnits struct {
 	Ref     *string
 	Qty     int64
 	Discard bool
+	// Reason is only for the audit log.
+	Reason string
 }
 
 // Outcome is the state of an idempotency key. Order has its current State, and is otherwise as it

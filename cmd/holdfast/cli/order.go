@@ -162,6 +162,7 @@ Nothing about a price is inherited, so repeat all amounts, or all unit prices an
 	optional := f.StringArray("optional", nil, "`SKU[=QTY[:AMOUNT]]` like --line, but its refusal does not fail the change")
 	ticket := f.String("ticket", "", "queue ticket of the user, for a new line with a queue")
 	addPricingFlags(cmd, &patch.Codes)
+	f.StringVar(&patch.Reason, "reason", "", "reason, recorded in the audit log")
 	expires := f.String("expires-at", "", "later deadline, RFC 3339")
 	cmd.RunE = r.run(func(ctx context.Context, c *client.Client, args []string) error {
 		var err error
@@ -225,6 +226,7 @@ func (a *app) returnCommand(r *remote) *cobra.Command {
 	f.StringVar(&units.Variant, "variant", "", "variant of the line to return")
 	ref := f.String("ref", "", `label of the line to return; "" selects the line without one`)
 	f.Int64Var(&units.Qty, "qty", 0, "number of units (default: all remaining)")
+	f.StringVar(&units.Reason, "reason", "", "reason, recorded in the audit log")
 	f.BoolVar(&units.Discard, "discard", false, "remove the units from stock instead of selling them again")
 	keyFlag := f.String("key", "", "idempotency key (default: generated)")
 	cmd.RunE = r.run(func(ctx context.Context, c *client.Client, args []string) error {

@@ -55,10 +55,20 @@ func (a *app) orderListCommand(r *remote) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			a.noteRefusedPayment(filter.PaymentID, found.Orders)
 			return a.printFound(cmd, found)
 		})
 	}
 	return cmd
+}
+
+// noteRefusedPayment explains why an order was found although its row shows another payment.
+func (a *app) noteRefusedPayment(payment string, found []client.Order) {
+	for _, o := range found {
+		if payment != "" && o.PaymentID != payment {
+			a.note("%s did not buy this order. See whether a refund is still due: holdfast order refunds --order %s", shellWord(payment), o.ID)
+		}
+	}
 }
 
 // findOrders joins pages until it has limit orders.
@@ -105,25 +115,32 @@ type dueRefundJSON struct {
 }
 
 func (a *app) refundsCommand(r *remote) *cobra.Command {
-	return &cobra.Command{
+	cmd := &cobra.Command{
 		Use: "refunds", Short: "List the refunds that are due, of all SKUs", Args: exactly(),
-		Example: "  holdfast order refunds",
+		Example: "  holdfast order refunds\n  holdfast order refunds --order hmmk7m2q111",
 		Long:    "List the refunds that are due, of all SKUs. Pay each back, then run holdfast order refunded.",
-		RunE: r.run(func(ctx context.Context, c *client.Client, _ []string) error {
-			list := []dueRefundJSON{}
-			t := newTable("ID", "SKU", "PAYMENT", "REASON", "DUE", "AMOUNT")
-			err := allPages(func(cursor string) (string, error) {
-				page, err := c.RefundsDue(ctx, cursor, listPageSize)
-				for _, f := range page.Refunds {
-					list = append(list, dueRefundJSON{f, apiTime(f.DueAt)})
-					t.add(f.OrderID, f.SKU, f.PaymentID, f.Reason, &f.DueAt, f.Amount)
-				}
-				return page.NextCursor, err
-			})
-			if err != nil {
-				return err
-			}
-			return a.print(map[string]any{"refunds": list}, t)
-		}),
 	}
+	order := cmd.Flags().String("order", "", "list only the refunds of the order with this `ID`")
+	cmd.RunE = r.run(func(ctx context.Context, c *client.Client, _ []string) error {
+		list := []dueRefundJSON{}
+		t := newTable("ID", "SKU", "PAYMENT", "REASON", "DUE", "AMOUNT")
+		err := allPages(func(cursor string) (_ string, err error) {
+			var page client.RefundPage
+			if cmd.Flags().Changed("order") {
+				page, err = c.RefundsDueOf(ctx, *order, cursor, listPageSize)
+			} else {
+				page, err = c.RefundsDue(ctx, cursor, listPageSize)
+			}
+			for _, f := range page.Refunds {
+				list = append(list, dueRefundJSON{f, apiTime(f.DueAt)})
+				t.add(f.OrderID, f.SKU, f.PaymentID, f.Reason, &f.DueAt, f.Amount)
+			}
+			return page.NextCursor, err
+		})
+		if err != nil {
+			return err
+		}
+		return a.print(map[string]any{"refunds": list}, t)
+	})
+	return cmd
 }

@@ -62,11 +62,13 @@ func (a *app) payCommand(r *remote) *cobra.Command {
 }
 
 func (a *app) refundedCommand(r *remote) *cobra.Command {
-	return withPayment(r, &cobra.Command{
+	cmd := &cobra.Command{
 		Use: "refunded ID", Short: "Record that a refund was paid",
 		Example: "  holdfast order refunded hmmk7m2q111 --payment-id pay-2",
-	}, func(ctx context.Context, c *client.Client, id, payment string) error {
-		f, err := c.MarkRefunded(ctx, id, payment)
+	}
+	reason := cmd.Flags().String("reason", "", "reason, recorded in the audit log")
+	return withPayment(r, cmd, func(ctx context.Context, c *client.Client, id, payment string) error {
+		f, err := c.WithReason(*reason).MarkRefunded(ctx, id, payment)
 		a.adviseRetry(err, "")
 		if err != nil {
 			return err
