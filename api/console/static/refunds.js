@@ -4,7 +4,7 @@
 import { may } from './api.js';
 import { ask } from './dialog.js';
 import { card, h, table } from './dom.js';
-import { amount, amountUnit, moment, number, orderLink, plural, refundReason } from './format.js';
+import { amount, amountUnit, currency, moment, number, orderLink, plural, refundReason } from './format.js';
 import { listingBody, openListing, saveCSV, search } from './listing.js';
 import { markRefunded } from './order-actions.js';
 
@@ -62,7 +62,7 @@ export function refundsTable(state, refunds, open) {
   const mayMark = may(state, 'support'), namesOrder = state.view !== 'order';
   const row = (f, i) => h('tr',
     h('th.text', { scope: 'row' }, f.payment_id),
-    h('td.right', h('b', amount(f.amount))),
+    h('td.right', h('b', amount(f.amount)), f.amount != null && !currency() && h('div.note', amountUnit())),
     h('td', refundReason(f.reason)),
     namesOrder && h('td.text', h('a', { href: orderLink(f.order_id) }, f.order_id), h('div.note', f.sku)),
     h('td.when', moment(f.due_at, state.now)),

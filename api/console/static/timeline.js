@@ -68,7 +68,7 @@ function details(f, now) {
   const payment = f.payment_id && `payment ${f.payment_id}`;
   if (f.code) return [refusal(f.code), f.count > 1 && `${number(f.count)} times since ${moment(f.first_at, now)}`, `on ${f.node}`];
   if (f.type === 'order.returned') return [units, money('pay back', f.refund_amount)];
-  if (f.type.startsWith('payment.refund')) return [refundReason(f.reason), payment, money('amount', f.paid_amount), f.owner && `for the key ${f.owner}`];
+  if (f.type.startsWith('payment.refund')) return [refundReason(f.reason), payment, money('amount', f.paid_amount), f.owner && `API key “${f.owner}”`];
   return [units, f.expires_at && `until ${moment(f.expires_at, now)}`,
     f.score && `score ${number(f.score)}`, f.wave && `wave ${f.wave}`, f.incentive && `incentive ${number(f.incentive)}`,
     money('total', f.total), money('paid', f.paid_amount), payment, f.late && 'late', f.sku_deleted && 'SKU deleted'];
