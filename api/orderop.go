@@ -150,6 +150,7 @@ func (req *request) prepareOp(c *opCall, m marks) *problem {
 		b.Retry = m.retry
 	case *changeBody:
 		if b.onlyExtends() {
+			b.extend.ByStaff = req.isFromStaff()
 			return nil
 		}
 		if p := req.checkChangeOfLines(); p != nil {

@@ -235,7 +235,8 @@ var problemTypes = [numCodes]problemType{
 		"Order at most `max_qty` units."},
 	stock.HoldAboveMax: {422, "hold_above_max", "Hold above the maximum",
 		"The hold would last longer than the SKU's setting max_hold_ms. Shorten it, or raise the setting. " +
-			"A cart keeps the lowest setting that its lines had when they were added.",
+			"A cart keeps the lowest setting that its lines had when they were added. " +
+			"A support key or the console can exceed the setting by seven days.",
 		"Stay within `max_hold_ms`."},
 	stock.Frozen: {423, "frozen", "Frozen", "The SKU is frozen. An operator must unfreeze it.",
 		"Retry after an operator has resumed it. A SKU with a failed invariant stays frozen."},

@@ -66,6 +66,7 @@ func (req *request) reachesAllOrders() bool {
 // order. A support key can have the name of a shop's key.
 func (req *request) auditsEveryCommand() bool { return req.isFromStaff() && req.auditsCommands() }
 
+// isFromStaff is false for an admin key on the public listener, where a shop may use it for buyers.
 func (req *request) isFromStaff() bool {
 	return req.router.admin || req.caller.Role == access.RoleSupport
 }

@@ -95,6 +95,33 @@ func TestSupportCannotChangeLinesOrActWithoutTheAuditLog(t *testing.T) {
 	}
 }
 
+func TestOnlyStaffExtendBeyondTheLongestHold(t *testing.T) {
+	s := newSupportCase(t)
+	s.using("ops").sku("cap", `{"stock":9}`)
+	for i, c := range []struct {
+		key, listener string
+		status        int
+		code          string
+	}{
+		{"sam", adminName, 200, ""}, {"sam", publicName, 200, ""}, {"ops", adminName, 200, ""},
+		{"ops", publicName, 422, "hold_above_max"}, {"shop", publicName, 422, "hold_above_max"},
+	} {
+		for j, goods := range []string{`"sku":"cap"`, `"lines":[{"sku":"cap"},{"sku":"shoe"}]`} {
+			s.key = "shop"
+			path := "/v1/orders/" + s.place(fmt.Sprint(i, "-", j), `{"user":"cy",`+goods+`}`)
+			send := s.listeners()[c.listener]
+			s.key = c.key
+			s.want(send("PATCH "+path, `{"expires_at":"2026-11-11T13:00:00Z"}`), c.status, c.code)
+			s.key = "shop"
+			s.want(s.public("PATCH "+path, `{"expires_at":"2026-11-11T13:00:01Z"}`), 422, "hold_above_max")
+			s.key = c.key
+			s.want(send("PATCH "+path, `{"expires_at":"2026-11-18T12:10:00Z"}`), c.status, c.code)
+			s.want(send("PATCH "+path, `{"expires_at":"2026-11-18T12:10:00.001Z"}`), 422, "hold_above_max")
+			s.want(send("POST "+path+"/cancel", `{}`), 200, "")
+		}
+	}
+}
+
 func TestRefundsOfOneOrder(t *testing.T) {
 	s := newSupportCase(t)
 	for _, payment := range []string{"bought", "a", "b"} {

@@ -145,6 +145,8 @@ const (
 	MaxOrders = 1<<32 - 1
 	// MaxHoldTTLMS is 365 days.
 	MaxHoldTTLMS = 31_536_000_000
+	// StaffExtensionMS is seven days, by which staff may exceed an order's longest hold.
+	StaffExtensionMS = 604_800_000
 	// MaxRetentionMS is ten years.
 	MaxRetentionMS = 10 * MaxHoldTTLMS
 	// MaxBatch bounds ExpiryBatch and EvictBatch, to keep every apply short.

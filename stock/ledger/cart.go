@@ -58,7 +58,7 @@ type cart struct {
 	placed *stock.Contents
 	// request is the digest of the placement's lines, and change that of the latest change's key.
 	request, change uint64
-	// latest bounds all extensions. If it is zero, the SKU's MaxHold applies.
+	// latest bounds the shop's extensions. If it is zero, the SKU's MaxHold applies.
 	latest stock.Time
 	open   *transaction
 	// unresolvedSince is the time of the oldest decision that lacks its Done, or zero. Until then,

@@ -11,6 +11,9 @@ type Amend struct {
 	Meta
 	Order     stock.OrderID
 	ExpiresAt stock.Time
+	// ByStaff raises the bound by stock.StaffExtensionMS, because the bound is meant for buyers who
+	// hoard. The order keeps its own bound, so later requests of the buyer gain nothing.
+	ByStaff bool
 }
 
 // Kind implements [Request].
@@ -20,9 +23,10 @@ func (*Amend) Kind() Kind { return KindAmend }
 func (c *Amend) Target() Target { return orderTarget(c.Order) }
 
 func (c *Amend) fields(codec *stock.Codec) {
-	codeKeyed(codec, KindAmend, &c.Meta, 2)
+	codeKeyed(codec, KindAmend, &c.Meta, 3)
 	codec.OrderID(&c.Order)
 	codec.Time(&c.ExpiresAt)
+	codec.Bool(&c.ByStaff)
 }
 
 func (c *Amend) apply(l *Ledger) stock.Outcome {
@@ -42,7 +46,11 @@ func (c *Amend) apply(l *Ledger) stock.Outcome {
 	case c.ExpiresAt <= r.expires:
 		return l.reply(c.Order.Counter, &r)
 	}
-	if latest := l.latestDeadline(&r, l.cartOf(&r)); c.ExpiresAt > latest {
+	latest := l.latestDeadline(&r, l.cartOf(&r))
+	if c.ByStaff {
+		latest = latest.Add(stock.StaffExtensionMS)
+	}
+	if c.ExpiresAt > latest {
 		return holdEndsBy(&r, latest)
 	}
 	l.extend(c.Order.Counter, &r, c.ExpiresAt)

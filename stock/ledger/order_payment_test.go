@@ -186,7 +186,7 @@ func paymentRequests() []Request {
 	return []Request{
 		&Place{Meta: m, SKU: "tea", User: "ann", Qty: 2, HoldTTLMS: 70_000},
 		&Pay{m, id, "pay", 0, stock.NoAmount, false}, &MarkRefunded{m, id, "paid"}, &MarkRefunded{Meta{Key: "k", Admin: true}, id, "paid"},
-		&Amend{Meta: m, Order: id, ExpiresAt: 8000},
+		&Amend{Meta: m, Order: id, ExpiresAt: 8000, ByStaff: true},
 		&Create{Meta: m, Spec: stock.Spec{SKU: "cup", MaxHoldMS: 5, LatePaymentMS: 6}},
 		&Update{Meta: m, SKU: "tea", Patch: stock.Patch{MaxHoldMS: new(int64(0))}}, &Update{Meta: m, SKU: "tea", Patch: stock.Patch{LatePaymentMS: new(int64(7))}},
 	}

@@ -373,7 +373,9 @@ func (g *generator) settleCart() ledger.Command {
 	case 4:
 		return &ledger.Cancel{Meta: g.nodeMeta(), Order: o.ID}
 	}
-	return &ledger.Amend{Meta: g.nodeMeta(), Order: o.ID, ExpiresAt: o.ExpiresAt + oneOf[stock.Time](g, 5, 3000, 20_000)}
+	return &ledger.Amend{
+		Meta: g.nodeMeta(), Order: o.ID, ExpiresAt: o.ExpiresAt + oneOf[stock.Time](g, 5, 3000, 20_000), ByStaff: len(g.steps)%4 == 0,
+	}
 }
 
 func several(o *stock.Order) bool { return (&row{order: *o}).several() }

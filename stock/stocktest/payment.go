@@ -246,7 +246,9 @@ func (s *sku) amend(r *row, at stock.Position, c *ledger.Amend) stock.Outcome {
 		return invalidState(r, 0)
 	case c.ExpiresAt <= r.order.ExpiresAt:
 		return r.outcome()
-	case c.ExpiresAt > s.latestDeadline(r):
+	case c.ByStaff && c.ExpiresAt > s.latestDeadline(r)+stock.StaffExtensionMS:
+		return holdEndsBy(r, s.latestDeadline(r)+stock.StaffExtensionMS)
+	case !c.ByStaff && c.ExpiresAt > s.latestDeadline(r):
 		return holdEndsBy(r, s.latestDeadline(r))
 	}
 	s.addDecision(r, at)
@@ -345,11 +347,14 @@ func (g *generator) aboutRefund() ledger.Command {
 
 // amend draws an extension, or a new quantity for an order with one SKU.
 func (g *generator) amend() ledger.Command {
-	c := &ledger.Amend{Meta: g.nodeMeta(), Order: g.order(pending)}
+	c := &ledger.Amend{Meta: g.nodeMeta(), Order: g.order(pending), ByStaff: len(g.steps)%4 == 0}
 	o := g.oracle.Read(&ledger.GetOrder{Order: c.Order}).Order
 	if o != nil && g.roll(3) != 0 {
 		spec := g.oracle.Counters(o.SKU).Spec
 		last := (&row{order: *o}).holdStart().Add(spec.MaxHold())
+		if c.ByStaff {
+			last += stock.StaffExtensionMS
+		}
 		c.ExpiresAt = oneOf(g, last, last+1, o.ExpiresAt+5, o.ExpiresAt-1)
 	}
 	if o == nil || several(o) || g.roll(2) == 0 {

@@ -3,7 +3,7 @@
 
 import { call, keyedSender, orderPath } from './api.js';
 import { h } from './dom.js';
-import { amountWithUnit, duration, itemName, moment, number } from './format.js';
+import { amountWithUnit, itemName, moment, number } from './format.js';
 
 const minuteMs = 60000;
 const effect = (change, money) => [change, ' ', h('b', 'Holdfast moves no money.'), ' ', money];
@@ -27,8 +27,7 @@ export function extend(order, now) {
   const deadline = Date.parse(order.expires_at);
   const tooLong = ({ max_hold_ms: limit }) => {
     const minutes = Math.floor((Date.parse(order.won_at ?? order.created_at) + limit - deadline) / minuteMs);
-    return `This order may last ${duration(limit / 1000)} in all, so ${minutes > 0 ? `you can add at most ${minutes} min` : 'it cannot be extended'}. `
-      + 'An admin can raise max_hold_ms in the SKU’s settings, but a cart keeps the limit that it was placed with.';
+    return `Staff can exceed an order’s longest hold by seven days, so ${minutes > 0 ? `you can add at most ${number(minutes)} min` : 'this order cannot be extended again'}.`;
   };
   return {
     title: `Extend order ${order.id}`,

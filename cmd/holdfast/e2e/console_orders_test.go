@@ -97,7 +97,7 @@ func TestConsoleOrders(t *testing.T) {
 	d.Await("main", "There are no orders yet")
 	d.Photograph("Orders empty")
 	for _, sku := range []string{"cap", "lamp", "sneaker", hostileName} {
-		_, err := d.shop.CreateSKU(waittest.Context(t), client.SKUSpec{SKU: sku, Stock: 200, MaxQty: 3, HoldTTLMS: 3_600_000, MaxHoldMS: 4_500_000})
+		_, err := d.shop.CreateSKU(waittest.Context(t), client.SKUSpec{SKU: sku, Stock: 200, MaxQty: 3, HoldTTLMS: 3_600_000})
 		d.Must(err)
 	}
 	cart := d.buy(client.NewOrder{User: "ada", ClientRef: "basket 7", Lines: []client.NewLine{
@@ -202,8 +202,9 @@ func (d helpDesk) checkUnpaidOrder() {
 	d.doubleClick("#submit")
 	d.Await(".timeline", "Changed")
 	d.begin("#extend")
+	d.fill("minutes", "20000")
 	d.Press("#submit")
-	d.Await("dialog .error", "you can add at most 5 min")
+	d.Await("dialog .error", "you can add at most 10,070 min")
 	d.Photograph("Extend refused")
 	browsertest.Run(d.Browser, chromedp.KeyEvent(kb.Escape))
 	d.begin("#cancel")
