@@ -163,7 +163,7 @@ func (d helpDesk) begin(button string) {
 func (d helpDesk) checkDoubleCharge(id string) {
 	d.open("pay-1", "payment ID", id)
 	d.open(" pay-2 ", "payment ID", id)
-	d.Await(".due tbody", "pay-212,400Charged twice")
+	d.Await(".due tbody", "pay-212,400in minor units, such as centsCharged twice")
 	d.CheckAccessible(d.axe, "Order")
 	d.begin("#refund-0")
 	d.submitUntilDone("pay-2 is marked as refunded")
