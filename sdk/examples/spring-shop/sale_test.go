@@ -56,7 +56,7 @@ func TestSpringShop(t *testing.T) {
 		t.Errorf("with two of three nodes, the health check returns %d, %v", status, err)
 	}
 
-	const shipments = "select order_id, buyer from shipments"
+	const shipments = "select replace(order_id, 'lost-', ''), buyer from shipments"
 	mysqltest.Exec(t, s.database, "rename table shipments to unavailable")
 	s.startRelay(t)
 	s.cluster.Await("the listener fails more often than Spring allows by default", func() error {
@@ -69,6 +69,9 @@ func TestSpringShop(t *testing.T) {
 	s.awaitRows(t, s.database, shipments, winners)
 
 	s.Kill(t)
+	// As after a restore, some orders return with another ID. The product has left the catalogue.
+	mysqltest.Exec(t, s.database, "update shipments set order_id = concat('lost-', order_id) where id % 2 = 0")
+	s.args = append(s.args, "--shop.prices.sneaker=")
 	s.launch(t)
 	s.startRelay(t)
 	waittest.Until(t, "every event was repeated", func() bool { return strings.Count(s.log(), "Dropped a repeat") >= units })

@@ -21,10 +21,11 @@ import org.springframework.web.server.ResponseStatusException;
  */
 @RestController
 class PaymentController {
-  record Charge(String id, String order, long amount) {
+  record Charge(String id, String order, Long amount) {
     Charge {
       Assert.hasText(id, "id is missing");
       Assert.hasText(order, "order is missing");
+      Assert.notNull(amount, "amount is missing"); // As 0, it would cause a refund.
     }
   }
 

@@ -3,6 +3,7 @@ package shop;
 import holdfast.NotExecutedException;
 import holdfast.OutcomeUnknownException;
 import holdfast.model.Problem;
+import holdfast.model.ProblemCode;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 import org.springframework.http.HttpStatus;
@@ -21,6 +22,9 @@ class Problems {
 
   @ExceptionHandler
   ProblemDetail notExecuted(NotExecutedException e) {
+    if (e.getCode().equals(ProblemCode.INVALID_VALUE)) { // A repetition would fail again.
+      return of(HttpStatus.BAD_REQUEST, e.getCode(), e.getProblem().detail());
+    }
     log.warn("Holdfast did not execute a call: {}", e.getMessage());
     return of(HttpStatus.SERVICE_UNAVAILABLE, "unavailable", "Repeat the request in a moment.");
   }

@@ -14,25 +14,24 @@ import org.springframework.stereotype.Component;
  * Adds one row to the warehouse's table {@code shipments} for each paid order.
  *
  * <p>Spring commits a record's offset after the listener has returned, so a crash repeats events
- * and loses none. The table's unique key drops the repeats, even between instances of the shop.
+ * and loses none. The table's unique keys drop the repeats, even between instances of the shop.
+ *
+ * <p>It ignores the catalogue, because a product can be removed while its paid orders wait here.
  */
 @Component
 class Shipping {
   private static final Logger log = LoggerFactory.getLogger(Shipping.class);
 
   private final JdbcClient database;
-  private final ShopProperties shop;
 
-  Shipping(JdbcClient database, ShopProperties shop) {
+  Shipping(JdbcClient database) {
     this.database = database;
-    this.shop = shop;
   }
 
   @KafkaListener(topics = "holdfast.events")
   void onEvent(String json) {
     FeedEvent event = HoldfastJson.read(json, FeedEvent.class);
-    // The topic has the events of the whole cluster, which other shops may share.
-    if (event instanceof OrderConfirmedEvent paid && shop.prices().containsKey(paid.sku())) {
+    if (event instanceof OrderConfirmedEvent paid) {
       ship(paid);
     }
   }
@@ -42,8 +41,8 @@ class Shipping {
     var data = event.data();
     try {
       database
-          .sql("insert into shipments (order_id, buyer, sku, qty) values (?, ?, ?, ?)")
-          .params(data.order(), data.user(), event.sku(), data.qty())
+          .sql("insert into shipments (order_id, charge, buyer, sku, qty) values (?, ?, ?, ?, ?)")
+          .params(data.order(), data.paymentId(), data.user(), event.sku(), data.qty())
           .update();
       log.info("Shipping order {}", data.order());
     } catch (DuplicateKeyException e) {

@@ -43,6 +43,7 @@ class CheckoutTest {
 
     assertThat(orderOf(buy("lamp", "ada"))).isEqualTo(orderOf(buy("lamp", "ada")));
     assertThat(buy("lamp", "bob")).hasStatus(409).bodyText().contains("sold_out_pending");
+    assertThat(buy("lamp", "x".repeat(1000))).hasStatus(400);
   }
 
   @Test
@@ -52,6 +53,7 @@ class CheckoutTest {
 
     assertThat(pay(order, "forged", 2500, "guess")).hasStatus(403);
     assertThat(pay(order, "", 2500, "secret")).hasStatus(400);
+    assertThat(pay(order, "full", null, "secret")).hasStatus(400);
     assertThat(pay(order, "short", 1, "secret")).hasStatus(204);
     assertThat(pay(order, "full", 2500, "secret")).hasStatus(204);
     assertThat(pay(order, "full", 2500, "secret")).hasStatus(204);
@@ -78,7 +80,7 @@ class CheckoutTest {
         .exchange();
   }
 
-  private MvcTestResult pay(String order, String charge, long amount, String secret) {
+  private MvcTestResult pay(String order, String charge, Integer amount, String secret) {
     return mvc.post()
         .uri("/payments")
         .header("X-Payment-Secret", secret)
