@@ -224,9 +224,7 @@ type ListRefunds struct {
 func (*ListRefunds) Kind() Kind { return kindListRefunds }
 
 // Target implements [Request].
-func (q *ListRefunds) Target() Target {
-	return orderTarget(stock.OrderID{Partition: q.Ledger.Partition, SKU: q.Ledger.SKU})
-}
+func (q *ListRefunds) Target() Target { return orderTarget(q.Ledger) }
 
 func (q *ListRefunds) fields(codec *stock.Codec) {
 	codeKind(codec, kindListRefunds, 6)
