@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/url"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -39,8 +40,13 @@ func referenceRoute(rt *router, method, target string) (pattern string, args []s
 			return strings.Join(r.pattern, "/"), args, ""
 		}
 	}
+	elsewhere := false
+	for _, r := range slices.Concat(rt.server.public.routes, rt.server.admin.routes, rt.server.waitingRoom.routes) {
+		_, matches := referenceMatch(r.pattern, parts)
+		elsewhere = elsewhere || (matches && r.method == method)
+	}
 	switch {
-	case known:
+	case known && !elsewhere:
 		return "", nil, "method_not_allowed"
 	case !clean:
 		return "", nil, "bad_path"

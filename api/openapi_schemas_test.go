@@ -167,6 +167,10 @@ func TestEveryDocumentedFieldOccurs(t *testing.T) {
 	seen.addText(t, "PublicAvailability", (&room{fixture: s}).visit("GET", "raffle").body)
 	s.monitor.Change = func(v *watch.View) { v.SKU.Draw, v.SKU.VariantCount = nil, 12 }
 	seen.addText(t, "Watch", s.admin("GET /v1/watch", "").body)
+	degraded := newFixture(t)
+	degraded.server.SetLimits(meta.Limits{Degradation: meta.DegradationReduced})
+	degraded.monitor.Change = func(v *watch.View) { v.SKU.Revenue = &watch.Revenue{Gross: "900", Returned: "0"} }
+	seen.addText(t, "Watch", degraded.admin("GET /v1/watch", "").body)
 	order := "POST /v1/orders/" + s.place("k", `{"sku":"cap","user":"ann","amount":900}`)
 	pay := order + "/payments"
 	seen.addText(t, "Payment", s.public(pay, `{"payment_id":"in time"}`).body)

@@ -128,8 +128,8 @@ func TestDocsChartOfLatency(t *testing.T) {
 	for page, dir := range map[string]string{"README.md": "docs", "docs/reference/benchmarks.md": ".."} {
 		docstest.Section(t, page, "chart of latency", format.When(svg != "", text+"("+dir+"/images/latency.svg)\n")+"\n")
 	}
-	text = fmt.Sprintf("\n下图中，秒杀的下单和支付请求按预定节奏到达，所有等待时间都计入延迟。"+
-		"每个点取 %d 轮测试的中位数，每轮 %g 秒。曲线止于该系统还能跟上的最高速率。\n\n![%s](docs/images/latency.svg)\n",
+	text = fmt.Sprintf("\n下图中，秒杀的下单和支付请求按预定速率发出，所有等待时间都计入延迟。"+
+		"每个点取 %d 轮测试的中位数，每轮 %g 秒。曲线止于该系统能承受的最高速率。\n\n![%s](docs/images/latency.svg)\n",
 		c.Rounds, c.DurationS, inChinese(t, alt))
 	docstest.Section(t, "README.zh-CN.md", "chart of latency", format.When(svg != "", text)+"\n")
 }

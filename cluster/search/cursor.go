@@ -16,7 +16,7 @@ const maxParts = 32
 // cursor is the state of a listing between two pages.
 //
 // A page from memory has the newest matches among the rows that it has examined. If its time ends
-// early, these rows become a part of their own. The next pages list the rest of that part, and only
+// early, these rows become a separate part. The next pages list the rest of that part, and only
 // then examine the rows behind it. They may run out of time as well, so the parts form a stack.
 type cursor struct {
 	// from is the start of the last of the parts. Each other part starts where its successor ends.
