@@ -255,7 +255,7 @@ func isJSON(ts *testscript.TestScript, neg bool, args []string) {
 }
 
 // withoutJSON matches commands that have no JSON output or have their own test for it.
-var withoutJSON = regexp.MustCompile(`^holdfast (completion \w+|serve|demo|doctor|feed relay|cluster promote|bench capacity)$`)
+var withoutJSON = regexp.MustCompile(`^holdfast (completion \w+|serve|demo|doctor|draw page|feed relay|cluster promote|bench capacity)$`)
 
 // json.txtar must cover every command.
 func TestEveryCommandPrintsJSON(t *testing.T) {

@@ -314,7 +314,7 @@ func TestCommandsOverTLS(t *testing.T) {
 		{shopKey, []string{"sku", "list", "--admin-addr", g.admin, "--api-key-file", adminKey}, 0, "shoe"},
 		{"", []string{"sku", "list", "--admin-addr", g.admin}, 1, "unauthenticated (401)"},
 		{"", []string{"sku", "list", "--admin-addr", g.public, "--api-key-file", adminKey}, 1, "Check --admin-addr"},
-		{"", []string{"order", "get", "1", "--addr", g.admin, "--api-key-file", adminKey}, 1, "Check --addr"},
+		{"", []string{"order", "place", "shoe", "--user", "bob", "--addr", g.admin, "--api-key-file", adminKey}, 1, "Check --addr"},
 		{"", []string{"sku", "list", "--admin-addr", g.admin, "--api-key-file", adminKey + ".none"}, 2, "--api-key-file"},
 		{"", []string{"sku", "list", "--admin-addr", g.admin, "--api-key-file", g.keys}, 2, "one key and nothing else"},
 		{"", []string{"sku", "list", "--admin-addr", strings.Replace(g.admin, "https", "http", 1)}, 3, "use https"},

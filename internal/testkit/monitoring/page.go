@@ -98,8 +98,8 @@ func (c Catalogue) Find(series string) (m Metric, part string, ok bool) {
 
 // AllowedLabels are the permitted metric labels. All have bounded cardinality.
 var AllowedLabels = []string{
-	"bound", "code", "commit", "event", "goversion", "lane", "listener", "outcome", "reader", "reason", "result", "route", "shard", "source", "sink", "state", "status",
-	"stage", "target", "version",
+	"bound", "code", "commit", "event", "goversion", "lane", "listener", "medium", "outcome", "reader", "reason", "result", "route", "shard",
+	"sink", "source", "stage", "state", "status", "target", "version",
 	"node", // bounded by max_nodes
 }
 

@@ -12,7 +12,8 @@ import (
 	"holdfast/stock/ledger"
 )
 
-// An item of a batch can set every field of its command.
+// An item of a batch can set every field of its command. ByStaff comes from the key's role or the
+// listener, and staff send no batches.
 func TestNoOpForgetsAField(t *testing.T) {
 	const payment = `"payment_id":"p","revision":2,"amount":3`
 	for op, members := range map[string]string{
@@ -32,6 +33,6 @@ func TestNoOpForgetsAField(t *testing.T) {
 		if command == nil {
 			t.Fatalf("%s: %s", op, w.Body)
 		}
-		mustSet(t, "an item with op "+op, fieldsOf(command).without(fieldsOf(&ledger.Meta{}).names()...))
+		mustSet(t, "an item with op "+op, fieldsOf(command).without(fieldsOf(&ledger.Meta{}).names()...).without("ByStaff"))
 	}
 }
