@@ -40,8 +40,9 @@ type partKey struct {
 type part struct {
 	partKey
 	indexes []int // in the call
-	// sharedRefusal replaces the part's own attempt at a follower, or is nil.
-	sharedRefusal func()
+	// refused is closed after the parts' shared attempt at the followers. If it is nil, the part
+	// makes its own attempt.
+	refused chan struct{}
 }
 
 // admittedAlike reports whether requests may share a call of the gateway, which admits them all
@@ -70,8 +71,10 @@ func (c splitCall) run() {
 }
 
 func (c splitCall) runParts(parts []part) {
-	c.shareRefusal(parts)
 	var others sync.WaitGroup
+	if c.useFollowers {
+		c.shareRefusal(parts, &others)
+	}
 	for i := 1; i < len(parts); i++ {
 		others.Go(func() { c.runPart(&parts[i]) })
 	}
@@ -81,15 +84,21 @@ func (c splitCall) runParts(parts []part) {
 
 // shareRefusal gives the parts with Checks one attempt at the followers, so that a cart with a
 // sold-out line reaches no leader. Such a cart holds no units while it waits.
-func (c splitCall) shareRefusal(parts []part) {
+func (c splitCall) shareRefusal(parts []part, running *sync.WaitGroup) {
 	isCheck := func(i int) bool { return ledger.TraitsOf(c.rs[i]).Forecast }
 	var indexes []int
-	refuse := sync.OnceFunc(func() { c.try(c.f.refuse, indexes) })
+	refused := make(chan struct{})
 	for i := range parts {
 		if p := &parts[i]; slices.ContainsFunc(p.indexes, isCheck) {
 			indexes = append(indexes, p.indexes...)
-			p.sharedRefusal = refuse
+			p.refused = refused
 		}
+	}
+	if len(indexes) > 0 {
+		running.Go(func() {
+			defer close(refused)
+			c.try(c.f.refuse, indexes)
+		})
 	}
 }
 
@@ -124,8 +133,8 @@ func (c splitCall) runPart(p *part) {
 	remote := c.f.isRemote(c.rs[p.indexes[0]])
 	switch {
 	case !c.useFollowers:
-	case p.sharedRefusal != nil:
-		p.sharedRefusal()
+	case p.refused != nil:
+		<-p.refused
 	case remote:
 		c.try(c.f.refuse, p.indexes)
 	}
