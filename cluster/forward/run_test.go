@@ -112,7 +112,9 @@ func (c *client) run(calls int) {
 				break
 			}
 			pass(c.w.between(0, 4*time.Second))
+			c.w.mu.Lock() // A stalled node.decide may still be setting the deadline.
 			again := ledger.Clone(r)
+			c.w.mu.Unlock()
 			again.(ledger.Command).Head().Retry = retry
 			out = c.ask(again, key)
 		}
