@@ -33,6 +33,10 @@ func TestNoOpForgetsAField(t *testing.T) {
 		if command == nil {
 			t.Fatalf("%s: %s", op, w.Body)
 		}
-		mustSet(t, "an item with op "+op, fieldsOf(command).without(fieldsOf(&ledger.Meta{}).names()...).without("ByStaff"))
+		settable := fieldsOf(command).without(fieldsOf(&ledger.Meta{}).names()...)
+		if op == "change" {
+			settable = settable.without("ByStaff")
+		}
+		mustSet(t, "an item with op "+op, settable)
 	}
 }
