@@ -12,5 +12,5 @@
 // Changing such a list changes the bytes on disk and between nodes.
 //
 // Replicas run this code while they apply the log, so it has no clock, I/O, goroutines or
-// randomness. R1 to R45 refer to the rules in docs/design/protocol.md.
+// randomness. R1, R2 and so on are the rules in docs/design/protocol.md.
 package stock

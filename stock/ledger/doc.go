@@ -1,6 +1,6 @@
 // Package ledger is the deterministic state machine that sells limited stock. It has no clock, I/O,
 // goroutines or randomness, and no result depends on map order. So the same log produces the same
-// outcomes and state on every replica. R1 to R45 refer to the rules in docs/design/protocol.md. The
+// outcomes and state on every replica. R1, R2 and so on are rules in docs/design/protocol.md. The
 // values that it takes and returns are in package stock.
 //
 // A [Book] is the state of a shard and holds one [Ledger] per SKU. An order passes through the
