@@ -12,7 +12,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"holdfast/cluster/meta"
 	"holdfast/cluster/peer"
 	"holdfast/stock"
 	"holdfast/stock/ledger"
@@ -133,11 +132,7 @@ func (f *Forwarder) noteRefusals(requests []request) {
 // voters returns the reachable nodes that report a healthy voter of a shard.
 func (f *Forwarder) voters(shard uint32) (nodes []string) {
 	for _, s := range f.cfg.Routes.Nodes() {
-		r := s.Replica(shard)
-		if s.Node == f.cfg.NodeID || !s.Reachable || r == nil || r.Fault != "" {
-			continue
-		}
-		if slices.Contains(r.Members, meta.Member{Node: s.Node, Number: r.Number, Role: meta.Voter}) {
+		if s.Node != f.cfg.NodeID && s.Reachable && s.Votes(shard) && s.Replica(shard).Fault == "" {
 			nodes = append(nodes, s.Node)
 		}
 	}
