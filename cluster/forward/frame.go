@@ -25,7 +25,7 @@ const frameVersion = 1
 // length cannot cause a large allocation.
 const (
 	maxFrameItems   = 8192
-	maxNodeBytes    = 64
+	maxNodeBytes    = meta.MaxNodeIDBytes
 	maxAddressBytes = 512
 	// maxListedSKUs is the API's largest page, plus one to detect that more follow.
 	maxListedSKUs = 1001

@@ -7,11 +7,12 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
+
+	"holdfast/cluster/meta"
 )
 
 // MaxRaftMessageBytes limits a Raft message other than a snapshot. It must exceed the largest
@@ -19,7 +20,7 @@ import (
 const MaxRaftMessageBytes = 32 << 20
 
 const (
-	maxNodeIDBytes = 64
+	maxNodeIDBytes = meta.MaxNodeIDBytes
 	// handshakeTimeout is short because unauthenticated connections compete for few handshake
 	// slots.
 	handshakeTimeout = 3 * time.Second
@@ -116,8 +117,7 @@ func (c *Config) setDefaults() {
 	c.maxInFlight = cmp.Or(c.maxInFlight, 1024)
 	// Requests are multiplexed; a second connection opens only when the first is half full.
 	c.maxClientConns = cmp.Or(c.maxClientConns, 2)
-	// A cluster has at most 64 nodes.
-	c.maxClients = cmp.Or(c.maxClients, 64)
+	c.maxClients = cmp.Or(c.maxClients, meta.MaxNodesLimit)
 	// Joins are rare, and come from nodes that are not members yet.
 	c.maxJoins = cmp.Or(c.maxJoins, 4)
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
@@ -140,11 +140,8 @@ func (c *Config) check() error {
 
 // CheckNodeID returns ErrConfig if id is not a valid node id.
 func CheckNodeID(id string) error {
-	if id == "" || len(id) > maxNodeIDBytes {
-		return fmt.Errorf("%w: NodeID must have 1 to %d bytes", ErrConfig, maxNodeIDBytes)
-	}
-	if strings.ContainsFunc(id, func(r rune) bool { return r <= ' ' || r > '~' || r == '#' }) {
-		return fmt.Errorf("%w: NodeID must be printable ASCII without space or '#'", ErrConfig)
+	if reason := meta.CheckNodeID(id); reason != "" {
+		return fmt.Errorf("%w: NodeID %s", ErrConfig, reason)
 	}
 	return nil
 }
