@@ -168,6 +168,16 @@ func (t *Table) putNode(n Node) Outcome {
 	return accepted
 }
 
+// updateNode changes a copy of a registered node, and stores it if it is still valid.
+func (t *Table) updateNode(id string, incarnation uint64, change func(*Node)) Outcome {
+	if out := t.identify(id, incarnation); out != accepted {
+		return out
+	}
+	node := *t.Node(id)
+	change(&node)
+	return t.putNode(node)
+}
+
 // assign sets a field. The outcome is a replay if the field already had the value.
 func assign[T comparable](field *T, value T) Outcome {
 	out := Outcome{Code: OK, Replayed: *field == value}
@@ -184,12 +194,7 @@ type UpdateAddresses struct {
 }
 
 func (c *UpdateAddresses) apply(t *Table, _ stock.Time) Outcome {
-	if out := t.identify(c.Node, c.Incarnation); out != accepted {
-		return out
-	}
-	node := *t.Node(c.Node)
-	node.Addresses = c.Addresses
-	return t.putNode(node)
+	return t.updateNode(c.Node, c.Incarnation, func(n *Node) { n.Addresses = c.Addresses })
 }
 
 // UpdateBinary records the build that a node runs.
@@ -201,12 +206,7 @@ type UpdateBinary struct {
 }
 
 func (c *UpdateBinary) apply(t *Table, _ stock.Time) Outcome {
-	if out := t.identify(c.Node, c.Incarnation); out != accepted {
-		return out
-	}
-	node := *t.Node(c.Node)
-	node.Binary = c.Binary
-	return t.putNode(node)
+	return t.updateNode(c.Node, c.Incarnation, func(n *Node) { n.Binary = c.Binary })
 }
 
 // SetSettings changes the cluster's settings.

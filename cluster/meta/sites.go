@@ -159,10 +159,5 @@ type UpdateZone struct {
 }
 
 func (c *UpdateZone) apply(t *Table, _ stock.Time) Outcome {
-	if out := t.identify(c.Node, c.Incarnation); out != accepted {
-		return out
-	}
-	node := *t.Node(c.Node)
-	node.Zone = c.Zone
-	return t.putNode(node)
+	return t.updateNode(c.Node, c.Incarnation, func(n *Node) { n.Zone = c.Zone })
 }
