@@ -162,21 +162,6 @@ func (e *EntryNode) DoAll(ctx context.Context, rs []ledger.Request) []stock.Outc
 	return outs
 }
 
-func unfinished(out *stock.Outcome) bool {
-	return out.Decision != nil || out.Transaction != nil || out.Page != nil || out.Code == stock.Busy
-}
-
-func (r runner) finish(ctx context.Context, request ledger.Request, out stock.Outcome) stock.Outcome {
-	if pay, ok := request.(*ledger.Pay); ok && out.Transaction != nil {
-		return r.payLate(ctx, pay, out)
-	}
-	caller, _ := ledger.CallerOf(request)
-	if out.Page != nil {
-		return r.completePage(ctx, caller, out)
-	}
-	return r.settle(ctx, ledger.Party(caller), out)
-}
-
 // settle delivers the outcome's decision, and waits for step 5, so that a buyer who cancels can
 // order again at once. Without a free slot, it leaves the delivery to the resolver.
 func (r runner) settle(ctx context.Context, party ledger.Party, out stock.Outcome) stock.Outcome {

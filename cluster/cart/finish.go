@@ -10,6 +10,22 @@ import (
 	"holdfast/stock/ledger"
 )
 
+// unfinished reports whether an outcome needs finish before a client may see it.
+func unfinished(out *stock.Outcome) bool {
+	return out.Decision != nil || out.Transaction != nil || out.Page != nil || out.Code == stock.Busy
+}
+
+func (r runner) finish(ctx context.Context, request ledger.Request, out stock.Outcome) stock.Outcome {
+	if pay, ok := request.(*ledger.Pay); ok && out.Transaction != nil {
+		return r.payLate(ctx, pay, out)
+	}
+	caller, _ := ledger.CallerOf(request)
+	if out.Page != nil {
+		return r.completePage(ctx, caller, out)
+	}
+	return r.settle(ctx, ledger.Party(caller), out)
+}
+
 // payLate runs the transaction that a payment has opened or joined (R45). After an abort that
 // leaves the payment undecided, it reports the payment again.
 func (r runner) payLate(ctx context.Context, pay *ledger.Pay, begun stock.Outcome) stock.Outcome {
