@@ -54,7 +54,7 @@ type proposer struct {
 	term uint64 // 0 while closed
 
 	backlog []item
-	// waiting publishes len(queue) for metrics.
+	// waiting publishes len(backlog) for metrics.
 	waiting  atomic.Int64
 	sequence uint64
 	writer   *ledger.ProposalWriter

@@ -403,8 +403,9 @@ func (c *Client) CallAdminIfMatch(ctx context.Context, method, path, etag string
 	return k.header.Get("ETag"), err
 }
 
-// WithReason returns a client that shares c's connections. Its Freeze, Unfreeze, UpdateSKU and
-// MarkRefunded send reason for the audit log, as do transfers of leadership and rebalancing.
+// WithReason returns a client that shares c's connections. Its Freeze, Unfreeze, UpdateSKU,
+// DeleteSKU, Reopen and MarkRefunded send reason for the audit log, as do transfers of leadership
+// and rebalancing.
 func (c *Client) WithReason(reason string) *Client {
 	with := *c
 	with.reason = reason

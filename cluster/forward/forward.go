@@ -107,7 +107,8 @@ const (
 	maxBackoff = 200 * time.Millisecond
 )
 
-// Forwarder routes requests to shard leaders. It implements api.Core.
+// Forwarder routes requests to shard leaders. It implements cart.Forwarder, and the methods of
+// api.Core that cart.EntryNode lacks.
 type Forwarder struct {
 	cfg     Config
 	metrics *metrics

@@ -17,7 +17,7 @@ import (
 //
 //	requests       [1, shard, [request...]]
 //	response       [1, verdict, leader, address, term, clock, [outcome...]]
-//	list request   [1, [shard...], after, limit]
+//	list request   [1, [shard...], after, limit, shadow, shortfall]
 //	list response  [1, [outcome with a SKU...]]
 const frameVersion = 1
 

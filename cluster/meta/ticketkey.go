@@ -18,8 +18,6 @@ func (TicketKey) String() string { return "[secret]" }
 
 // TicketKeys are the secrets of the waiting room. The keys are equal until the first
 // rotation, and after a revocation.
-//
-// A rotation keeps the key for draws, or every user of the open cohort could draw a second time.
 type TicketKeys struct {
 	// Draw determines the positions in a cohort. A rotation keeps it, because every user of an open
 	// cohort could otherwise draw again.

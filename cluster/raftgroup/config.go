@@ -104,9 +104,9 @@ func (c Config) withDefaults() (Config, error) {
 	// state.
 	c.SnapshotAge = cmp.Or(c.SnapshotAge, 10*time.Minute)
 	c.SnapshotBytes = cmp.Or(c.SnapshotBytes, 256<<20)
-	// This uses less idle CPU than 20 ms. Followers apply the end of a burst up to 200 ms late.
 	// About 400,000 orders. A shorter log is replayed within half a second.
 	c.lullSnapshotBytes = cmp.Or(c.lullSnapshotBytes, 32<<20)
+	// This uses less idle CPU than 20 ms. Followers apply the end of a burst up to 200 ms late.
 	c.commitTimeout = cmp.Or(c.commitTimeout, 100*time.Millisecond)
 	c.pollInterval = cmp.Or(c.pollInterval, 250*time.Millisecond)
 	c.rpcTimeout = cmp.Or(c.rpcTimeout, 5*time.Second)

@@ -180,7 +180,8 @@ func (d shardDir) claim(log Log, number uint64) (m marker, err error) {
 	return m, nil
 }
 
-// adopt writes the first marker. Existing state predates markers, when every replica had number 1.
+// adopt writes the first marker. If there is state already, its marker was lost. Only replica 1 may
+// keep that state, because for a later number it could belong to an earlier replica on this node.
 func (d shardDir) adopt(log Log, number uint64) (marker, error) {
 	m := marker{markerEmpty, number}
 	state, logErr := readLogState(log)

@@ -322,7 +322,7 @@ func TestLostStateIsDistinguishedFromNewReplica(t *testing.T) {
 		{"a voter without its whole log", voter, func(g *rig) { g.logs[1] = newMemLog() }, ErrStateLost},
 		{"a voter whose directory was emptied", voter, func(g *rig) { removeAll(g); _ = g.logs[1].Drop() }, ErrStateLost},
 		{"a learner whose directory was emptied", learner, func(g *rig) { removeAll(g); _ = g.logs[1].SetUint64(keyCurrentTerm, 4) }, ErrStateLost},
-		{"a voter of a version without marks", voter, removeAll, nil},
+		{"the first voter with only its whole log", voter, removeAll, nil},
 		{"a damaged mark", voter, func(g *rig) {
 			g.fs.edit("/data/snapshots/shard-1/"+markerName, func(b []byte) []byte { b[5]++; return b })
 		}, ErrMarker},
