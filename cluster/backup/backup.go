@@ -7,7 +7,9 @@
 //
 // Verify rejects an archive in which any bit is changed or missing. Restore seeds a new cluster in
 // the next epoch, so that the ids of lost orders are never reused (R6). It keeps each cart whole or
-// cancels it (R37).
+// cancels it (R37). [Offline.Lost] lists what the promotion of a standby site has lost.
+//
+// Start reading at the format in archive.go, and then at [Backups.Stream] and [Restore].
 //
 // A leader commits a barrier, an entry without effect, before it takes its snapshot. A deposed
 // leader may lack recent orders, but it cannot commit the barrier. The archive has its checksums

@@ -1,5 +1,5 @@
 // Package meta holds the membership types of a cluster and the pure functions over them. It has no
-// clock, I/O, goroutine or Raft, so the reconciler, the API, the client and the CLI all share it.
+// clock, I/O, goroutine or Raft, so the reconciler, the API and the CLI all share it.
 //
 // The meta group is Raft group 0 and has a replica on every node. Its state machine, State, keeps
 // the Table: the nodes, settings, limits and promotions, and the desired placement of each replica.
@@ -7,6 +7,7 @@
 // A membership change takes two log entries. NewPlan computes a new placement, and Begin writes it
 // into the table. Remaining compares the table with the observed Raft configurations and returns
 // the missing steps. Package membership runs the steps and proposes Finish when none is left.
+// Start reading at [Table] and [State.Apply], and then at [NewPlan] and [Remaining].
 //
 // Invariants:
 //   - The same entries produce the same state, byte for byte, on every replica (R1).

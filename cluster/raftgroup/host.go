@@ -4,7 +4,8 @@
 // A Host owns the node's groups. A Group takes proposals (Group.Propose) and delivers committed
 // entries to its Machine (fsm.ApplyBatch). Behind each Group runs one replica at a time: a Raft
 // instance with its log, snapshot store and transport. After a fault the Group replaces the
-// replica.
+// replica. Start reading at [Group.Propose] and [fsm.ApplyBatch]. [replica.start] connects the
+// parts of a replica.
 //
 // Invariants:
 //   - A machine receives each committed entry once, in log order.
