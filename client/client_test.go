@@ -1,12 +1,15 @@
 package client_test
 
 import (
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"reflect"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -99,6 +102,43 @@ func TestAPIKeyStaysSecret(t *testing.T) {
 			}
 		}
 		c.Close()
+	}
+}
+
+func TestNoCallAcceptsAProxysJSON(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprint(w, `{"status":"ok"}`)
+	}))
+	defer server.Close()
+	c := newClient(t, client.Config{Addr: server.URL, AdminAddr: server.URL, Timeout: time.Minute})
+	defer c.Close()
+	once := c.Retrying(client.RetryPolicy{Attempts: 1, AttemptTimeout: time.Minute})
+	exempt := []string{
+		"Live", "Ready", "Version", "OpenAPI", // describe whatever responds
+		"Backup", "CallAdmin", "CallAdminIfMatch", // leave the content to their caller
+		"Follow", "FeedPages", "HandlePayment", // only combine other calls
+	}
+	for method, call := range reflect.ValueOf(once).Methods() {
+		takesContext := call.Type().NumIn() > 0 && call.Type().In(0) == reflect.TypeFor[context.Context]()
+		if !takesContext || slices.Contains(exempt, method.Name) {
+			continue
+		}
+		args := []reflect.Value{reflect.ValueOf(t.Context())}
+		for i := 1; i < call.Type().NumIn(); i++ {
+			arg := reflect.New(call.Type().In(i)).Elem()
+			switch arg.Kind() {
+			case reflect.String:
+				arg.SetString("x")
+			case reflect.Slice:
+				arg = reflect.MakeSlice(arg.Type(), 1, 1)
+			}
+			args = append(args, arg)
+		}
+		results := call.Call(args)
+		err, _ := results[len(results)-1].Interface().(error)
+		if !errors.Is(err, client.ErrNotHoldfast) {
+			t.Errorf("%s: %v", method.Name, err)
+		}
 	}
 }
 

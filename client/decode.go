@@ -27,19 +27,21 @@ func checkFilled(result any) error {
 }
 
 // Any JSON object decodes without an error, for example a proxy's {"status":"ok"}. These methods
-// keep it from passing as the result of a write, or as an empty list.
+// keep it from passing as the result of a write, as an empty list, or as a SKU without stock.
 func (o *Order) isEmpty() bool   { return o.ID == "" || o.State == "" }
 func (o *Outcome) isEmpty() bool { return o.Outcome == "" || (o.Outcome == Accepted && o.Order == nil) }
 func (p *Payment) isEmpty() bool { return p.Result == "" || p.Order.ID == "" }
 func (r *Refund) isEmpty() bool  { return r.PaymentID == "" }
 func (s *SKU) isEmpty() bool     { return s.SKU == "" }
 
-func (s *DeletedSKU) isEmpty() bool { return s.SKU == "" }
-func (e *Erasure) isEmpty() bool    { return e.Result == "" }
-func (p *OrderPage) isEmpty() bool  { return p.Orders == nil }
-func (p *RefundPage) isEmpty() bool { return p.Refunds == nil }
-func (p *SKUPage) isEmpty() bool    { return p.SKUs == nil }
-func (d *Draw) isEmpty() bool       { return d.State == "" || d.Commitment == "" }
+func (s *DeletedSKU) isEmpty() bool   { return s.SKU == "" }
+func (e *Erasure) isEmpty() bool      { return e.Result == "" }
+func (p *OrderPage) isEmpty() bool    { return p.Orders == nil }
+func (p *RefundPage) isEmpty() bool   { return p.Refunds == nil }
+func (p *SKUPage) isEmpty() bool      { return p.SKUs == nil }
+func (s *Shortfall) isEmpty() bool    { return s.Orders == nil }
+func (a *Availability) isEmpty() bool { return a.State == "" }
+func (d *Draw) isEmpty() bool         { return d.State == "" || d.Commitment == "" }
 
 func notHoldfast(cause error) error {
 	return &NoResponseError{Sent: true, Err: fmt.Errorf("%w: %w", ErrNotHoldfast, cause)}

@@ -18,6 +18,8 @@ type Position struct {
 	ServerTime  time.Time  `json:"server_time"`
 }
 
+func (p *Position) isEmpty() bool { return p.State == "" }
+
 // The values of Position.State. Only the user of an active ticket may order.
 const (
 	QueueUpcoming = "upcoming"
@@ -33,6 +35,8 @@ type Joined struct {
 	Position
 	Ticket string `json:"ticket"`
 }
+
+func (j *Joined) isEmpty() bool { return j.Ticket == "" }
 
 func queuePath(sku string) string { return "/v1/queues/" + url.PathEscape(sku) }
 

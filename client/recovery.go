@@ -25,6 +25,8 @@ type Reopened struct {
 	Broken []string `json:"broken"`
 }
 
+func (r *Reopened) isEmpty() bool { return r.Reopened == nil }
+
 // Reopen ends the recovery of all SKUs after a restore. With an error, it also returns the result
 // so far, and another call does the rest.
 func (c *Client) Reopen(ctx context.Context) (Reopened, error) {
