@@ -264,7 +264,7 @@ func (c *Client) Freeze(ctx context.Context, sku string) (SKU, error) {
 	return do[SKU](ctx, c, c.admin.call("POST", c.conditional(skuPath(sku)+"/freeze"), c.withReason(object{})))
 }
 
-// Unfreeze resumes the sale of a SKU.
+// Unfreeze resumes the sale of a SKU. A recovering SKU stays frozen until Reopen.
 func (c *Client) Unfreeze(ctx context.Context, sku string) (SKU, error) {
 	return do[SKU](ctx, c, c.admin.call("POST", c.conditional(skuPath(sku)+"/unfreeze"), c.withReason(object{})))
 }

@@ -210,8 +210,8 @@ type Freeze struct {
 	Meta
 	SKU    string
 	Frozen bool
-	// Recovery makes the command begin or end a recovery instead; see sku_recovery.go. Its end
-	// leaves any other freeze in place, whereas a plain unfreeze ends both.
+	// Recovery makes the command begin or end a recovery instead; see sku_recovery.go. The two
+	// kinds of freeze are independent, and the SKU sells only after both have ended.
 	Recovery bool
 	IfID     stock.SKUID // if not zero, the SKU must have this ID
 }
@@ -238,11 +238,8 @@ func (c *Freeze) apply(l *Ledger) stock.Outcome {
 		l.beginRecovery()
 	case c.Recovery:
 		l.endRecovery()
-	case l.recovering() && !c.Frozen:
-		l.recovery.StaysFrozen = false
-		l.endRecovery()
 	case l.recovering():
-		l.recovery.StaysFrozen = true
+		l.recovery.StaysFrozen = c.Frozen
 		l.setFrozen(true, "")
 	default:
 		l.setFrozen(c.Frozen, "")

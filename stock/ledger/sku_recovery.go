@@ -23,7 +23,7 @@ type recovery struct {
 	PayUntil stock.Time
 	// Extending is set while an order may still have a deadline before PayUntil.
 	Extending bool
-	// StaysFrozen is set if the SKU was frozen before, or if an operator has frozen it meanwhile.
+	// StaysFrozen is set if the SKU would be frozen without the recovery.
 	StaysFrozen bool
 }
 

@@ -40,33 +40,29 @@ func TestRecoveryDecidesNothingFinal(t *testing.T) {
 }
 
 func TestReopeningExtendsEveryHold(t *testing.T) {
-	for name, c := range map[string]*Freeze{"reopen": {SKU: "tea", Recovery: true}, "unfreeze": {SKU: "tea"}} {
-		t.Run(name, func(t *testing.T) {
-			w := newWarehouse(t, 5)
-			settings := stock.DefaultSettings()
-			settings.ExpiryBatch = 2
-			w.do(&SetSettings{Settings: settings})
-			for range 5 {
-				w.hold(1)
-			}
-			w.recoverMuchLater()
-			w.do(c)
-			want := w.now.Add(stock.DefaultHoldTTLMS)
-			if out := w.try(&Place{SKU: "tea", User: "bob", Qty: 1}); out.Code != stock.SoldOutPending {
-				t.Errorf("an order between two batches: %v", out.Code)
-			}
-			for len(w.TakeDue(w.now)) > 0 {
-				w.do(w.tea.DueCommand(w.now))
-			}
-			for _, o := range w.tea.Orders() {
-				if o.State != stock.StateHeld || o.ExpiresAt != want {
-					t.Errorf("%v is %v until %d, want held until %d", o.ID, o.State, o.ExpiresAt, want)
-				}
-			}
-			if at, _ := w.NextDue(); at != want {
-				t.Errorf("the leader wakes at %d, want %d", at, want)
-			}
-		})
+	w := newWarehouse(t, 5)
+	settings := stock.DefaultSettings()
+	settings.ExpiryBatch = 2
+	w.do(&SetSettings{Settings: settings})
+	for range 5 {
+		w.hold(1)
+	}
+	w.recoverMuchLater()
+	w.reopen()
+	want := w.now.Add(stock.DefaultHoldTTLMS)
+	if out := w.try(&Place{SKU: "tea", User: "bob", Qty: 1}); out.Code != stock.SoldOutPending {
+		t.Errorf("an order between two batches: %v", out.Code)
+	}
+	for len(w.TakeDue(w.now)) > 0 {
+		w.do(w.tea.DueCommand(w.now))
+	}
+	for _, o := range w.tea.Orders() {
+		if o.State != stock.StateHeld || o.ExpiresAt != want {
+			t.Errorf("%v is %v until %d, want held until %d", o.ID, o.State, o.ExpiresAt, want)
+		}
+	}
+	if at, _ := w.NextDue(); at != want {
+		t.Errorf("the leader wakes at %d, want %d", at, want)
 	}
 }
 
@@ -78,6 +74,19 @@ func TestReopeningKeepsAnOperatorsFreeze(t *testing.T) {
 		t.Errorf("frozen: %t, recovering: %t", s.Frozen, s.Recovering)
 	}
 	w.refusesAsFrozen(&Place{SKU: "tea", User: "cy", Qty: 1, Ticket: stock.RecoveryTicket()})
+}
+
+// An operator who freezes a SKU, corrects it and unfreezes it must not sell the lost orders' units.
+func TestUnfreezeEndsNoRecovery(t *testing.T) {
+	w := newWarehouse(t, 1)
+	w.do(&Freeze{SKU: "tea", Frozen: true})
+	w.recoverMuchLater()
+	if s := w.do(&Freeze{SKU: "tea"}).SKU; !s.Frozen || !s.Recovering {
+		t.Errorf("frozen: %t, recovering: %t", s.Frozen, s.Recovering)
+	}
+	w.refusesAsFrozen(&Place{SKU: "tea", User: "cy", Qty: 1})
+	w.reopen()
+	w.hold(1)
 }
 
 func TestRecoveryPostponesLatePaymentsAndDeletion(t *testing.T) {

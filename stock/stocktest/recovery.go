@@ -34,6 +34,7 @@ func (o *Oracle) freeze(s *sku, at stock.Position, c *ledger.Freeze) stock.Outco
 			return refuse(stock.Frozen)
 		case !c.Recovery:
 			s.recovery.staysFrozen = c.Frozen
+			frozen = c.Frozen || s.row.Recovering
 		case s.shadow():
 			return invalidValue("sku", "is a shadow SKU, which has no recovery")
 		case c.Frozen == s.row.Recovering:
@@ -45,7 +46,7 @@ func (o *Oracle) freeze(s *sku, at stock.Position, c *ledger.Freeze) stock.Outco
 			frozen = s.recovery.staysFrozen
 		}
 		s.row.Frozen = frozen
-		if s.row.Recovering && !c.Frozen {
+		if c.Recovery && !c.Frozen {
 			s.row.Recovering = false
 			s.recovery.payUntil = at.Now.Add(s.row.HoldTTLMS)
 			o.extendHolds(s, at)

@@ -252,7 +252,7 @@ func (g *generator) resume() ledger.Command {
 		switch row := &s.row; {
 		case s.deleted():
 		case row.Frozen:
-			return &ledger.Freeze{Meta: g.nodeMeta(), SKU: row.SKU}
+			return &ledger.Freeze{Meta: g.nodeMeta(), SKU: row.SKU, Recovery: row.Recovering}
 		case s.ended(g.at.Now) && !s.ranked() && row.Entries == 0 && row.DeleteAfterMS == 0:
 			return &ledger.Update{Meta: g.nodeMeta(), SKU: row.SKU, Patch: stock.Patch{ClosesAt: new(stock.Time(0))}}
 		}

@@ -32,7 +32,9 @@ const unfreeze = ({ sku }) => ({
   title: `Unfreeze ${sku}?`,
   effect: 'Orders are accepted again at once, if the sale is open.',
   button: 'Unfreeze',
-  run: (body) => call('POST', `${skuPath(sku)}/unfreeze`, { body }).then(() => `${sku} is no longer frozen.`),
+  run: (body) => call('POST', `${skuPath(sku)}/unfreeze`, { body }).then((s) => (s.recovering
+    ? `${sku} is recovering from a restore, and stays frozen until you run “holdfast cluster reopen”.`
+    : `${sku} is no longer frozen.`)),
 });
 
 // The closing time of a SKU with a draw or with entries is final once it has passed.

@@ -114,6 +114,10 @@ func TestClusterPromote(t *testing.T) {
 	wantExit(t, 0, "sku freeze cap"+admin, "recovering")
 	wantExit(t, 0, "cluster reopen"+admin, "frozen by an operator")
 	wantExit(t, 1, order+" --recovery", "frozen")
+	wantExit(t, 0, "sku freeze cap --recovery"+admin, "recovering")
+	wantExit(t, 0, "sku unfreeze cap"+admin, "holdfast cluster reopen")
+	wantExit(t, 0, "sku unfreeze cap --recovery"+admin, "cap")
+	wantExit(t, 0, order, "held")
 }
 
 // Two promoted standby nodes would be two clusters that sell the same stock.

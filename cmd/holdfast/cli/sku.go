@@ -21,7 +21,11 @@ func (a *app) skuCommand() *cobra.Command {
 		sub := &cobra.Command{
 			Use: name + " SKU", Short: short, Example: "  holdfast sku " + name + " sneaker", Args: exactly("SKU"),
 			RunE: r.run(func(ctx context.Context, c *client.Client, args []string) error {
-				return a.printCountedSKU(call(c.WithReason(reason), ctx, args[0]))
+				s, err := call(c.WithReason(reason), ctx, args[0])
+				if s.Recovering {
+					a.note("The SKU is recovering from a restore, and refuses orders until you run: holdfast cluster reopen")
+				}
+				return a.printCountedSKU(s, err)
 			}),
 		}
 		cmd.AddCommand(sub)
@@ -31,8 +35,9 @@ func (a *app) skuCommand() *cobra.Command {
 	freeze := add("freeze", "Stop accepting orders; existing holds can still be confirmed or cancelled", (*client.Client).Freeze)
 	freeze.StringVar(&reason, "reason", "", "reason, recorded in the audit log")
 	freeze.BoolVar(&r.recovery, "recovery", false, "freeze the SKU as a restore does, until 'cluster reopen'")
-	add("unfreeze", "Resume accepting orders", (*client.Client).Unfreeze).
-		StringVar(&reason, "reason", "", "reason, recorded in the audit log")
+	unfreeze := add("unfreeze", "Resume accepting orders", (*client.Client).Unfreeze)
+	unfreeze.StringVar(&reason, "reason", "", "reason, recorded in the audit log")
+	unfreeze.BoolVar(&r.recovery, "recovery", false, "end the recovery instead, as 'cluster reopen' does for all SKUs")
 	r.admin(cmd)
 	return cmd
 }

@@ -12,6 +12,8 @@ var restore = []mutant{
 		"stock/ledger", "return l.recovering() || l.extendingHolds()", "return l.recovering()", "stock/ledger", "TestReopeningExtendsEveryHold"},
 	{"reopening-ends-every-freeze", "reopening resumes a sale that an operator has stopped",
 		"stock/ledger", "StaysFrozen: l.frozen", "StaysFrozen: false", "stock/ledger", "TestReopeningKeeps"},
+	{"unfreeze-ends-recovery", "an operator who ends a freeze sells the units of lost orders again",
+		"stock/ledger", "l.recovery.StaysFrozen = c.Frozen", "l.recovery = nil", "stock/ledger", "TestUnfreezeEndsNoRecovery"},
 	{"recovery-ticket-always-works", "a shop's header passes an operator's freeze",
 		"stock/ledger", "l.recovering() && d.ticket.IsRecovery()", "d.ticket.IsRecovery()", "stock/ledger", "TestReopeningKeeps"},
 	{"replaced-node-starts-again", "the old site sells again while the promoted site is unreachable",
