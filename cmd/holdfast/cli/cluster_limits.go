@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -55,7 +56,7 @@ Request rates are per node, and 0 means no limit. An empty URL removes the URL.`
 		case patch == meta.LimitsPatch{}:
 			limits, err = operator.Limits(ctx, c)
 		default:
-			limits, err = operator.UpdateLimits(ctx, c, patch)
+			limits, err = updateLimits(ctx, c, patch)
 		}
 		if err != nil {
 			return err
@@ -63,6 +64,23 @@ Request rates are per node, and 0 means no limit. An empty URL removes the URL.`
 		return a.print(limits, limitsTable(limits))
 	})
 	return cmd
+}
+
+// updateLimits refuses a rate that would have no effect, because an operator who sets it during a
+// rush would believe that the cluster is protected.
+func updateLimits(ctx context.Context, c *client.Client, patch meta.LimitsPatch) (meta.Limits, error) {
+	isLimit := func(rate *int64) bool { return rate != nil && *rate > 0 }
+	setsRate := slices.ContainsFunc([]*int64{patch.LimitedRPS, patch.RejectRPS, patch.PaymentRPS}, isLimit)
+	if setsRate && patch.Enabled == nil {
+		current, err := operator.Limits(ctx, c)
+		if err != nil {
+			return current, err
+		}
+		if !current.Enabled {
+			return current, usagef("the rates are turned off; add --enabled to apply them, or --enabled=false to store them for later")
+		}
+	}
+	return operator.UpdateLimits(ctx, c, patch)
 }
 
 // ifFlag returns value if the flag is on the command line, and otherwise nil. Variables such as
