@@ -48,9 +48,7 @@ func (a *app) clusterStatusCommand(r *remote) *cobra.Command {
 				return err
 			}
 			err = a.print(o, statusTable(o))
-			if o.Epoch > 0 {
-				a.noteIfRecovering(ctx, c)
-			}
+			a.noteIfRecovering(ctx, c, o)
 			return err
 		}),
 	}

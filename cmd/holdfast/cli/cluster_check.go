@@ -30,11 +30,13 @@ unreachable. Some checks fail temporarily while replicas move.`,
 		if min(limits.StandbyLag, limits.FlushLag, limits.ClockSkew) < 0 {
 			return usagef("--max-standby-lag, --max-flush-lag and --max-clock-skew must not be negative")
 		}
-		findings, err := runChecks(ctx, c, limits)
+		o, findings, err := runChecks(ctx, c, limits)
 		if err != nil {
 			return err
 		}
-		return a.printFindings(findings)
+		err = a.printFindings(findings)
+		a.noteIfRecovering(ctx, c, o)
+		return err
 	})
 	return cmd
 }
@@ -48,13 +50,13 @@ func fetchStatus(ctx context.Context, c *client.Client) (meta.Overview, []meta.S
 	return o, shards, err
 }
 
-func runChecks(ctx context.Context, c *client.Client, limits alert.Tolerance) ([]alert.Finding, error) {
+func runChecks(ctx context.Context, c *client.Client, limits alert.Tolerance) (meta.Overview, []alert.Finding, error) {
 	o, shards, err := fetchStatus(ctx, c)
 	if err != nil {
-		return nil, err
+		return o, nil, err
 	}
 	limits.Now = time.Now()
-	return alert.Check(o, shards, limits), nil
+	return o, alert.Check(o, shards, limits), nil
 }
 
 func (a *app) printFindings(findings []alert.Finding) error {

@@ -107,6 +107,10 @@ func TestClusterPromote(t *testing.T) {
 	admin := " --timeout 50s --admin-addr " + addrs.Admin
 	wantExit(t, 1, order, "holdfast cluster reopen")
 	wantExit(t, 0, "sku list"+admin, "recovering")
+	waittest.Until(t, "cluster check names the recovery", func() bool {
+		_, _, notes := run(nil, strings.Fields("cluster check"+admin)...)
+		return strings.Contains(notes, "holdfast cluster reopen")
+	})
 	wantExit(t, 0, order+" --recovery", "held")
 	wantExit(t, 0, "cluster reopen -o json"+admin, `"cap"`)
 	wantExit(t, 0, order, "held")

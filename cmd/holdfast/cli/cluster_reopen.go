@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast/client"
+	"holdfast/cluster/meta"
 )
 
 func (a *app) clusterReopenCommand(r *remote) *cobra.Command {
@@ -58,7 +59,10 @@ func (a *app) noteRecovery() {
 
 // noteIfRecovering reads only the first SKUs and gives up early, because the status must also work
 // while a shard has no leader. The alert HoldfastSKUsRecovering covers all SKUs.
-func (a *app) noteIfRecovering(ctx context.Context, c *client.Client) {
+func (a *app) noteIfRecovering(ctx context.Context, c *client.Client, o meta.Overview) {
+	if o.Epoch == 0 { // The cluster was never restored.
+		return
+	}
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	page, err := c.SKUs(ctx, "", 0)

@@ -42,7 +42,7 @@ func (a *app) awaitHealthy(ctx context.Context, r *remote) error {
 	for deadline := time.Now().Add(min(switchSettleTime, r.timeout)); ; time.Sleep(changePollInterval) {
 		var findings []alert.Finding
 		err := r.call(ctx, func(ctx context.Context, c *client.Client) (err error) {
-			findings, err = runChecks(ctx, c, defaultTolerance)
+			_, findings, err = runChecks(ctx, c, defaultTolerance)
 			return err
 		})
 		if err == nil {
