@@ -37,7 +37,7 @@ func TestCommandsTakeEffectOnce(t *testing.T) {
 					out, err := c.Do(ctx, &meta.SetSettings{Patch: meta.SettingsPatch{RetentionMS: &retention}})
 					cancel()
 					if err != nil || out.Code != meta.OK {
-						t.Errorf("%s: %v %v", c.Self(), out.Err(), err)
+						t.Errorf("%s: %v %v", id, out.Err(), err)
 					}
 				}
 			})

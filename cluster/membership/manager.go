@@ -260,9 +260,6 @@ func (m *Manager) groups(yield func(uint32, raftGroup) bool) {
 	}
 }
 
-// Self returns this node's ID.
-func (m *Manager) Self() string { return m.cfg.NodeID }
-
 // Table returns the newest table from the log or from other nodes. It is never nil.
 func (m *Manager) Table() *meta.Table { return m.table.Load() }
 

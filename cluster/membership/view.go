@@ -22,8 +22,7 @@ const (
 
 // NodeReport is the last status of a node. It is kept while the node is unreachable.
 type NodeReport struct {
-	Node        string
-	Incarnation uint64
+	Node string
 	// Process distinguishes the runs of a node.
 	Process uint64
 	meta.Addresses
@@ -94,7 +93,6 @@ type ReplicaProgress struct {
 }
 
 func (n *NodeReport) update(s statusMessage, now time.Time) {
-	n.Incarnation = s.Incarnation
 	n.Addresses = s.Addresses
 	n.Binary = s.Binary
 	n.TableVersion = s.TableVersion
@@ -158,7 +156,6 @@ func (m *Manager) Nodes() []NodeReport {
 			r.ClockAt = m.cfg.Now()
 			r.update(m.ownStatus(), r.ClockAt)
 		} else if r.Heard.IsZero() {
-			r.Incarnation = n.Incarnation
 			r.Addresses = n.Addresses
 			r.Binary = n.Binary
 		}
