@@ -62,7 +62,6 @@ func everyCommand() []Command {
 		&SetSettings{Header: keyed("k-set"), Patch: SettingsPatch{RetentionMS: &ttl, MaxOpenOrders: &open, MaxNodes: &nodes, SoldRetentionMS: &ttl}},
 		&SetSettings{Header: keyed("k-none")},
 		&RaiseLevel{Header: keyed("k-level"), Level: 1},
-		&RaiseEpoch{Header: keyed("k-epoch"), Epoch: 65535},
 		&SetLimits{Header: keyed("k-limits"), Patch: everyLimit()},
 		&CreateTicketKey{Header: keyed("k-ticket"), TicketKey: TicketKey{1, 31: 0xff}},
 		&RotateTicketKey{Header: keyed("k-rotate"), TicketKey: TicketKey{2, 31: 0xfe}, Revoke: true},
@@ -214,8 +213,6 @@ func drawCommand(t *rapid.T) Command {
 		c.Patch = SettingsPatch{number.Draw(t, "retention"), number.Draw(t, "open"), number.Draw(t, "nodes"), number.Draw(t, "sold")}
 	case *RaiseLevel:
 		c.Level = of.Level
-	case *RaiseEpoch:
-		c.Epoch = of.Level
 	case *SetLimits:
 		c.Patch = LimitsPatch{Burst: rapid.Ptr(rapid.Int64(), true).Draw(t, "burst"), DivertURL: &at.HTTP}
 	case *CreateTicketKey:

@@ -18,9 +18,9 @@ type Command interface {
 var commandKinds = []Command{
 	1: &Create{}, 2: &AddNode{}, 3: &UpdateAddresses{}, 4: &UpdateBinary{},
 	5: &Begin{}, 6: &Finish{}, 7: &Abort{},
-	8: &SetSettings{}, 9: &RaiseLevel{}, 10: &RaiseEpoch{},
-	11: &SetLimits{}, 12: &CreateTicketKey{}, 13: &RotateTicketKey{}, 14: &SetPromotions{},
-	15: &UpdateZone{}, 16: &EndFormation{},
+	8: &SetSettings{}, 9: &RaiseLevel{},
+	10: &SetLimits{}, 11: &CreateTicketKey{}, 12: &RotateTicketKey{}, 13: &SetPromotions{},
+	14: &UpdateZone{}, 15: &EndFormation{},
 }
 
 // Header makes a command idempotent: the outcome for its key is remembered until its deadline (R5).
@@ -240,17 +240,4 @@ func (c *RaiseLevel) apply(t *Table, _ stock.Time) Outcome {
 		return refuse(LevelTooLow, Detail{Node: n.ID, Limit: int64(n.Level)})
 	}
 	return assign(&t.Level, c.Level)
-}
-
-// RaiseEpoch raises the cluster's epoch, which is part of every new version.
-type RaiseEpoch struct {
-	Header
-	Epoch uint16
-}
-
-func (c *RaiseEpoch) apply(t *Table, _ stock.Time) Outcome {
-	if c.Epoch < t.Epoch {
-		return invalid("epoch", "must not decrease")
-	}
-	return assign(&t.Epoch, c.Epoch)
 }

@@ -117,8 +117,6 @@ func (o *oracle) decide(c Command) Outcome {
 			}
 		}
 		return raise(&o.level, c.Level)
-	case *RaiseEpoch:
-		return raise(&o.epoch, c.Epoch)
 	}
 	return Outcome{}
 }

@@ -317,7 +317,7 @@ func TestBalancingTransfersAreLastAndOptional(t *testing.T) {
 func TestDuplicateExtendsOutcomeRetention(t *testing.T) {
 	w := newSteadyCluster(t, 1, 1)
 	send := func(at, deadline int64) Outcome {
-		c := &RaiseEpoch{Header: keyed("k"), Epoch: 2}
+		c := &SetPromotions{Header: keyed("k"), Document: "a"}
 		c.Deadline = startMS.Add(deadline)
 		_, out, err := w.state.Apply(encoded(t, startMS.Add(at), c))
 		if err != nil {

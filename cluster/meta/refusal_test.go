@@ -325,12 +325,12 @@ func TestUnsupportedLevelsAreRejected(t *testing.T) {
 func TestMemoryIsBounded(t *testing.T) {
 	w := newSteadyCluster(t, 1, 1)
 	for i := len(w.state.memory); i < maxRemembered; i++ {
-		w.send(&RaiseEpoch{Epoch: 1})
+		w.send(&SetPromotions{Document: "a"})
 	}
-	if out := w.send(&RaiseEpoch{Epoch: 2}); out.Code != Overloaded || w.state.table.Epoch != 1 {
+	if out := w.send(&SetPromotions{Document: "b"}); out.Code != Overloaded || w.state.table.Promotions.Document != "a" {
 		t.Errorf("beyond the bound: %+v", out)
 	}
-	late := &RaiseEpoch{Header: Header{Key: "later", Deadline: startMS + 10}, Epoch: 2}
+	late := &SetPromotions{Header: Header{Key: "later", Deadline: startMS + 10}, Document: "b"}
 	if _, out, err := w.state.Apply(encoded(t, startMS+2, late)); err != nil || out.Code != OK || len(w.state.memory) != 1 {
 		t.Errorf("after the deadlines: %+v, %v, %d remembered", out, err, len(w.state.memory))
 	}

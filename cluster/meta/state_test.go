@@ -161,11 +161,9 @@ func (w *generator) any() Command {
 		return &Finish{Header: w.head(), Change: w.change()}
 	case k < 86:
 		return w.abort()
-	case k < 90:
+	case k < 94:
 		n := int64(w.roll(7))
 		return &SetSettings{Header: w.head(), Patch: SettingsPatch{MaxNodes: &n}}
-	case k < 94:
-		return &RaiseEpoch{Header: w.head(), Epoch: uint16(w.roll(4))}
 	}
 	if len(w.sent) > 0 {
 		return w.sent[w.roll(len(w.sent))] // a duplicate
@@ -338,7 +336,7 @@ func TestSequencesReachEveryCode(t *testing.T) {
 		}
 	}
 	for name, codes := range map[string]string{
-		"Create": "ok already_created invalid_value", "RaiseLevel": "ok invalid_value level_too_low", "RaiseEpoch": "ok invalid_value",
+		"Create": "ok already_created invalid_value", "RaiseLevel": "ok invalid_value level_too_low",
 		"AddNode":         "ok not_created other_cluster node_exists node_removed duplicate_address too_many_nodes invalid_value level_too_low",
 		"UpdateAddresses": "ok node_exists node_removed unknown_node duplicate_address invalid_value",
 		"UpdateBinary":    "ok node_exists unknown_node invalid_value idempotency_key_reused level_too_low",

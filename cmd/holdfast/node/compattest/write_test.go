@@ -233,7 +233,6 @@ func (s *scenario) rareCommands() {
 		&meta.UpdateBinary{Node: n.ID, Incarnation: n.Incarnation, Binary: n.Binary},
 		&meta.UpdateZone{Node: n.ID, Incarnation: n.Incarnation, Zone: "b"},
 		&meta.RaiseLevel{Level: table.Level},
-		&meta.RaiseEpoch{Epoch: table.Epoch},
 		&meta.Abort{Change: 1},
 		&meta.EndFormation{},
 	} {
