@@ -54,14 +54,24 @@ func (k *sqlSink) Connect(ctx context.Context, shard uint32) (Session, uint64, e
 	return s, s.resumeIndex(), nil
 }
 
+// adoptable returns the cluster whose tables this cluster may take over, or "".
+func (k *sqlSink) adoptable() string {
+	if k.owned.Load() {
+		return ""
+	}
+	return k.cfg.AdoptSink
+}
+
 func (k *sqlSink) Verify(ctx context.Context) error {
+	// Another shard may adopt the tables while the snapshot still shows their previous owner.
+	adoptable := k.adoptable()
 	s, err := k.open(ctx, 0, func(s *sqlSession, ctx context.Context) error {
 		if err := s.db.beginSnapshot(ctx); err != nil {
 			return err
 		}
 		schema, err := s.db.schemaVersion(ctx)
 		if err == nil && schema > 0 {
-			_, err = s.clusterToAdopt(ctx)
+			_, err = s.clusterToAdopt(ctx, adoptable)
 		}
 		return err
 	})
@@ -164,11 +174,10 @@ func otherCluster(ctx context.Context, db dialect, self string) (id string, err 
 	return id, err
 }
 
-// clusterToAdopt is otherCluster, but fails if adopting is not permitted.
-func (s *sqlSession) clusterToAdopt(ctx context.Context) (string, error) {
+// clusterToAdopt is otherCluster, but fails for any cluster other than adoptable.
+func (s *sqlSession) clusterToAdopt(ctx context.Context, adoptable string) (string, error) {
 	id, err := otherCluster(ctx, s.db, s.cfg.ClusterID)
-	permitted := id == s.cfg.AdoptSink && !s.sink.owned.Load()
-	if id != "" && !permitted {
+	if id != "" && id != adoptable {
 		err = fmt.Errorf("%w: it was written by %s, this is %s: use another database; or, if that cluster "+
 			"has stopped permanently, start with --adopt-sink %[2]s", ErrOtherCluster, id, s.cfg.ClusterID)
 	}
@@ -178,7 +187,7 @@ func (s *sqlSession) clusterToAdopt(ctx context.Context) (string, error) {
 // adopt takes over the rows of other clusters. An ancestor's rows keep their versions.
 func (s *sqlSession) adopt(ctx context.Context) error {
 	for {
-		other, err := s.clusterToAdopt(ctx)
+		other, err := s.clusterToAdopt(ctx, s.sink.adoptable())
 		if err != nil || other == "" {
 			return err
 		}

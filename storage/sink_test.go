@@ -325,6 +325,51 @@ func TestAdoptionNamesTheOwnerAndHappensOnce(t *testing.T) {
 	})
 }
 
+// pausedReader runs a function once the snapshot of a Verify has begun.
+type pausedReader struct {
+	serverConn
+	meanwhile func()
+}
+
+func (r pausedReader) schemaVersion(ctx context.Context) (int, error) {
+	defer r.meanwhile()
+	return r.serverConn.schemaVersion(ctx)
+}
+
+// A restored node verifies the sink for the shards that it does not lead yet, while the first shard
+// that it leads adopts the sink.
+func TestVerifyDuringAdoption(t *testing.T) {
+	overSinks(t, func(t *testing.T, sink string) {
+		if !SharedSink(sink) {
+			return // Every replica writes to its own file, so none only verifies it.
+		}
+		c := config(sink, newModel(1, 1))
+		c.lockTimeout, c.statementTimeout = waittest.Patience, waittest.Patience
+		mustClose(t, mustOpen(t, c))
+		c.AdoptSink = c.ClusterID
+		c.ClusterID = "cluster-b"
+		k, err := newSQLSink(&c)
+		if err != nil {
+			t.Fatal(err)
+		}
+		connect := k.server
+		adopt := func() {
+			k.server = connect
+			session, _, err := k.Connect(t.Context(), 1)
+			if err != nil || session.Close() != nil {
+				t.Errorf("adopt: %v", err)
+			}
+		}
+		k.server = func(ctx context.Context, name string) (serverConn, error) {
+			db, err := connect(ctx, name)
+			return pausedReader{db, adopt}, err
+		}
+		if err := k.Verify(t.Context()); err != nil || !k.owned.Load() {
+			t.Errorf("adopted: %t; verify: %v", k.owned.Load(), err)
+		}
+	})
+}
+
 func TestNewEpochRewritesAllRows(t *testing.T) {
 	overSinks(t, func(t *testing.T, sink string) {
 		m := newModel(16, 1)

@@ -41,7 +41,7 @@ var restore = []mutant{
 	{"lost-omits-evicted", "the paid order of a purged SKU is not listed as lost",
 		"cluster/backup", "if c.Index > h.collected {", "if false && c.Index > h.collected {", "cluster/backup", "TestLost"},
 	{"adopt-any-cluster", "two sites take the database from each other",
-		"storage", "id == s.cfg.AdoptSink &&", `s.cfg.AdoptSink != "" &&`, "storage", "TestAdoptionNamesTheOwner"},
+		"storage", "&& id != adoptable {", `&& adoptable == "" {`, "storage", "TestAdoptionNamesTheOwner"},
 	{"repair-takes-units", "a repair gives a row units that the SKU has not reserved",
 		"stock/ledger", "case !l.hasPart(s, part): return false", "", "cluster/backup", "TestRestoreCarts"},
 	{"repair-holds-returned-units", "returned units are held again and also for sale",
