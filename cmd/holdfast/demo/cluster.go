@@ -171,8 +171,7 @@ func inSync(shards []meta.ShardStatus, nodes int) error {
 	return nil
 }
 
-// balancer is an http.RoundTripper that sends requests round-robin to the running nodes. Orders
-// that follow a leader hint keep their address.
+// balancer is an http.RoundTripper that sends requests round-robin to the running nodes.
 type balancer struct {
 	nodes     []*fleet.Node
 	transport *http.Transport
@@ -194,13 +193,11 @@ func newBalancer(nodes []*fleet.Node, conns int) *balancer {
 // an election, so a surviving node can resolve the outcome itself (R18).
 var retryPolicy = client.RetryPolicy{AttemptTimeout: time.Minute, MaxBackoff: 100 * time.Millisecond, WaitForLeader: true}
 
+// client returns a client that has only the balancer's address. A client that lists the nodes gives
+// a follower one second for a refusal, so a busy machine would cause unknown outcomes.
 func (b *balancer) client() (*client.Client, error) {
 	// The balancer counts unknown outcomes by HTTP status, so orders must not share a request.
-	cfg := client.Config{Addr: "http://public", AdminAddr: "http://admin", HTTP: &http.Client{Transport: b}, DisableGrouping: true}
-	for _, p := range b.nodes {
-		cfg.Nodes = append(cfg.Nodes, p.HTTP())
-	}
-	c, err := client.New(cfg)
+	c, err := client.New(client.Config{Addr: "http://public", AdminAddr: "http://admin", HTTP: &http.Client{Transport: b}, DisableGrouping: true})
 	if err != nil {
 		return nil, err
 	}
@@ -218,12 +215,8 @@ func (b *balancer) killDuringNextRequest(name string) error {
 	return nil
 }
 
-// pick returns the node at host. Otherwise it returns the next running node, or any node if none is
-// running.
-func (b *balancer) pick(host string) (p *fleet.Node) {
-	if i := slices.IndexFunc(b.nodes, func(p *fleet.Node) bool { return p.HTTP() == host }); i >= 0 {
-		return b.nodes[i]
-	}
+// pick returns the next running node, or any node if none is running.
+func (b *balancer) pick() (p *fleet.Node) {
 	first := int(b.next.Add(1))
 	for i := range b.nodes {
 		p = b.nodes[(first+i)%len(b.nodes)]
@@ -239,7 +232,7 @@ func (b *balancer) RoundTrip(req *http.Request) (*http.Response, error) {
 	b.inFlight.Add(1)
 	defer b.inFlight.Add(-1)
 	req = req.Clone(req.Context())
-	p := b.pick(req.URL.Host)
+	p := b.pick()
 	if req.Method == http.MethodPost {
 		b.countRetry(req)
 		if victim := b.victim.Swap(nil); victim != nil {

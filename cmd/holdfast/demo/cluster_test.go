@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"go.uber.org/goleak"
 
@@ -153,6 +154,33 @@ func TestBalancerCountsUnknownOutcomes(t *testing.T) {
 		}
 		if got := b.unknown.Load(); got != test.unknown {
 			t.Errorf("%+v: %d unknown", test, got)
+		}
+	}
+}
+
+// The client would cut a follower's time short after the hints of a refusal.
+func TestEveryAttemptOutlastsAnElection(t *testing.T) {
+	var nodes []*fleet.Node
+	refuse := func(w http.ResponseWriter, r *http.Request) {
+		timeout, _ := time.ParseDuration(r.Header.Get("Request-Timeout-Ms") + "ms")
+		if timeout < retryPolicy.AttemptTimeout/2 {
+			t.Errorf("%s got only %v", r.Host, timeout)
+		}
+		w.Header().Set("Holdfast-Shard", "1")
+		w.Header().Set("Holdfast-Leader", nodes[0].HTTP())
+		w.Header().Set("Holdfast-Voters", nodes[0].HTTP()+","+nodes[1].HTTP())
+		w.WriteHeader(http.StatusConflict)
+		fmt.Fprint(w, `{"type":"urn:holdfast:problem:sold_out","code":"sold_out"}`)
+	}
+	nodes = []*fleet.Node{fakeNode(t, refuse), fakeNode(t, refuse)}
+	c, err := newBalancer(nodes, 4).client()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for range 2 * len(nodes) {
+		_, err := c.PlaceOrder(waittest.Context(t), "k", client.NewOrder{SKU: sku, User: "u"})
+		if client.CodeOf(err) != "sold_out" {
+			t.Fatal(err)
 		}
 	}
 }
