@@ -13,6 +13,8 @@ import (
 	"github.com/spf13/cobra/doc"
 	"github.com/spf13/pflag"
 
+	"holdfast/api/access"
+	"holdfast/bench"
 	"holdfast/stock"
 )
 
@@ -133,12 +135,19 @@ var flagChoices = map[string][]string{
 	"log-level":    {"debug", "info", "warn", "error"},
 	"log-format":   {"text", "json"},
 	"log-requests": {"off", "errors", "all"},
-	"scenario":     {"hot", "soldout", "zipf", "drop", "lifecycle", "flash", "failover"},
+	"scenario":     bench.Scenarios,
 	"mode":         {"hold", "on_order", "on_payment"},
 	"allocation":   {"first_come", "raffle", "score"},
 	"decimal":      {"comma", "point"},
 	"duplicates":   {"sum", "min", "rename"},
-	"role":         {"order", "admin"},
+	"role":         roleNames(),
+}
+
+func roleNames() (names []string) {
+	for _, role := range access.Roles {
+		names = append(names, string(role))
+	}
+	return names
 }
 
 func checkChoice(flag, value string) error {
@@ -157,6 +166,8 @@ var flagFiles = map[string][]string{
 	"peer-cert": {"pem", "crt", "cert"}, "peer-key": {"pem", "key"}, "peer-ca": {"pem", "crt", "cert"},
 	"api-key-file": nil, "key-file": nil, "join-token-file": nil, "audit-log": nil, "storage": nil,
 	"secret-file": nil, "state-file": nil, "sold-seen": nil, "returned-seen": nil, "receiver-ca": {"pem", "crt", "cert"},
+	"kafka-cert": {"pem", "crt", "cert"}, "kafka-key": {"pem", "key"}, "kafka-ca": {"pem", "crt", "cert"},
+	"kafka-password-file": nil, "shadow-key-file": nil, "replay": {"json"}, "program": nil,
 }
 
 // registerCompletions runs only for a completion request, because cobra keeps the functions in a

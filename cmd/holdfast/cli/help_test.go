@@ -49,6 +49,17 @@ func TestEnumeratedFlagsAreCompleted(t *testing.T) {
 	}
 }
 
+func TestEveryFileFlagIsCompleted(t *testing.T) {
+	walk(tree(), func(cmd *cobra.Command) {
+		cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
+			isFile := strings.HasSuffix(f.Name, "-file") || strings.HasPrefix(f.Usage, "PEM ") || strings.HasPrefix(f.Usage, "file ")
+			if _, listed := flagFiles[f.Name]; isFile && !listed {
+				t.Errorf("%s: flagFiles lacks --%s", cmd.CommandPath(), f.Name)
+			}
+		})
+	})
+}
+
 func TestPathsAndSinksAreCompleted(t *testing.T) {
 	// The number is a cobra.ShellCompDirective: 2 no space, 4 no files, 8 extensions, 16
 	// directories.
@@ -63,6 +74,7 @@ func TestPathsAndSinksAreCompleted(t *testing.T) {
 		"cluster backup":           ":0",
 		"cluster backup --from":    ":16",
 		"wal verify":               ":16",
+		"keys new --role":          "order view read support admin identity :4",
 	} {
 		_, out, errs := run(nil, append(strings.Fields("__complete "+line), "")...)
 		if got := strings.Join(strings.Fields(out), " "); got != want {
