@@ -89,6 +89,7 @@ var problems = []struct {
 	{"free space", Fail, "--wal-segment-bytes 7340032", func(f *facts) { f.system.freeBytes = 60 << 20 }},
 	{"free space", Fail, "free some space", func(f *facts) { f.system.freeBytes, f.log.bytes = 150<<20, 0 }},
 	{"free space", Warn, "--wal-hard-bytes", func(f *facts) { f.system.freeBytes = 8 << 30 }},
+	{"free space", Warn, "--feed-bytes", func(f *facts) { f.cfg.FeedBytes = 100 << 30 }},
 	{"inodes", Warn, "remove files", func(f *facts) { f.system.freeInodes = 5000 }},
 	{"inodes", Fail, "remove files", func(f *facts) { f.system.freeInodes = 3 }},
 	{"fsync", Warn, "power-loss protection", func(f *facts) { f.fsync.sorted[0] = 11 * time.Millisecond }},

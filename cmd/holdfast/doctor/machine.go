@@ -144,7 +144,7 @@ func (f *facts) checkSpace() Check {
 	free := f.system.freeBytes
 	// The log keeps two segments allocated. Each shard keeps its snapshot while it writes the next.
 	minimum := max(3*cfg.WALSegmentBytes-f.log.bytes, cfg.WALSegmentBytes)
-	maximum := cfg.WALHardBytes + 2*cfg.WALSegmentBytes - f.log.bytes +
+	maximum := cfg.WALHardBytes + 2*cfg.WALSegmentBytes - f.log.bytes + cfg.FeedBytes +
 		2*cfg.SnapshotBytes*int64(cfg.Shards) + cfg.Access.AuditFileBytes*int64(cfg.Access.AuditFiles)
 	if cfg.Sink == "sqlite" {
 		maximum += 1 << 30
@@ -157,7 +157,7 @@ func (f *facts) checkSpace() Check {
 		fix := fmt.Sprintf("free some space, or use --wal-segment-bytes %d", max(1, free/8>>20)<<20)
 		return c.fail(fix, "%s free, at least %s needed", size(free), size(minimum))
 	case free < maximum:
-		return c.warn("free "+size(maximum-free)+", or lower --wal-hard-bytes and --wal-soft-bytes", "%s", measured)
+		return c.warn("free "+size(maximum-free)+", or lower --feed-bytes, or --wal-hard-bytes and --wal-soft-bytes", "%s", measured)
 	}
 	return c.pass("%s", measured)
 }
