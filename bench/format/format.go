@@ -1,4 +1,4 @@
-// Package format formats the numbers in the reports of holdfast bench and bench/lab.
+// Package format formats the numbers in the output of the benchmarks, the demo and holdfast top.
 package format
 
 import (

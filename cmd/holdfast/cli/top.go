@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -14,6 +13,7 @@ import (
 
 	"holdfast/api/monitor/watch"
 	"holdfast/api/operator"
+	"holdfast/bench/format"
 	"holdfast/client"
 )
 
@@ -101,9 +101,9 @@ func stockLine(s *watch.SKU) string {
 		return "no SKU to show"
 	}
 	line := fmt.Sprintf("%s  %s  available %s  held %s  sold %s  of %s",
-		s.SKU, s.State, grouped(s.Available), grouped(s.Held), grouped(s.Sold), grouped(s.Stock))
+		s.SKU, s.State, format.Commas(s.Available), format.Commas(s.Held), format.Commas(s.Sold), format.Commas(s.Stock))
 	if s.Entries > 0 {
-		line += "  entries " + grouped(s.Entries)
+		line += "  entries " + format.Commas(s.Entries)
 	}
 	trend := slices.DeleteFunc(slices.Clone(s.History[max(0, len(s.History)-trendSeconds-1):]),
 		func(u *watch.Units) bool { return u == nil })
@@ -128,14 +128,14 @@ func rateLine(s *watch.Seconds) string {
 	if last < 0 {
 		return "no complete second yet"
 	}
-	line := fmt.Sprintf("%s orders/s   %s requests/s", grouped(s.Orders[last]), grouped(s.Requests[last]))
+	line := fmt.Sprintf("%s orders/s   %s requests/s", format.Commas(s.Orders[last]), format.Commas(s.Requests[last]))
 	if s.P99MS[last] > 0 {
 		line += fmt.Sprintf("   p99 <= %v ms", s.P99MS[last])
 	}
 	separator := "   refusals/s: "
 	for _, code := range slices.Sorted(maps.Keys(s.Refusals)) {
 		if n := s.Refusals[code][last]; n > 0 {
-			line = line + separator + code + " " + grouped(n)
+			line = line + separator + code + " " + format.Commas(n)
 			separator = ", "
 		}
 	}
@@ -178,12 +178,4 @@ func replicaSymbol(s watch.Shard, node string) string {
 		return "●"
 	}
 	return "○"
-}
-
-// grouped formats a count with a comma between thousands.
-func grouped(n int64) string {
-	if n < 1000 {
-		return strconv.FormatInt(n, 10)
-	}
-	return fmt.Sprintf("%s,%03d", grouped(n/1000), n%1000)
 }

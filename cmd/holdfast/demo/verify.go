@@ -3,9 +3,9 @@ package demo
 import (
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 
+	"holdfast/bench/format"
 	"holdfast/bench/sale"
 	"holdfast/cluster/meta"
 )
@@ -183,9 +183,4 @@ func merge(values []string) string {
 }
 
 // number formats n with thousands separators.
-func number(n int64) string {
-	if -1000 < n && n < 1000 {
-		return strconv.FormatInt(n, 10)
-	}
-	return fmt.Sprintf("%s,%03d", number(n/1000), max(n, -n)%1000)
-}
+var number = format.Commas[int64]
