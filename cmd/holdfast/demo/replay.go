@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"holdfast/bench/adapter"
 	"holdfast/bench/sale"
 	"holdfast/cluster/raftgroup"
 	"holdfast/stock"
@@ -52,11 +53,7 @@ func ReadSink(ctx context.Context, sink string) (sale.Source, error) {
 	}
 	var records []sale.Record
 	for _, o := range orders {
-		var lines []sale.Line
-		for _, line := range o.Lines {
-			lines = append(lines, sale.Line{SKU: line.SKU, Variant: line.Variant, Ref: line.Ref, Qty: line.Qty, Returned: line.ReturnedQty})
-		}
-		records = append(records, sale.Record{ID: o.ID, User: o.User, Key: o.Key, State: o.State, Revision: o.Revision}.WithLines(lines))
+		records = append(records, adapter.RecordOfRow(o))
 	}
 	src := newSource("database", records, make(sale.Refunds))
 	refunds, err := storage.ReadRefunds(ctx, sink)
