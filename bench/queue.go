@@ -106,18 +106,10 @@ func (s *queueSale) order(ctx context.Context, n int, ticket string) (accepted b
 	start := time.Now()
 	o := sale.Order{Key: s.prefix + strconv.Itoa(n), SKU: s.skus[0], User: visitors.User(n), Qty: 1}
 	placed, err := c.PlaceOrder(ctx, o.Key, client.NewOrder{SKU: o.SKU, User: o.User, Ticket: ticket})
-	reply := sale.Reply{Status: sale.Accepted, ID: placed.ID}
-	switch code := client.CodeOf(err); {
-	case err == nil:
-	case code == "ticket_required", code == "ticket_not_active", code == "ticket_used":
+	reply := adapter.ReplyOfCall(placed.ID, err)
+	switch reply.Reason {
+	case "ticket_required", "ticket_not_active", "ticket_used":
 		s.log.Contradict("the active ticket of %s was refused: %v", o.User, err)
-		fallthrough
-	case client.IsRefused(err):
-		reply = sale.Reply{Status: sale.Refused, Reason: code}
-	case client.IsNotExecuted(err):
-		reply = sale.Reply{Status: sale.Failed, Reason: code}
-	default:
-		reply = sale.Reply{Status: sale.Unknown}
 	}
 	s.log.Placed(o, reply)
 	s.cluster.TrackIDs([]sale.Order{o}, []sale.Reply{reply})

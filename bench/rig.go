@@ -8,13 +8,11 @@ import (
 	"io"
 	"math"
 	"slices"
-	"strconv"
 	"time"
 
 	"holdfast/bench/adapter"
 	"holdfast/bench/load"
 	"holdfast/bench/sale"
-	"holdfast/stock"
 )
 
 // A trial may place tens of millions of orders, and its audit must still take seconds. So it
@@ -201,9 +199,7 @@ func (o *Offer) SKUs() []string { return o.skus }
 // the creation.
 func (o *Offer) ColdBeside(other *Offer) {
 	o.spec.Hot = false
-	for i := 0; stock.PartitionOf(o.skus[0]) != stock.PartitionOf(other.skus[0]); i++ {
-		o.skus[0] = o.prefix + "s" + strconv.Itoa(i)
-	}
+	o.skus[0] = sameShard(o.prefix+"s", other.skus[0])
 }
 
 // Create creates the SKUs. Unlike Rig.Prepare, it uses the cluster's own connections, so the offer
