@@ -44,16 +44,14 @@ type Result struct {
 	Fsync        Fsync            `json:"fsync_ms"`
 	Audit        sale.Violations  `json:"audit"`
 
-	Machine      Machine       `json:"machine"`
-	Commit       string        `json:"commit"`
-	Started      time.Time     `json:"started,omitzero"`
-	WarmupS      float64       `json:"warmup_s"`
-	SKUs         int           `json:"skus"`
-	Skew         float64       `json:"skew"`
-	Shards       int           `json:"shards"`
-	PayloadBytes int           `json:"payload_bytes"` // always 0
-	Preloaded    int64         `json:"preloaded"`     // always 0
-	About        adapter.About `json:"about"`
+	Machine Machine       `json:"machine"`
+	Commit  string        `json:"commit"`
+	Started time.Time     `json:"started,omitzero"`
+	WarmupS float64       `json:"warmup_s"`
+	SKUs    int           `json:"skus"`
+	Skew    float64       `json:"skew"`
+	Shards  int           `json:"shards"`
+	About   adapter.About `json:"about"`
 
 	RefusedLatency load.Percentiles `json:"refused_latency_ms"`
 	Reasons        map[string]int64 `json:"reasons,omitempty"`
