@@ -3,11 +3,10 @@ package bench
 import (
 	"context"
 	"fmt"
-	"os"
 
 	"holdfast/bench/adapter"
-	"holdfast/bench/fleet"
 	"holdfast/bench/format"
+	"holdfast/internal/platform"
 )
 
 // Cost is the work for one accepted or refused request, summed over all nodes. Each item of a batch
@@ -18,7 +17,7 @@ type Cost struct {
 	Fsyncs      float64 `json:"fsyncs"` // of the log
 	PeerWrites  float64 `json:"peer_writes"`
 	NodesUS     float64 `json:"nodes_cpu_us"`
-	GeneratorUS float64 `json:"generator_cpu_us"` // includes the client; 0 except on Linux
+	GeneratorUS float64 `json:"generator_cpu_us"` // includes the client
 }
 
 func (c *Cost) fields() []*float64 {
@@ -80,7 +79,6 @@ func workSinceStart(ctx context.Context, cluster *adapter.Processes) (total Cost
 		total.PeerWrites += m["holdfast_cluster_peer_writes_total"].Sum
 		total.NodesUS += 1e6 * m["process_cpu_seconds_total"].Sum
 	}
-	own, _ := fleet.CPUTime(os.Getpid()) // fails except on Linux
-	total.GeneratorUS = float64(own.Microseconds())
+	total.GeneratorUS = float64(platform.CPUTime().Microseconds())
 	return total, nil
 }

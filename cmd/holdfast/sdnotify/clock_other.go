@@ -4,6 +4,5 @@ package sdnotify
 
 import "time"
 
-// Only systemd needs these clocks.
-func processCPUTime() time.Duration { return 0 }
+// Only systemd needs this clock.
 func monotonicClock() time.Duration { return 0 }

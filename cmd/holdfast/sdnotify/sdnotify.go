@@ -13,6 +13,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"holdfast/internal/platform"
 )
 
 const (
@@ -41,7 +43,7 @@ type Notifier struct {
 
 // New reads the variables that systemd sets for a service.
 func New(getenv func(name string) string, logger *slog.Logger) *Notifier {
-	n := &Notifier{logger: logger, cpuTime: processCPUTime, stopLoop: func() {}}
+	n := &Notifier{logger: logger, cpuTime: platform.CPUTime, stopLoop: func() {}}
 	if socket := getenv("NOTIFY_SOCKET"); socket != "" {
 		n.send = func(lines ...string) error { return sendDatagram(socket, strings.Join(lines, "\n")) }
 	}

@@ -170,7 +170,7 @@ func TestNotifyFailureIsLoggedOnce(t *testing.T) {
 			}
 		})
 	}
-	if used := processCPUTime(); used <= 0 {
+	if used := New(func(string) string { return "" }, nil).cpuTime(); used <= 0 {
 		t.Errorf("no processor time: %v", used)
 	}
 }
