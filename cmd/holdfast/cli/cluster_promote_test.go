@@ -52,8 +52,8 @@ func awaitStandby(t *testing.T, standby, primary *node.Node) {
 	t.Helper()
 	waittest.Until(t, "the standby has both groups", func() bool {
 		for id := range uint32(2) {
-			group := standby.Inside().Cluster.Group(id)
-			if group == nil || group.CommitIndex() < primary.Inside().Cluster.Group(id).CommitIndex() {
+			group := standby.Inside().Groups.Group(id)
+			if group == nil || group.CommitIndex() < primary.Inside().Groups.Group(id).CommitIndex() {
 				return false
 			}
 		}

@@ -36,7 +36,7 @@ func standbyDir(ts *testscript.TestScript, _ bool, args []string) {
 	standby := open(args[0], "west", primary.Addrs().Peer)
 	defer standby.Close()
 	for id := range uint32(2) {
-		want, groups := primary.Inside().Cluster.Group(id).CommitIndex(), standby.Inside().Cluster
+		want, groups := primary.Inside().Groups.Group(id).CommitIndex(), standby.Inside().Groups
 		for groups.Group(id) == nil || groups.Group(id).CommitIndex() < want {
 			ts.Check(ctx.Err())
 			<-time.After(20 * time.Millisecond)

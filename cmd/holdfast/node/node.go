@@ -539,8 +539,8 @@ func (n *Node) Replica(shard uint32) *actors.Replica { return n.gateway.Replica(
 type Inside struct {
 	Forwarder *forward.Forwarder
 	Carts     *cart.EntryNode
-	Cluster   *raftgroup.Host
-	Control   *membership.Manager
+	Groups    *raftgroup.Host
+	Members   *membership.Manager
 	Metrics   *monitor.Registry
 }
 

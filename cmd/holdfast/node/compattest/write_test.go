@@ -149,7 +149,7 @@ func writeBackup(s *scenario, out string) {
 	writeKeys(t, dir)
 	writeFile(t, dir, "backup.tar", archive)
 	pack(t, dir, rec, out, "backup")
-	_, _, err := s.Inside().Cluster.Group(0).Snapshot(t.Context())
+	_, _, err := s.Inside().Groups.Group(0).Snapshot(t.Context())
 	check(t, err)
 	s.play("b-")
 }
@@ -225,7 +225,7 @@ func (s *scenario) beginCart() *stock.Transaction {
 // rareCommands logs the commands of the cluster's table that no request of the scenario causes.
 // Some are refused, which a later build must repeat.
 func (s *scenario) rareCommands() {
-	control := s.Inside().Control
+	control := s.Inside().Members
 	table := control.Table()
 	n := table.Node("n2")
 	for _, c := range []meta.Command{

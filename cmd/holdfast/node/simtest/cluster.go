@@ -417,14 +417,14 @@ func (m *member) node() *node.Node {
 
 func (m *member) table() *meta.Table {
 	if n := m.node(); n != nil {
-		return n.Inside().Control.Table()
+		return n.Inside().Members.Table()
 	}
 	return nil
 }
 
 func (m *member) group(shard uint32) *raftgroup.Group {
 	if n := m.node(); n != nil {
-		return n.Inside().Cluster.Group(shard)
+		return n.Inside().Groups.Group(shard)
 	}
 	return nil
 }

@@ -250,7 +250,7 @@ func (f *fault) transferLeadership() {
 	if n := f.target.node(); n != nil {
 		ctx, cancel := within(f.duration)
 		defer cancel()
-		_, _ = n.Inside().Control.Transfer(ctx, dataShard, "") // other faults can make it fail
+		_, _ = n.Inside().Members.Transfer(ctx, dataShard, "") // other faults can make it fail
 	}
 }
 
@@ -341,7 +341,7 @@ func (s *sim) tryRemove(old *member) bool {
 		if n := m.node(); n != nil && m != old {
 			ctx, cancel := within(5 * time.Second)
 			// the table shows the result
-			_, _ = n.Inside().Control.RemoveNode(ctx, old.id, false)
+			_, _ = n.Inside().Members.RemoveNode(ctx, old.id, false)
 			cancel()
 			break
 		}

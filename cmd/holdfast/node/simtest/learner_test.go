@@ -123,7 +123,7 @@ func (s *standbySale) diverge(m *member) {
 func (s *standbySale) rebuild(m *member) {
 	ctx, cancel := within(5 * time.Second)
 	defer cancel()
-	if _, err := s.buyer.entry.node().Inside().Control.Rebuild(ctx, dataShard, m.id, false); err != nil {
+	if _, err := s.buyer.entry.node().Inside().Members.Rebuild(ctx, dataShard, m.id, false); err != nil {
 		s.fail("rebuilding %s: %v", m.id, err)
 	}
 	s.await(m.id+" is rebuilt", 10*time.Second, func() bool {

@@ -81,7 +81,7 @@ func simulateRandom(t *testing.T, seed uint64, duration time.Duration, faults ..
 // shortenSoldRetention lets a run evict sold orders and refunds. If it fails, they stay in memory.
 func (s *sim) shortenSoldRetention(ctx context.Context) {
 	if n := s.all()[0].node(); n != nil {
-		_, _ = n.Inside().Control.ChangeSettings(ctx, meta.SettingsPatch{SoldRetentionMS: new(int64(180_000))})
+		_, _ = n.Inside().Members.ChangeSettings(ctx, meta.SettingsPatch{SoldRetentionMS: new(int64(180_000))})
 	}
 }
 

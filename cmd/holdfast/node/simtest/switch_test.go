@@ -111,7 +111,7 @@ func (w *switcher) control(event string, call func(context.Context, *membership.
 		}
 		ctx, cancel := within(5 * time.Second)
 		defer cancel()
-		err := call(ctx, n.Inside().Control)
+		err := call(ctx, n.Inside().Members)
 		w.logf("%s: error %v", event, err)
 		return err == nil
 	})
@@ -215,7 +215,7 @@ func (w *switcher) setPromotions(ctx context.Context) {
 		if n == nil {
 			continue
 		}
-		set, err := n.Inside().Control.ReplacePromotions(ctx, fmt.Sprintf(`{"promotions":[%*s]}`, i, ""), "")
+		set, err := n.Inside().Members.ReplacePromotions(ctx, fmt.Sprintf(`{"promotions":[%*s]}`, i, ""), "")
 		if err != nil {
 			continue
 		}
@@ -234,7 +234,7 @@ func TestSiteOperations(t *testing.T) {
 		if standbys == nil {
 			return
 		}
-		control := s.all()[0].node().Inside().Control
+		control := s.all()[0].node().Inside().Members
 		refuses := func(site string, want meta.Code) {
 			s.await("a switch is refused with "+want.String(), 10*time.Second, func() bool {
 				_, err := control.Switch(context.Background(), meta.SwitchRequest{Site: site}, false)
