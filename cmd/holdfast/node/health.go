@@ -120,10 +120,8 @@ func (n *Node) shardCheck(id uint32) api.Check {
 
 // fault describes why the local replica of a shard is down, or returns "".
 func (n *Node) fault(id uint32) string {
-	if group := n.groups.Group(id); group != nil {
-		if err := group.Fault(); err != nil {
-			return err.Error()
-		}
+	if err := n.replicaFault(id); err != nil {
+		return err.Error()
 	}
 	return ""
 }
@@ -133,7 +131,7 @@ func (n *Node) reaches(node string) bool { return n.nodeReports()[node].Reachabl
 // cutOff reports whether the node cannot reach a leader of the meta group, so that its table may be
 // outdated.
 func (n *Node) cutOff() bool {
-	leader, _, _ := n.members.Leader(0)
+	leader, _, _ := n.members.Leader(metaGroup)
 	return leader != n.cfg.NodeID && !n.reaches(leader)
 }
 
