@@ -345,7 +345,7 @@ func (t *HTTP) Update(ctx context.Context, u sale.Update) sale.Reply {
 	return update(ctx, cmp.Or(t.orders, t.anyNode), u)
 }
 
-// ReplyOfCall classifies the result of an client call about the order with the given ID.
+// ReplyOfCall classifies the result of a client call about the order with the given ID.
 func ReplyOfCall(id string, err error) sale.Reply {
 	switch {
 	case err == nil:
@@ -448,9 +448,9 @@ func (t *HTTP) readSinks(ctx context.Context, positions map[string]position, vis
 	return nil
 }
 
-// lookUpOrders reads orders by ID, because the API cannot list them. A SKU numbers its orders
-// in sequence, so all IDs follow from the highest acknowledged ID. Orders above that ID were
-// never acknowledged. They are visited for the first probed SKUs; the counters reveal the others.
+// lookUpOrders reads orders by ID, so that it can read a sample. A SKU numbers its orders in
+// sequence, so all IDs follow from the highest acknowledged ID. Orders above that ID were never
+// acknowledged. They are visited for the first probed SKUs; the counters reveal the others.
 func (t *HTTP) lookUpOrders(
 	ctx context.Context, skus []string, probed int, wanted func(string) bool, visit func(sale.Record),
 ) error {

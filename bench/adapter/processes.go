@@ -29,8 +29,8 @@ import (
 const MaxNodes = 7
 
 // Processes is a cluster as users run it: each node is a "holdfast serve" process with default
-// flags, an API key and a join token. The embedded target sends orders to all nodes. On Linux the
-// nodes exit when this process dies.
+// flags, an API key and a join token. The embedded target sends orders to all nodes. The nodes exit
+// when this process dies.
 type Processes struct {
 	*HTTP
 	Nodes  []*Process

@@ -1,5 +1,6 @@
 // Package child runs "holdfast serve" as a subprocess, for package fleet and for tests of a single
-// process. The subprocess never outlives its parent.
+// process. Start reading at [StartCommand]. The subprocess never outlives its parent: where the
+// system has no signal for that, the node calls [FollowParent].
 package child
 
 import (

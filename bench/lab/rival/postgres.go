@@ -197,7 +197,7 @@ func (t *Postgres) describe(ctx context.Context) error {
 	return err
 }
 
-// adapter.About implements adapter.Target.
+// About implements adapter.Target.
 func (t *Postgres) About() adapter.About { return t.about }
 
 // Create implements adapter.Target.

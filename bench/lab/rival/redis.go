@@ -221,7 +221,7 @@ func (t *Redis) describe(ctx context.Context) error {
 	return info.Err()
 }
 
-// adapter.About implements adapter.Target.
+// About implements adapter.Target.
 func (t *Redis) About() adapter.About { return t.about }
 
 func (t *Redis) key(sku, table string) string { return t.prefix + "{" + sku + "}:" + table }

@@ -143,7 +143,7 @@ func (t *RedisOrders) Update(ctx context.Context, u sale.Update) sale.Reply {
 	}
 }
 
-// adapter.Carts returns the target's interface for carts.
+// Carts returns the target's interface for carts.
 func (t *RedisOrders) Carts() adapter.Carts { return redisCarts{t} }
 
 // redisCarts accepts all lines of a request or none, so a reply's lines are the requested ones.

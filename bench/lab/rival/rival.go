@@ -1,7 +1,8 @@
 // Package rival implements adapter.Target for the systems with which Holdfast is compared.
 //
-// [Redis] and [Postgres] only place orders. [RedisOrders] also has carts, payments and expiry. Each
-// starts temporary servers, or uses an existing server and removes its data there at the end.
+// [Redis] and [Postgres] only place orders; start there. [RedisOrders] and [PostgresCarts] also
+// have carts, payments and expiry. Each starts temporary servers, or uses an existing server and
+// removes its data there at the end.
 package rival
 
 // Options configure a rival.

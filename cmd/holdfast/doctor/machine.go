@@ -248,8 +248,8 @@ func (f *facts) checkFsync() Check {
 	return c.pass("%s", measured)
 }
 
-// checkOpenFiles fails instead of warning, because the node exits if connections leave no
-// descriptor for the next log segment.
+// checkOpenFiles fails instead of warning. Below the need, a node lowers its connection limits, but
+// reserves at most half of the descriptors, and it exits if none is left for the next log segment.
 func (f *facts) checkOpenFiles() Check {
 	const c check = "open files"
 	have := f.system.openFiles

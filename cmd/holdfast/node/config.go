@@ -32,7 +32,7 @@ import (
 
 // Config configures a node. Most fields match a flag of holdfast serve; see
 // docs/reference/configuration.md. Zero values take the defaults of DefaultConfig, except
-// BootstrapWait, DrainGrace, FeedBytes, HotRPS and ShadowMemoryPercent.
+// BootstrapWait, DrainGrace, FeedBytes, HotRPS, MaxFlushDelay and ShadowMemoryPercent.
 type Config struct {
 	NodeID, DataDir string
 	// HTTP, Admin and Peer are listen addresses. Port 0 selects a free port.

@@ -10,6 +10,8 @@
 //
 // The settings' columns come from the table stock.SKUSettings, so this package names only the
 // settings that an export treats specially.
+//
+// [ReadRows] is the first step alone, for lists of codes ([ParseCodes]) and payment statements.
 package skucsv
 
 import (
