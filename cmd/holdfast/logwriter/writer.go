@@ -12,9 +12,9 @@ import (
 	"time"
 )
 
-// MaxBufferedBytes bounds the buffer. Further lines are dropped, because a slow reader must neither
+// maxBufferedBytes bounds the buffer. Further lines are dropped, because a slow reader must neither
 // block the node nor exhaust its memory.
-const MaxBufferedBytes = 1 << 20
+const maxBufferedBytes = 1 << 20
 
 // Writer is an io.Writer whose Write neither blocks nor fails. Each Write must consist of whole
 // lines.
@@ -49,7 +49,7 @@ func New(to io.Writer, resumed func(dropped uint64)) *Writer {
 // Write buffers lines, or drops them when the buffer is full. It always returns len(lines) and nil.
 func (w *Writer) Write(lines []byte) (int, error) {
 	w.mu.Lock()
-	full := len(w.buffered)+len(lines) > MaxBufferedBytes
+	full := len(w.buffered)+len(lines) > maxBufferedBytes
 	if !full {
 		w.buffered = append(w.buffered, lines...)
 		w.wake.Signal()

@@ -77,7 +77,7 @@ func TestStoppedReaderCostsOnlyLines(t *testing.T) {
 	if got := <-out.writes; got != "first\n" {
 		t.Fatal(got)
 	}
-	long := strings.Repeat("x", MaxBufferedBytes-1) + "\n"
+	long := strings.Repeat("x", maxBufferedBytes-1) + "\n"
 	put(t, w, long)
 	put(t, w, "lost\n")
 	put(t, w, "lost\nlost\n")
