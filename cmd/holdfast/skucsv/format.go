@@ -233,8 +233,6 @@ func (l *layout) check() error {
 		case name == "", slices.Contains(used, i):
 		case slices.ContainsFunc(used, func(j int) bool { return strings.EqualFold(l.header[j], name) }):
 			return fmt.Errorf("the header has the column %q twice; remove one", name)
-		case l.format == holdfast && strings.EqualFold(name, "pools"):
-			return fmt.Errorf("unknown column %q at position %d\n%s", name, i+1, stock.NoPools)
 		case l.format == holdfast && !l.has(variantColumn) && slices.Contains([]string{"size", "seat"}, strings.ToLower(name)):
 			return fmt.Errorf("unknown column %q at position %d\nIf it has the variants of each SKU, rename it to variant", name, i+1)
 		case l.format == holdfast:
