@@ -401,6 +401,8 @@ func beginProblem(b []byte, p *problem, requestID string) []byte {
 	case p.code == stock.Frozen && p.details().Reason == stock.ReasonRecovery:
 		b = constField(b, "detail", "The SKU is recovering from a restore. Retry after an operator has repeated "+
 			"the lost requests and run 'holdfast cluster reopen'.")
+	case p.code == stock.HoldAboveMax && p.details().Reason == stock.ReasonMoreGoods:
+		b = constField(b, "detail", "The order is held for longer than max_hold_ms, so it cannot get more units. Place another order for them.")
 	case p.code == stock.VariantNotFound && p.details().Reason != "":
 		b = stringField(b, "detail", truncate(p.detail.Reason, maxReasonBytes))
 	case p.code == stock.SoldOut && p.details().OthersSell:

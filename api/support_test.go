@@ -122,6 +122,29 @@ func TestOnlyStaffExtendBeyondTheLongestHold(t *testing.T) {
 	}
 }
 
+func TestStaffExtensionCoversNoFurtherUnits(t *testing.T) {
+	s := newSupportCase(t)
+	s.using("ops").sku("cap", `{"max_qty":5,"variants":[{"variant":"s","stock":9},{"variant":"m","stock":9}]}`)
+	for i, others := range []string{"", `,{"sku":"shoe"}`} {
+		lines := func(variant string, qty int) string {
+			return fmt.Sprintf(`"lines":[{"sku":"cap","variant":%q,"qty":%d}%s]`, variant, qty, others)
+		}
+		s.key = "shop"
+		path := "/v1/orders/" + s.place(fmt.Sprint("extended-", i), `{"user":"cy",`+lines("s", 2)+`}`)
+		s.key = "sam"
+		s.want(s.public("PATCH "+path, `{"expires_at":"2026-11-18T12:00:00Z"}`), 200, "")
+		s.key = "shop"
+		refusal := s.want(s.public("PATCH "+path, `{`+lines("s", 3)+`}`), 422, "hold_above_max")
+		if !strings.Contains(refusal["detail"].(string), "Place another order") {
+			t.Errorf("the refusal has no next step: %v", refusal)
+		}
+		s.want(s.public("PATCH "+path, `{`+lines("m", 2)+`}`), 200, "")
+		lowered := s.want(s.public("PATCH "+path, `{"revision":2,`+lines("m", 1)+`}`), 200, "")
+		s.wantMembers(lowered, `{"expires_at":"2026-11-18T12:00:00.000Z"}`)
+		s.want(s.public("POST "+path+"/cancel", `{}`), 200, "")
+	}
+}
+
 func TestRefundsOfOneOrder(t *testing.T) {
 	s := newSupportCase(t)
 	for _, payment := range []string{"bought", "a", "b"} {

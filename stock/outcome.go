@@ -359,6 +359,9 @@ var (
 // ReasonRecovery is the reason of the refusal Frozen and of EventFrozen for a recovering SKU.
 const ReasonRecovery = "recovery"
 
+// ReasonMoreGoods is the Reason of HoldAboveMax if a change adds goods to a hold that is too long.
+const ReasonMoreGoods = "more_goods"
+
 // The values of Detail.Reason for SKUInUse.
 const (
 	// InUseUnpaidOrders: the SKU has open, held or entered orders.

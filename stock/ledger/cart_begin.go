@@ -100,6 +100,16 @@ func (p *Plan) ownDemand(l *Ledger, order stock.OrderID, caller, user string) (d
 	return l.demandOf(caller, &ask), stock.Outcome{}
 }
 
+// addsGoods reports whether the plan has more goods of any SKU than the order. Another variant does
+// not count, and neither do gifts and coupons.
+func (p *Plan) addsGoods(order *stock.Contents) bool {
+	return slices.ContainsFunc(p.Parts, func(part stock.WantedPart) bool {
+		var d demand
+		d.want(part.Lines)
+		return d.goods() > order.GoodsOf(part.Address)
+	})
+}
+
 // ownRefusal turns the result of the coordinator's checks into the outcome of the Begin.
 func (p *Plan) ownRefusal(l *Ledger, out stock.Outcome) stock.Outcome {
 	switch {
@@ -407,9 +417,14 @@ func (c *BeginChange) demand(l *Ledger, r *row, k *cart, now stock.Time) (demand
 	}
 	participants := union(union(k.others(l.address()), k.formerParts), addressesOf(c.Plan.Parts))
 	participants = without(participants, l.address())
+	expires := shortened(r.expires, now, c.Plan.HoldTTLMS)
+	longest := int64(latest - r.holdStart())
 	switch {
-	case c.ExpiresAt > max(latest, shortened(r.expires, now, c.Plan.HoldTTLMS)):
+	case c.ExpiresAt > max(latest, expires):
 		return d, holdEndsBy(r, latest)
+	case expires > now.Add(longest) && c.Plan.addsGoods(&k.Contents):
+		// The deadline was granted for fewer units, for example by staff.
+		return d, refuseWith(stock.HoldAboveMax, stock.Detail{Limit: longest, Reason: stock.ReasonMoreGoods})
 	case len(participants) > stock.MaxParticipants:
 		return d, refuseWith(stock.Overloaded, stock.Detail{Bound: stock.BoundParticipants})
 	}

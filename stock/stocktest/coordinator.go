@@ -206,6 +206,12 @@ func (o *Oracle) beginChange(s *sku, r *row, at stock.Position, c *ledger.BeginC
 	case c.ExpiresAt > latest && c.ExpiresAt > r.shortenedBy(&c.Plan, at.Now):
 		return holdEndsBy(r, latest)
 	}
+	for _, p := range c.Plan.Parts {
+		more := wantedGoods(p.Lines) > goodsIn(linesOf(r.lines(), p.Address))
+		if more && r.shortenedBy(&c.Plan, at.Now)-at.Now > latest-r.holdStart() {
+			return refuseWith(stock.HoldAboveMax, stock.Detail{Limit: int64(latest - r.holdStart()), Reason: stock.ReasonMoreGoods})
+		}
+	}
 	d := s.demandOf(r.order.Caller, ledger.Ask{Order: c.Order, User: r.buyer, Lines: planned(&c.Plan, s.address()), Ticket: c.Plan.Ticket})
 	if no := o.checkOwn(s, at, &c.Plan, d); no.Code != 0 {
 		return no
