@@ -4461,7 +4461,9 @@ components:
           $ref: '#/components/schemas/PromotionUnits'
           description: Required for buy_get. The units of a set that have percent_off. They are the cheapest.
         get_skus:
-          description: For buy_get. The reduced units come from these SKUs, which must not be in skus.
+          description: >-
+            For buy_get. The reduced units come from these SKUs, which must not be in skus. With the
+            scope item, skus must have one entry.
           type: array
           items: {$ref: '#/components/schemas/SkuName'}
           minItems: 1

@@ -151,6 +151,9 @@ func (p *Promotion) readBuyGet(o *object) {
 	if namesOf(p.SKUs).hasAny(p.GetSKUs) {
 		o.fail("get_skus", "must not repeat one of skus; omit it to reduce the cheapest units of skus")
 	}
+	if p.Scope == Item && len(p.GetSKUs) > 0 && len(p.SKUs) != 1 {
+		o.fail("get_skus", "needs exactly one of skus with scope item, because only the first SKU would earn a reward; use scope platform")
+	}
 	p.readReduction(o)
 }
 

@@ -17,6 +17,8 @@ func TestInvalidPromotionIsNamedWithItsField(t *testing.T) {
 		threshold = `"scope":"platform","type":"threshold"`
 		gift      = `"scope":"platform","type":"gift","gift":"g"`
 		buyGet    = `"scope":"platform","type":"buy_get","buy":1`
+
+		itemReward = `"scope":"item","type":"buy_get","buy":1,"get":1,"get_skus":["c"]`
 	)
 	for field, cases := range map[string][]string{
 		"id":              {valid + `},{"id":"p",` + valid},
@@ -33,7 +35,7 @@ func TestInvalidPromotionIsNamedWithItsField(t *testing.T) {
 		"tags":            {valid + `,"tags":[]`, valid + `,"tags":[""]`},
 		"exclude_tags":    {valid + `,"tags":["a"],"exclude_tags":["a"]`},
 		"get":             {buyGet, buyGet + `,"get":0`},
-		"get_skus":        {buyGet + `,"get":1,"skus":["a"],"get_skus":["a"]`},
+		"get_skus":        {buyGet + `,"get":1,"skus":["a"],"get_skus":["a"]`, itemReward + `,"skus":["a","b"]`, itemReward + `,"tags":["tea"]`},
 		"budget":          {gift + `,"budget":"b"`, valid + `,"coupon":"b","budget":"b"`},
 		"skus":            {`"scope":"item","type":"discount"`, valid + `,"skus":[]`, valid + `,"skus":["a","a"]`, valid + `,"skus":[null]`, valid + `,"skus":"a"`},
 		"shop":            {`"scope":"shop","type":"discount"`, valid + `,"shop":"north"`},

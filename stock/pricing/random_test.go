@@ -50,6 +50,9 @@ func drawEffect(t *rapid.T, p *Promotion) {
 		p.Buy, p.Get = pick[int64](t, 1, 2), pick[int64](t, 1, 2)
 		if sku := pick(t, goods...); pick(t, true, false) && !slices.Contains(p.SKUs, sku) {
 			p.GetSKUs = []string{sku}
+			if p.Scope == Item {
+				p.SKUs = p.SKUs[:1]
+			}
 		}
 	}
 	p.PercentOff = pick(t, 0, 10, 33.25, 0, 0.5, 100)

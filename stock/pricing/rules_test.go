@@ -66,6 +66,7 @@ const (
 
 func TestRules(t *testing.T) {
 	const alone = `,"exclusive":true`
+	const earnsC = threeForTwo + `,"get_skus":["c"],"scope":"item","skus":`
 	for name, c := range map[string]struct{ promotions, lines, want string }{
 		"decimals round down":  {`"percent_off":12.5`, "a 1 999", "875"},
 		"minimum reached":      {`"percent_off":10,"min_amount":700`, "a 2 350", "630"},
@@ -86,7 +87,7 @@ func TestRules(t *testing.T) {
 		"the set shares":         {threeForTwo, "a 2 450, b 1 200, c 1 100", "810 200 90"},
 		"a reward is not free":   {threeForTwo + `,"get_skus":["b"]`, "a 2 450, b 1 100", "810 90"},
 		"rewards do not qualify": {threeForTwo + `,"get_skus":["b"]`, "a 1 450, b 5 100", "450 500 p:below_minimum"},
-		"a reward counts once":   {eachItem + threeForTwo + `,"get_skus":["c"]`, "a 2 450, b 2 450, c 1 100", "810 900 90"},
+		"a reward counts once":   {earnsC + `["a"];` + earnsC + `["b"]`, "a 2 450, b 2 450, c 1 100", "810 900 90 q:below_minimum"},
 
 		"exclusive wins":       {`"amount_off":31` + alone + `;"amount_off":30,"coupon":"coupon";` + aGift, "a 1 100", "69 q:outranked r:outranked"},
 		"exclusive ties":       {`"amount_off":30` + alone + `;"amount_off":20;` + eachItem + `"amount_off":10`, "a 1 100", "70 p:outranked"},

@@ -3198,7 +3198,7 @@ export interface components {
             buy?: components["schemas"]["PromotionUnits"];
             /** @description Required for buy_get. The units of a set that have percent_off. They are the cheapest. */
             get?: components["schemas"]["PromotionUnits"];
-            /** @description For buy_get. The reduced units come from these SKUs, which must not be in skus. */
+            /** @description For buy_get. The reduced units come from these SKUs, which must not be in skus. With the scope item, skus must have one entry. */
             get_skus?: components["schemas"]["SkuName"][];
             /** @description At most two decimals. The saving is rounded down. A discount needs this or amount_off. For buy_get, the default is 100. */
             percent_off?: number;
