@@ -4560,6 +4560,9 @@ components:
         order_id:
           type: string
           description: The order that is to be changed. Its coupons and gifts count as available.
+        waitlist:
+          type: boolean
+          description: Prices an order with waitlist, which gets no coupons, budgets or gifts. The default is false.
     QuoteRequestLine:
       type: object
       additionalProperties: false

@@ -50,6 +50,17 @@ func TestPricedOrderInBothForms(t *testing.T) {
 	}
 }
 
+func TestQuoteWithWaitlistHasTheTotalOfItsOrder(t *testing.T) {
+	t.Parallel()
+	s := newPricedShop(t)
+	s.sku("lamp", `{"stock":1,"closes_at":"2027-01-01T00:00:00Z"}`)
+	const body = `{"user":"ann","codes":["hello"],"lines":[{"sku":"lamp","unit_price":1000}]}`
+	s.wantMembers(s.want(s.public(postQuote, body), 200, ""), `{"total":950}`)
+	waiting := withField(body, "waitlist", "true")
+	s.wantMembers(s.want(s.public(postQuote, waiting), 200, ""), `{"total":1000,"applied":[]}`)
+	s.place("k", withField(waiting, "expected_total", "1000"))
+}
+
 func TestPricedOrderIsChangedAndPaid(t *testing.T) {
 	t.Parallel()
 	s := newPricedShop(t)

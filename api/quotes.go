@@ -33,6 +33,7 @@ func (req *request) createQuote() *problem {
 			return p
 		})},
 		t.field("codes"), t.field("exclude"),
+		field{name: "waitlist", dst: &q.Waitlist},
 		field{name: "order_id", dst: scanFunc(func(s *scanner) *problem {
 			text, p := s.text("order_id")
 			q.Order, validOrder = req.scope.orderID(text)

@@ -12,6 +12,8 @@ type QuoteRequest struct {
 	Exclude []string `json:"exclude,omitempty"`
 	// OrderID prices a change of that order: its coupons and gifts count as available.
 	OrderID string `json:"order_id,omitempty"`
+	// Waitlist prices an order with Waitlist, which gets no coupons, budgets or gifts.
+	Waitlist bool `json:"waitlist,omitempty"`
 }
 
 // Quote is what a cart costs under one Version of the promotions.

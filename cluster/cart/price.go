@@ -58,9 +58,11 @@ type Inquiry struct {
 	Admin  bool
 	User   string
 	// Order, unless it is zero, is an order whose coupons and gifts count as available.
-	Order   stock.OrderID
-	Lines   []Line
-	Pricing *Pricing
+	Order stock.OrderID
+	// Waitlist is as in Placement.
+	Waitlist bool
+	Lines    []Line
+	Pricing  *Pricing
 }
 
 // Quote sets q.Pricing.Quote and returns OK. It takes nothing, and writes no log entry. It fails if
@@ -77,7 +79,8 @@ func (e *EntryNode) Quote(ctx context.Context, q *Inquiry) stock.Outcome {
 			g.baseOn(out.Order)
 		}
 	}
-	if out := e.alone().quote(ctx, &pricer{Pricing: q.Pricing, goods: q.Lines, explains: true}, g); out.Code != 0 {
+	k := &pricer{Pricing: q.Pricing, goods: q.Lines, mayEnter: q.Waitlist, explains: true}
+	if out := e.alone().quote(ctx, k, g); out.Code != 0 {
 		return out
 	}
 	return stock.Outcome{Code: stock.OK}

@@ -3255,6 +3255,8 @@ export interface components {
             exclude?: components["schemas"]["ExcludedPromotions"];
             /** @description The order that is to be changed. Its coupons and gifts count as available. */
             order_id?: string;
+            /** @description Prices an order with waitlist, which gets no coupons, budgets or gifts. The default is false. */
+            waitlist?: boolean;
         };
         QuoteRequestLine: {
             sku: components["schemas"]["SkuName"];

@@ -768,6 +768,9 @@ class QuoteRequest(TypedDict):
     exclude: NotRequired[list[str]]
     order_id: NotRequired[str]
     """The order that is to be changed. Its coupons and gifts count as available."""
+    waitlist: NotRequired[bool]
+    """Prices an order with waitlist, which gets no coupons, budgets or gifts. The default is
+    false."""
 
 
 class DueRefund(TypedDict):
