@@ -120,6 +120,9 @@ func (a *app) placeCommand(r *remote) *cobra.Command {
 			return err
 		}
 		a.noteDropped(got.Order)
+		if !got.Replayed { // The promotions may have changed since the first attempt.
+			a.noteUnusedCodes(ctx, c, got.Order, client.QuoteRequest{Lines: goodsOf(order), Codes: order.Codes, Waitlist: order.Waitlist})
+		}
 		return a.print(placedJSON{key, got.Replayed, newOrderJSON(got.Order)}, orderTables(got.Order)...)
 	})
 	return cmd
@@ -128,6 +131,27 @@ func (a *app) placeCommand(r *remote) *cobra.Command {
 func (a *app) noteDropped(o client.Order) {
 	for _, line := range o.Dropped {
 		a.note("The optional line %s was refused: %s.", shellWord(lineName(line.SKU, line.Variant, line.Ref)), line.Code)
+	}
+}
+
+// noteUnusedCodes quotes the request that gave o its price, because an order does not list unknown
+// codes or skipped promotions.
+func (a *app) noteUnusedCodes(ctx context.Context, c *client.Client, o client.Order, request client.QuoteRequest) {
+	if len(request.Codes) == 0 {
+		return
+	}
+	request.User = o.User
+	request.OrderID = o.ID
+	quote, err := c.Quote(ctx, request)
+	if err != nil {
+		a.note("The codes could not be checked, so look at the order's discounts: %v", err)
+		return
+	}
+	for _, code := range quote.UnknownCodes {
+		a.note("The code %q is unknown, and gave no discount.", code)
+	}
+	for _, skipped := range quote.Skipped {
+		a.note("The promotion %s was skipped: %s.", skipped.Promotion, skipped.Reason)
 	}
 }
 
@@ -195,6 +219,9 @@ Nothing about a price is inherited, so repeat all amounts, or all unit prices an
 		o, err := c.UpdateOrder(ctx, args[0], patch)
 		a.adviseRetry(err, "")
 		a.noteDropped(o)
+		if err == nil {
+			a.noteUnusedCodes(ctx, c, o, client.QuoteRequest{Lines: patch.Lines, Codes: patch.Codes})
+		}
 		return a.printOrder(o, err)
 	})
 	return cmd

@@ -74,6 +74,16 @@ func setLines(order *client.NewOrder, required, optional []string, s selection, 
 	return nil
 }
 
+// goodsOf returns the lines of a priced order in either form.
+func goodsOf(o client.NewOrder) []client.NewLine {
+	if o.Lines != nil {
+		return o.Lines
+	}
+	return []client.NewLine{{
+		SKU: o.SKU, Variant: o.Variant, AnyOf: o.AnyOf, Ref: o.Ref, Qty: o.Qty, UnitPrice: o.UnitPrice, Shop: o.Shop, Tags: o.Tags,
+	}}
+}
+
 // parseLines reads arguments such as cap=2 and gig,variant=F12. Every line gets the ticket, because
 // the server ignores it for the SKUs that it was not issued for.
 func parseLines(required, optional []string, ticket string) (lines []client.NewLine, err error) {
