@@ -119,6 +119,7 @@ func (a *app) applyPromotions(ctx context.Context, c *client.Client, list []pric
 		return err
 	}
 	a.warnOfUnusableSKUs(ctx, c, list)
+	a.warnOfUnknownGoods(ctx, c, list)
 	summary := newTable("VERSION", "PROMOTIONS", "CHANGES", "DRY RUN")
 	rows := newTable("PROMOTION", "CHANGE", "DETAIL")
 	summary.add(set.Version, len(list), len(changes), dryRun)
@@ -138,6 +139,26 @@ func (a *app) warnOfUnusableSKUs(ctx context.Context, c *client.Client, list []p
 	}
 	if err != nil {
 		fmt.Fprintf(a.Err, "warning: %v; check it with 'holdfast promotions show'\n", err)
+	}
+}
+
+// warnOfUnknownGoods finds misspelled names, with which a promotion would never apply.
+func (a *app) warnOfUnknownGoods(ctx context.Context, c *client.Client, list []pricing.Promotion) {
+	checked := map[string]bool{}
+	for _, p := range list {
+		for _, name := range slices.Concat(p.SKUs, p.GetSKUs) {
+			if checked[name] {
+				continue
+			}
+			checked[name] = true
+			_, err := c.SKU(ctx, name)
+			if client.CodeOf(err) == "sku_not_found" {
+				fmt.Fprintf(a.Err, "warning: promotion %s names the SKU %s, which does not exist; correct the name, or create the SKU\n", p.ID, name)
+			} else if err != nil {
+				fmt.Fprintf(a.Err, "warning: the names in skus and get_skus were checked only up to %s: %v\n", name, err)
+				return
+			}
+		}
 	}
 }
 
