@@ -8,6 +8,7 @@ package fleettest
 import (
 	"cmp"
 	"context"
+	"crypto/x509"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -35,6 +36,8 @@ type Options struct {
 	APIKey  string   // for the clients of the nodes, if Args has --api-keys
 	Program string   // default: holdfast in PATH
 	Dir     string   // for data and logs; by default a directory that the test removes
+	// RootCAs makes the clients of the nodes use TLS, if Args has --tls-cert.
+	RootCAs *x509.CertPool
 	// Configure may change the DataDir, Addrs, Prefix, Advertise and Flags of a new node.
 	Configure func(n *Node)
 	// ReadOrders replaces storage.ReadOrders. A test that serves a node's file system must read in
@@ -115,7 +118,12 @@ func (f *Fleet) wrap(node *fleet.Node) (err error) {
 	}
 	n.Stderr = n.logFile
 	// Without grouping, every caller's order is at the node when a fault hits.
-	n.Client, err = client.New(client.Config{Addr: n.HTTP(), AdminAddr: n.Admin(), APIKey: f.opts.APIKey, DisableGrouping: true})
+	cfg := client.Config{Addr: n.HTTP(), AdminAddr: n.Admin(), APIKey: f.opts.APIKey, RootCAs: f.opts.RootCAs, DisableGrouping: true}
+	if cfg.RootCAs != nil {
+		cfg.Addr = "https://" + cfg.Addr
+		cfg.AdminAddr = "https://" + cfg.AdminAddr
+	}
+	n.Client, err = client.New(cfg)
 	if err != nil {
 		return err
 	}

@@ -30,19 +30,21 @@ const (
 // stockRefusals are the only codes with which an order may be refused.
 var stockRefusals = []string{"sold_out", "sold_out_pending", "insufficient_stock", "limit_exceeded"}
 
-// call repeats a request until it is accepted or refused. Half of the first attempts go to a random
-// node, which may be down or cut off, and usually has to forward them.
-func call[T any](s *soak, send func(context.Context, *client.Client) (T, error)) (result T, err error) {
-	via, inDoubt := s.client, false
-	if rand.IntN(2) == 0 {
-		via = s.direct[rand.IntN(len(s.direct))]
+// call repeats a request until it is accepted or refused. If the caller has direct clients, half of
+// the first attempts go to a random node, which may be down or cut off, and usually has to forward
+// them.
+func call[T any](s *soak, from caller, send func(context.Context, *client.Client) (T, error)) (result T, err error) {
+	via, inDoubt := from.Client, false
+	if len(from.direct) > 0 && rand.IntN(2) == 0 {
+		via = from.direct[rand.IntN(len(from.direct))]
 	}
 	timeout := s.poll("a call is decided", func(ctx context.Context) error {
 		result, err = send(ctx, via)
 		if isFinal(err) {
 			return nil
 		}
-		via, inDoubt = s.client, inDoubt || client.IsUnknown(err)
+		via = from.Client
+		inDoubt = inDoubt || client.IsUnknown(err)
 		if inDoubt {
 			via = via.AsRetry()
 		}
@@ -66,6 +68,7 @@ func isFinal(err error) bool {
 // buyer places one order, and records each reply in the log of its catalogue.
 type buyer struct {
 	soak      *soak
+	shop      caller
 	catalogue *catalogue
 	random    *rand.Rand
 	key, user string
@@ -74,7 +77,7 @@ type buyer struct {
 }
 
 func (s *soak) newBuyer(c *catalogue, seed uint64) *buyer {
-	b := &buyer{soak: s, catalogue: c, random: rand.New(rand.NewPCG(seed, 0))}
+	b := &buyer{soak: s, shop: s.shop, catalogue: c, random: rand.New(rand.NewPCG(seed, 0))}
 	b.key, b.user = fmt.Sprint("key-", s.lastKey.Add(1)), fmt.Sprint("user-", b.random.IntN(users))
 	return b
 }
@@ -123,11 +126,11 @@ func (b *buyer) visit(open context.Context) (err error) {
 	case percent < 63:
 		err = b.placeSingle(c.sku("counted"), 1)
 	case percent < 75:
-		err = b.placeCart(client.NewLine{SKU: c.sku("scarce"), Qty: 1, Optional: percent%2 == 0})
+		err = b.placeCart(client.NewLine{SKU: c.sku("scarce"), Qty: 1, Amount: amountOf(1), Optional: percent%2 == 0})
 	case percent < 87:
-		seats := []client.NewLine{{SKU: c.sku("venue"), Qty: 1, Variant: "balcony"}}
+		seats := []client.NewLine{{SKU: c.sku("venue"), Qty: 1, Amount: amountOf(1), Variant: "balcony"}}
 		if percent%2 == 0 {
-			seats = append(b.pickTwoGoods(), client.NewLine{SKU: c.sku("venue"), Qty: 1, AnyOf: []string{"balcony", "stalls"}})
+			seats = append(b.pickTwoGoods(), client.NewLine{SKU: c.sku("venue"), Qty: 1, Amount: amountOf(1), AnyOf: []string{"balcony", "stalls"}})
 		}
 		err = b.place("orders with variants", client.NewOrder{Lines: seats})
 	case percent < 94:
@@ -142,14 +145,14 @@ func (b *buyer) visit(open context.Context) (err error) {
 }
 
 func (b *buyer) placeSingle(sku string, qty int64) error {
-	return b.place("single orders", client.NewOrder{SKU: sku, Qty: qty})
+	return b.place("single orders", client.NewOrder{SKU: sku, Qty: qty, Amount: amountOf(qty)})
 }
 
 // send fences the key if a retry is refused, because a pause or a partition can delay the first
 // attempt for longer than the refusal is remembered (docs/guides/ordering.md).
 func (b *buyer) send(o client.NewOrder) (client.Order, error) {
 	retried := false
-	return call(b.soak, func(ctx context.Context, via *client.Client) (client.Order, error) {
+	return call(b.soak, b.shop, func(ctx context.Context, via *client.Client) (client.Order, error) {
 		placed, refusal := via.PlaceOrder(ctx, b.key, o)
 		retried = retried || placed.Attempts > 1 || client.IsUnknown(refusal)
 		if !retried || !slices.Contains(stockRefusals, client.CodeOf(refusal)) {
@@ -182,7 +185,7 @@ func (b *buyer) place(feature string, o client.NewOrder) error {
 		return fmt.Errorf("place %s, %+v: %w", b.key, o, err)
 	}
 	if o.Lines == nil {
-		b.request = sale.Order{Key: b.key, SKU: o.SKU, User: b.user, Qty: o.Qty}
+		b.request = sale.Order{Key: b.key, SKU: o.SKU, Variant: o.Variant, User: b.user, Qty: o.Qty}
 		b.catalogue.log.Placed(b.request, reply)
 		return nil
 	}
@@ -208,7 +211,8 @@ func requestedLines(requested []client.NewLine) (lines []sale.Line) {
 
 func (b *buyer) pickTwoGoods() (lines []client.NewLine) {
 	for _, i := range b.random.Perm(shards)[:2] {
-		lines = append(lines, client.NewLine{SKU: b.catalogue.goods[i], Qty: 1 + b.random.Int64N(2)})
+		qty := 1 + b.random.Int64N(2)
+		lines = append(lines, client.NewLine{SKU: b.catalogue.goods[i], Qty: qty, Amount: amountOf(qty)})
 	}
 	return lines
 }
@@ -221,7 +225,8 @@ func (b *buyer) placeCart(more ...client.NewLine) error {
 	}
 	lines := b.pickTwoGoods()
 	lines[0].Qty = 3 // differs from every placement
-	changed, err := call(b.soak, func(ctx context.Context, via *client.Client) (client.Order, error) {
+	lines[0].Amount = amountOf(3)
+	changed, err := call(b.soak, b.shop, func(ctx context.Context, via *client.Client) (client.Order, error) {
 		return via.UpdateOrder(ctx, b.order.ID, client.OrderPatch{Revision: 1, Lines: lines})
 	})
 	change := sale.Change{Order: b.request, ID: b.order.ID, Revision: 1, Lines: requestedLines(lines)}
@@ -238,34 +243,31 @@ func (b *buyer) placeCart(more ...client.NewLine) error {
 	return nil
 }
 
-// placePriced requires that exactly the orders with a coupon get the discount.
+// placePriced requires that exactly the orders with a budget's or a coupon's line get its discount.
 func (b *buyer) placePriced() error {
-	lines := []client.NewLine{{SKU: b.catalogue.goods[0], Qty: 1, UnitPrice: new(int64(price))}}
+	c := b.catalogue
+	lines := []client.NewLine{{SKU: c.goods[0], Qty: 1, UnitPrice: amountOf(1)}}
 	err := b.place("priced orders", client.NewOrder{Lines: lines})
 	if err != nil || b.order.ID == "" {
 		return err
 	}
-	want := int64(price)
+	units := make(map[string]int64)
 	for _, line := range b.order.Lines {
-		switch line.SKU {
-		case b.catalogue.sku("coupon"):
-			want -= price * percentOff / 100
-			b.soak.counts.add("orders with coupons", 1)
-		case b.catalogue.sku("gift"):
-			b.soak.counts.add("orders with gifts", 1)
-		}
+		units[line.SKU] = line.Qty
 	}
-	if *b.order.Total != want {
-		return fmt.Errorf("the order %+v costs %d, want %d", b.order, *b.order.Total, want)
-	}
-	return nil
+	want := price - units[c.sku("budget")]
+	want -= units[c.sku("coupon")] * want * percentOff / 100
+	b.soak.counts.add("orders with a budget", int(units[c.sku("budget")]/amountOff))
+	b.soak.counts.add("orders with coupons", int(units[c.sku("coupon")]))
+	b.soak.counts.add("orders with gifts", int(units[c.sku("gift")]))
+	return b.checkTotal(want)
 }
 
 // queue polls the waiting room, and orders if its ticket becomes active before open ends.
 func (b *buyer) queue(open context.Context) error {
 	s, sku := b.soak, b.catalogue.sku("queued")
 	b.user = b.key
-	joined, err := call(s, func(ctx context.Context, via *client.Client) (client.Joined, error) {
+	joined, err := call(s, b.shop, func(ctx context.Context, via *client.Client) (client.Joined, error) {
 		return via.JoinQueue(ctx, sku, b.user)
 	})
 	if err != nil {
@@ -285,7 +287,7 @@ func (b *buyer) queue(open context.Context) error {
 			return nil
 		}
 	}
-	return b.place("orders from the waiting room", client.NewOrder{SKU: sku, Qty: 1, Ticket: joined.Ticket})
+	return b.place("orders from the waiting room", client.NewOrder{SKU: sku, Qty: 1, Amount: amountOf(1), Ticket: joined.Ticket})
 }
 
 func (b *buyer) checkOut() error {
@@ -296,7 +298,11 @@ func (b *buyer) checkOut() error {
 		return b.cancel()
 	case percent < 35: // The payment races with the expiry.
 		b.soak.sleep(holdTime - time.Duration(b.random.IntN(40))*time.Millisecond)
-	case percent < 50 && b.request.SKU != b.catalogue.sku("counted"): // The ERP books no returns.
+	case percent < 38:
+		return b.payTooLittle()
+	case percent < 41:
+		return b.payTwice()
+	case percent < 56 && b.request.SKU != b.catalogue.sku("counted"): // The ERP books no returns.
 		return b.payAndReturn()
 	}
 	return b.pay("payments")
@@ -307,7 +313,7 @@ func (b *buyer) update(step sale.Step) sale.Update {
 }
 
 func (b *buyer) cancel() error {
-	_, err := call(b.soak, func(ctx context.Context, via *client.Client) (client.Order, error) {
+	_, err := call(b.soak, b.shop, func(ctx context.Context, via *client.Client) (client.Order, error) {
 		return via.Cancel(ctx, b.order.ID, "")
 	})
 	switch {
@@ -319,50 +325,6 @@ func (b *buyer) cancel() error {
 	default:
 		return fmt.Errorf("cancel %s: %w", b.order.ID, err)
 	}
-	return nil
-}
-
-// pay reports a payment, and refunds it if it came too late.
-func (b *buyer) pay(feature string) error {
-	u := b.update(sale.Pay)
-	u.Payment = "pay-" + b.key
-	u.Revision = b.order.Revision
-	payment, err := call(b.soak, func(ctx context.Context, via *client.Client) (client.Payment, error) {
-		return via.ReportPayment(ctx, u.ID, client.Charge{PaymentID: u.Payment, Amount: b.order.Total, Revision: u.Revision})
-	})
-	if err != nil {
-		return fmt.Errorf("pay %s: %w", u.ID, err)
-	}
-	b.order = payment.Order
-	b.catalogue.log.Reported(u, sale.Accepted, payment.Reason)
-	if payment.Result == client.Confirmed {
-		b.soak.counts.add(feature, 1)
-		return nil
-	}
-	refund, err := call(b.soak, func(ctx context.Context, via *client.Client) (client.Refund, error) {
-		return via.MarkRefunded(ctx, u.ID, u.Payment)
-	})
-	if err != nil {
-		return fmt.Errorf("refund %s: %w", u.ID, err)
-	}
-	b.catalogue.log.Refunded(sale.PaymentKey{Order: u.ID, Payment: u.Payment}, sale.Accepted, refund.Reason)
-	b.soak.counts.add("refunds", 1)
-	return nil
-}
-
-func (b *buyer) payAndReturn() error {
-	err := b.pay("payments")
-	if err != nil || b.order.State != "confirmed" {
-		return err
-	}
-	_, err = call(b.soak, func(ctx context.Context, via *client.Client) (client.Order, error) {
-		return via.Return(ctx, "return-"+b.key, b.order.ID, client.ReturnUnits{})
-	})
-	if err != nil {
-		return fmt.Errorf("return %s: %w", b.order.ID, err)
-	}
-	b.catalogue.log.Updated(b.update(sale.Return), sale.Accepted)
-	b.soak.counts.add("returns", 1)
 	return nil
 }
 

@@ -22,27 +22,28 @@ const (
 	ampleStock = 1_000_000_000
 	// deliveries is the number of equal parts in which the counted SKU gets its stock.
 	deliveries = 8
-	// The price of the promoted SKU, and the discount for its coupon.
-	price, percentOff = 1000, 10
 )
 
 // catalogue is a set of SKUs that share no order with other SKUs, so it can be checked by itself.
 type catalogue struct {
-	name    string // the prefix of its SKUs, up to the dot
-	skus    []string
-	goods   []string // one on each shard, with ample stock
-	log     *sale.Log
-	opened  time.Time
-	ids     sync.Map // of the accepted orders
-	deleted bool
+	name     string // the prefix of its SKUs, up to the dot
+	skus     []string
+	goods    []string // one on each shard, with ample stock
+	log      *sale.Log
+	provider provider
+	holdTime time.Duration
+	opened   time.Time
+	ids      sync.Map // of the accepted orders
+	undone   sync.Map // IDs of the carts that a restore has cancelled
+	deleted  bool
 	// These are the totals at the last check.
 	rows, expired, events int
 }
 
 func (c *catalogue) sku(name string) string { return c.name + "." + name }
 
-func (s *soak) openCatalogue(name string) *catalogue {
-	c := &catalogue{name: name, log: sale.NewLog(1), opened: time.Now()}
+func (s *soak) openCatalogue(name string, holdTime time.Duration) *catalogue {
+	c := &catalogue{name: name, log: sale.NewLog(1), holdTime: holdTime, opened: time.Now()}
 	s.feed.open(name)
 	s.webhooks.open(name)
 	for i := 0; len(c.goods) < shards; i++ {
@@ -55,7 +56,7 @@ func (s *soak) openCatalogue(name string) *catalogue {
 }
 
 func (s *soak) create(c *catalogue, spec client.SKUSpec) {
-	spec.HoldTTLMS = holdTime.Milliseconds()
+	spec.HoldTTLMS = c.holdTime.Milliseconds()
 	c.skus = append(c.skus, spec.SKU)
 	sku := sale.SKU{Name: spec.SKU, Stock: spec.Stock, LimitPerUser: spec.LimitPerUser, Entries: spec.Allocation != ""}
 	for _, v := range spec.Variants {
@@ -68,7 +69,7 @@ func (s *soak) create(c *catalogue, spec client.SKUSpec) {
 		spec.Stock /= deliveries
 	}
 	s.await(spec.SKU+" is created", func(ctx context.Context) error {
-		_, err := s.client.CreateSKU(ctx, spec)
+		_, err := s.operator.CreateSKU(ctx, spec)
 		return err
 	})
 }
@@ -78,12 +79,14 @@ func delivery() int64 { return int64(*rate / minRate) }
 
 // openRound creates SKUs of which most sell out during the round.
 func (s *soak) openRound(round int) *catalogue {
-	c, few := s.openCatalogue(fmt.Sprint("round-", round)), int64(*rate)
+	c, few := s.openCatalogue(fmt.Sprint("round-", round), holdTime), int64(*rate)
+	s.createDrop(c, s.burstBuyers()/2)
 	for _, spec := range []client.SKUSpec{
 		{SKU: c.sku("venue"), LimitPerUser: 2, Variants: []client.NewVariant{{Variant: "stalls", Stock: few}, {Variant: "balcony", Stock: few / 2}}},
 		{SKU: c.sku("scarce"), Stock: 4 * few, LimitPerUser: 2, MaxQty: 2},
 		{SKU: c.sku("counted"), Stock: deliveries * delivery()},
 		{SKU: c.sku("coupon"), Stock: few},
+		{SKU: c.sku("budget"), Stock: few*amountOff + amountOff/2},
 		{SKU: c.sku("gift"), Stock: few / 2},
 		{SKU: c.sku("queued"), Stock: few, LimitPerUser: 1, Queue: true},
 		{
@@ -94,14 +97,21 @@ func (s *soak) openRound(round int) *catalogue {
 		s.create(c, spec)
 	}
 	promoted := c.goods[:1]
+	s.promote(
+		pricing.Promotion{ID: "budget", Scope: pricing.Item, SKUs: promoted, Type: pricing.Discount, AmountOff: amountOff, Budget: c.sku("budget")},
+		pricing.Promotion{ID: "coupon", Scope: pricing.Platform, SKUs: promoted, Type: pricing.Discount, PercentOff: percentOff, Coupon: c.sku("coupon")},
+		pricing.Promotion{ID: "gift", Scope: pricing.Platform, SKUs: promoted, Type: pricing.Gift, Gift: c.sku("gift")},
+	)
+	return c
+}
+
+// promote replaces the promotions. Every set has the discount of the drops.
+func (s *soak) promote(list ...pricing.Promotion) {
+	drop := pricing.Promotion{ID: "drop", Scope: pricing.Item, Tags: []string{dropTag}, Type: pricing.Discount, PercentOff: percentOff}
 	s.await("the promotions are replaced", func(ctx context.Context) error {
-		_, err := operator.ReplacePromotions(ctx, s.client, []pricing.Promotion{
-			{ID: "coupon", Scope: pricing.Platform, SKUs: promoted, Type: pricing.Discount, PercentOff: percentOff, Coupon: c.sku("coupon")},
-			{ID: "gift", Scope: pricing.Platform, SKUs: promoted, Type: pricing.Gift, Gift: c.sku("gift")},
-		}, "")
+		_, err := operator.ReplacePromotions(ctx, s.operator.Client, append(list, drop), "")
 		return err
 	})
-	return c
 }
 
 // sendCounts acts as an ERP. Whatever is sold meanwhile, the stock must equal the deliveries.
@@ -114,7 +124,7 @@ func (s *soak) sendCounts(c *catalogue) error {
 		}
 		s.sleep(roundTime / deliveries / 2)
 		count := client.Count{OnHand: delivered - sku.SoldTotal, SoldSeen: sku.SoldTotal, CountedAt: time.Now().Truncate(time.Millisecond)}
-		sku, err = call(s, func(ctx context.Context, via *client.Client) (client.SKU, error) {
+		sku, err = call(s, s.operator, func(ctx context.Context, via *client.Client) (client.SKU, error) {
 			return via.CountSKU(ctx, name, count)
 		})
 		if err != nil || sku.Stock != delivered {
@@ -126,14 +136,14 @@ func (s *soak) sendCounts(c *catalogue) error {
 }
 
 func (s *soak) readSKU(name string) (client.SKU, error) {
-	return call(s, func(ctx context.Context, via *client.Client) (client.SKU, error) { return via.SKU(ctx, name) })
+	return call(s, s.operator, func(ctx context.Context, via *client.Client) (client.SKU, error) { return via.SKU(ctx, name) })
 }
 
 // deleteSKUs purges every second SKU. The others leave memory after the retention.
 func (s *soak) deleteSKUs(c *catalogue) error {
 	for i, sku := range slices.Backward(c.skus) {
 		s.sleep(roundTime / time.Duration(2*len(c.skus)))
-		_, err := call(s, func(ctx context.Context, via *client.Client) (client.DeletedSKU, error) {
+		_, err := call(s, s.operator, func(ctx context.Context, via *client.Client) (client.DeletedSKU, error) {
 			frozen, err := via.Freeze(ctx, sku)
 			if err != nil {
 				return client.DeletedSKU{}, err
@@ -161,9 +171,9 @@ func (s *soak) runRaffle(c *catalogue) error {
 	var draw client.Draw
 	won := func(e client.DrawEntry) bool { return e.Result == client.EntryWon }
 	err = s.poll(sku.SKU+" has winners", func(ctx context.Context) (err error) {
-		_, err = s.client.SubmitDraw(ctx, sku.SKU, c.name)
+		_, err = s.operator.SubmitDraw(ctx, sku.SKU, c.name)
 		if err == nil {
-			draw, err = s.client.ExportDraw(ctx, sku.SKU)
+			draw, err = s.operator.ExportDraw(ctx, sku.SKU)
 		}
 		if err == nil && !slices.ContainsFunc(draw.Entries, won) {
 			return fmt.Errorf("draw %+v", draw)
@@ -184,7 +194,7 @@ func (s *soak) runRaffle(c *catalogue) error {
 
 func (s *soak) enterRaffle(c *catalogue) (entries []*buyer) {
 	const entrants = 40
-	entry := client.NewOrder{SKU: c.sku("raffle"), Qty: 1, Waitlist: true} // for latecomers
+	entry := client.NewOrder{SKU: c.sku("raffle"), Qty: 1, Amount: amountOf(1), Waitlist: true} // for latecomers
 	var entering sync.WaitGroup
 	for range entrants {
 		b := s.newBuyer(c, 0)
@@ -199,7 +209,7 @@ func (s *soak) enterRaffle(c *catalogue) (entries []*buyer) {
 
 func (s *soak) closeRaffle(sku client.SKU) error {
 	patch := client.SKUPatch{ClosesAt: new(time.Now().Truncate(time.Millisecond))}
-	draw, err := call(s, func(ctx context.Context, via *client.Client) (client.Draw, error) {
+	draw, err := call(s, s.operator, func(ctx context.Context, via *client.Client) (client.Draw, error) {
 		if _, err := via.UpdateSKU(ctx, sku.SKU, patch); err != nil {
 			return client.Draw{}, err
 		}

@@ -26,11 +26,15 @@ const maxLookups = 200
 func (s *soak) check(c *catalogue) {
 	if !c.deleted {
 		s.await("the counters of "+c.name+" match the replies", func(ctx context.Context) error { return s.checkCounters(ctx, c) })
+		s.await("the revenue of "+c.name+" matches the payments", func(ctx context.Context) error { return s.checkRevenue(ctx, c) })
 	}
 	if !c.deleted && c != s.lasting {
 		s.checkOrders(c)
 	}
 	s.await("the database matches the replies of "+c.name, func(context.Context) error { return s.checkDatabase(c) })
+	if s.disasters > 0 {
+		return // A backup has no events.
+	}
 	var events int
 	s.await("the events match the replies of "+c.name, func(context.Context) (err error) {
 		events, err = checkEvents(c, s.feed, s.webhooks)
@@ -45,6 +49,20 @@ func (s *soak) retire(c *catalogue) {
 	s.feed.forget(c.name)
 	s.webhooks.forget(c.name)
 	s.retiredRows += c.rows
+}
+
+// isUndone reports whether a restore has cancelled the order. Such an order keeps the ID and the
+// amount of its payment, although the payment is due for a refund.
+func (c *catalogue) isUndone(id string) bool {
+	_, undone := c.undone.Load(id)
+	return undone
+}
+
+func (c *catalogue) withoutUndonePayment(r sale.Record) sale.Record {
+	if c.isUndone(r.ID) {
+		r.Payment = ""
+	}
+	return r
 }
 
 func (c *catalogue) compare(source sale.Source) error {
@@ -70,7 +88,7 @@ func checkEvents(c *catalogue, feed, webhooks *stream) (events int, err error) {
 func (s *soak) checkCounters(ctx context.Context, c *catalogue) error {
 	counters := make(map[string]sale.Counters)
 	for _, name := range c.skus {
-		sku, err := s.client.SKU(ctx, name)
+		sku, err := s.operator.SKU(ctx, name)
 		if err != nil || sku.Held > 0 || sku.Entries > 0 || sku.Frozen {
 			return errors.Join(err, fmt.Errorf("SKU %+v", sku))
 		}
@@ -85,11 +103,11 @@ func (s *soak) checkOrders(c *catalogue) {
 			if !wanted(id.(string)) {
 				continue
 			}
-			o, err := s.client.Order(s.t.Context(), id.(string))
+			o, err := s.operator.Order(s.t.Context(), id.(string))
 			if err != nil {
 				return fmt.Errorf("acknowledged order %s: %w", id, err)
 			}
-			visit(adapter.RecordOfOrder(o))
+			visit(c.withoutUndonePayment(adapter.RecordOfOrder(o)))
 			s.counts.add("orders read back", 1)
 		}
 		return nil
@@ -130,9 +148,9 @@ func (c *catalogue) whereClause() string {
 	return " where sku in ('" + strings.Join(c.skus, "', '") + "')"
 }
 
-// orderIDs is a subquery.
+// orderIDs is a subquery. It omits the rows that a restore has marked.
 func (c *catalogue) orderIDs() string {
-	return "(select order_id from order_lines" + c.whereClause() + ")"
+	return "(select id from orders where state <> 'lost_in_restore' and id in (select order_id from order_lines" + c.whereClause() + "))"
 }
 
 func (s *soak) readRefunds(c *catalogue) sale.Refunds {
@@ -162,26 +180,27 @@ func (s *soak) checkDatabase(c *catalogue) error {
 	expired := 0
 	for _, r := range s.query("select id, user_id, idempotency_key, state, payment_id, revision from orders where id in " + c.orderIDs()) {
 		o := sale.Record{ID: r.text(0), User: r.text(1), Key: r.text(2), State: r.text(3), Payment: r.text(4), Revision: r.number(5)}
-		records = append(records, o.WithLines(lines[o.ID]))
+		records = append(records, c.withoutUndonePayment(o.WithLines(lines[o.ID])))
 		if o.State == "expired" {
 			expired++
 		}
 	}
 	s.counts.add("expired rows", expired-c.expired)
 	c.rows, c.expired = len(records), expired
-	return c.compare(sale.Source{Name: "database", Counters: counters, Orders: sale.List(records), Payments: true, Refunds: s.readRefunds(c)})
+	source := sale.Source{Name: "database", Counters: counters, Orders: sale.List(records), Payments: true, Refunds: s.readRefunds(c)}
+	return errors.Join(c.compare(source), c.provider.compare("database", s.readBook(c)))
 }
 
 // checkRowCount finds rows that have appeared or vanished after the last check of their catalogue.
 func (s *soak) checkRowCount(want int) {
-	if got := s.query("select count(*) from orders")[0].number(0); got != int64(want) {
+	if got := s.query("select count(*) from orders where state <> 'lost_in_restore'")[0].number(0); got != int64(want) {
 		s.t.Errorf("the database has %d rows, but %d were checked", got, want)
 	}
 }
 
 // checkHashes requires that all replicas have built the same state from their logs (R24).
 func (s *soak) checkHashes(ctx context.Context) error {
-	list, err := operator.Shards(ctx, s.client)
+	list, err := operator.Shards(ctx, s.operator.Client)
 	hashed := maps.Clone(s.hashed)
 	for _, shard := range list {
 		for _, r := range shard.Replicas {

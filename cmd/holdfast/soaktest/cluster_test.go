@@ -3,13 +3,12 @@
 package soaktest
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net"
-	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -20,7 +19,6 @@ import (
 
 	"holdfast/api/operator"
 	"holdfast/bench/fleet/child"
-	"holdfast/client"
 	"holdfast/cluster/meta"
 	"holdfast/cmd/holdfast/fleettest"
 	"holdfast/internal/testkit/waittest"
@@ -48,14 +46,13 @@ type cluster struct {
 	network network
 	db      sqlServer
 	relay   *exec.Cmd
+	credentials
 
 	// There is one more of each address than there are zones. A new node takes the free
 	// addresses, so the clients and the relay need no new configuration.
 	public, admin, waitingRooms []string
-	// client selects nodes and retries. Each of direct sends one attempt to one address.
-	client *client.Client
-	direct []*client.Client
-	rooms  *client.Client // of the waiting-room listener of n1
+	clients
+	counts counts
 
 	load, background sync.WaitGroup // the goroutines of a round, and those of the run
 }
@@ -85,6 +82,7 @@ func startDatabase(t *testing.T) (db sqlServer) {
 func startCluster(t *testing.T) *cluster {
 	c := &cluster{t: t, db: startDatabase(t)}
 	c.makeDir()
+	c.makeCredentials()
 	t.Cleanup(c.background.Wait)
 	t.Cleanup(c.load.Wait)
 	c.public = c.freeAddrs(len(zones) + 1)
@@ -92,7 +90,9 @@ func startCluster(t *testing.T) *cluster {
 	c.waitingRooms = c.freeAddrs(len(zones) + 1)
 	c.fleet = fleettest.Start(t, fleettest.Options{
 		Nodes: primaries, Shards: shards, Program: *binary, Dir: c.dir, Configure: c.configure,
+		APIKey: c.keys["admin"], RootCAs: c.roots,
 		Args: []string{
+			"--api-keys", c.path("keys.yaml"), "--tls-cert", c.path("http.crt"), "--tls-key", c.path("http.key"),
 			"--sink", c.db.url, "--checkout-url", "/checkout", "--hash-every", "5s",
 			// Whatever has a limit must reach it in the first third of the run.
 			"--retention", retention.String(), "--feed-age", (2 * *retention).String(),
@@ -107,14 +107,16 @@ func startCluster(t *testing.T) *cluster {
 	c.addNode(primaries)
 	c.awaitSettled()
 	c.await("the retention is set", func(ctx context.Context) error {
-		_, err := operator.UpdateSettings(ctx, c.client, meta.SettingsPatch{SoldRetentionMS: new(retention.Milliseconds())})
+		_, err := operator.UpdateSettings(ctx, c.operator.Client, meta.SettingsPatch{SoldRetentionMS: new(retention.Milliseconds())})
 		return err
 	})
 	c.await("the tables exist", func(ctx context.Context) error {
 		_, err := storage.ReadSKUs(ctx, c.db.url)
 		return err
 	})
-	c.query("create index orders_by_sku on orders (sku)") // keeps the cost of a check constant
+	// These indexes keep the cost of a check constant.
+	c.query("create index orders_by_sku on orders (sku)")
+	c.query("create index stored_lines_by_sku on stored_lines (sku)")
 	return c
 }
 
@@ -162,7 +164,7 @@ func (c *cluster) configure(n *fleettest.Node) {
 		return !slices.ContainsFunc(c.nodes[:], func(n *fleettest.Node) bool { return n != nil && n.Addrs[0] == addr })
 	})
 	n.Addrs[0], n.Addrs[1] = c.public[free], c.admin[free]
-	n.Flags = []string{"--waiting-room", c.waitingRooms[free], "--zone", zones[c.newZone]}
+	n.Flags = append(c.issuePeer(n.ID), "--waiting-room", c.waitingRooms[free], "--zone", zones[c.newZone])
 	if c.newZone == primaries {
 		n.Flags = append(n.Flags, "--site", "west")
 	}
@@ -174,44 +176,27 @@ func (c *cluster) configure(n *fleettest.Node) {
 	c.newZone++
 }
 
-func (c *cluster) addNode(zone int) {
+// newNode replaces the node of a zone in c.nodes. The new node is not started.
+func (c *cluster) newNode(zone int, join ...string) *fleettest.Node {
 	c.newZone = zone
 	n := c.fleet.Add()
-	n.Join = []string{c.nodes[0].Advertise}
-	c.fleet.StartAll(n)
+	n.Join = join
+	return n
 }
 
-func (c *cluster) connect() {
-	open := func(cfg client.Config, attempts int) *client.Client {
-		cfg.MaxConns = 64
-		plain, err := client.New(cfg)
-		c.must(err)
-		c.t.Cleanup(plain.Close)
-		return plain.Retrying(client.RetryPolicy{Attempts: attempts, Backoff: 200 * time.Millisecond, WaitForLeader: true})
-	}
-	c.client = open(client.Config{Addr: c.public[1], Nodes: c.public, AdminAddr: c.admin[1], AdminNodes: c.admin}, 0)
-	for i := range c.public {
-		c.direct = append(c.direct, open(client.Config{Addr: c.public[i], AdminAddr: c.admin[i]}, 1))
-	}
-	c.rooms = open(client.Config{Addr: c.waitingRooms[0]}, 0)
-}
+func (c *cluster) addNode(zone int) { c.fleet.StartAll(c.newNode(zone, c.nodes[0].Advertise)) }
 
-// fetch gets a route for which package client has no method. It returns the body of a 2xx.
-func fetch(ctx context.Context, url string) ([]byte, error) {
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+url, nil)
+// run executes a command of the program, and returns its standard output.
+func (c *cluster) run(args ...string) []byte {
+	c.t.Helper()
+	var stderr bytes.Buffer
+	cmd := exec.CommandContext(c.t.Context(), *binary, args...)
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
 	if err != nil {
-		return nil, err
+		c.t.Fatalf("holdfast %v: %v\n%s", args, err, &stderr)
 	}
-	response, err := http.DefaultClient.Do(request)
-	if err != nil {
-		return nil, err
-	}
-	defer response.Body.Close()
-	text, err := io.ReadAll(response.Body)
-	if response.StatusCode >= http.StatusMultipleChoices {
-		return nil, fmt.Errorf("%s: %s: %s", url, response.Status, text)
-	}
-	return text, err
+	return out
 }
 
 // awaitSettled waits until every node has every shard, and only the primary site votes.

@@ -3,6 +3,7 @@
 package soaktest
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -38,6 +39,7 @@ type history struct {
 	orders *demo.Feed
 	rules  *sale.Replay
 	skus   map[string]digest
+	money  book
 }
 
 // digest summarizes the sequence of a SKU's events.
@@ -54,7 +56,7 @@ func (s *stream) open(catalogue string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	rules := sale.NewReplay()
-	s.histories[catalogue] = &history{demo.NewCartFeed(rules), rules, make(map[string]digest)}
+	s.histories[catalogue] = &history{demo.NewCartFeed(rules), rules, make(map[string]digest), make(book)}
 }
 
 func (s *stream) forget(catalogue string) {
@@ -84,7 +86,7 @@ func (s *stream) apply(page client.FeedPage) (cursor string, err error) {
 			d.deletions++
 		}
 		h.skus[e.SKU] = d
-		err = errors.Join(err, h.orders.Apply(e))
+		err = errors.Join(err, h.orders.Apply(e), h.money.addEvent(e))
 	}
 	return s.cursor, err
 }
@@ -102,7 +104,7 @@ func (s *stream) check(c *catalogue) (map[string]digest, error) {
 			return nil, fmt.Errorf("%s: %s was deleted %d times", s.name, sku, n)
 		}
 	}
-	return maps.Clone(h.skus), errors.Join(h.rules.Report().Err(), c.compare(h.orders.Source(s.name)))
+	return maps.Clone(h.skus), errors.Join(h.rules.Report().Err(), c.compare(h.orders.Source(s.name)), c.provider.compare(s.name, h.money))
 }
 
 // pageInterval keeps the pages few, because each costs processor time, and the relay an fsync.
@@ -110,24 +112,36 @@ const pageInterval = 500 * time.Millisecond
 
 var webhookSecret = "whsec_" + strings.Repeat("x", 32)
 
-// followEvents starts the reader of the feed, the receiver of the webhooks and the relay.
-func (s *soak) followEvents() {
+// followEvents starts the reader of the feed, the receiver of the webhooks and the relay. stop ends
+// the reader and the relay.
+func (s *soak) followEvents() (stop func()) {
+	reading, stopReading := context.WithCancel(s.t.Context())
 	s.spawn(&s.background, func() error {
-		return s.client.Follow(s.t.Context(), client.FeedQuery{Cursor: client.FeedStart, Wait: time.Second}, func(page client.FeedPage) error {
+		err := s.operator.Follow(reading, client.FeedQuery{Cursor: client.FeedStart, Wait: time.Second}, func(page client.FeedPage) error {
 			_, err := s.feed.apply(page)
 			if !page.More {
 				s.sleep(pageInterval)
 			}
 			return err
 		})
+		if reading.Err() != nil {
+			return nil
+		}
+		return err
 	})
 	receiver := httptest.NewServer(http.HandlerFunc(s.receiveWebhook))
 	s.t.Cleanup(receiver.Close)
 	s.appendLine("relay.secret", webhookSecret)
 	s.startRelay("feed", "relay", "--url", receiver.URL, "--cursor", "start",
-		"--admin-addr", strings.Join(slices.Concat(s.admin[2:], s.admin[:2]), ","),
+		"--admin-addr", strings.Join(withTLS(slices.Concat(s.admin[2:], s.admin[:2])), ","),
+		"--api-key-file", s.path("read.key"), "--ca", s.path("ca.crt"),
 		"--secret-file", s.path("relay.secret"), "--state-file", s.path("relay.state"))
-	s.t.Cleanup(s.killRelay)
+	stop = sync.OnceFunc(func() {
+		stopReading()
+		s.killRelay()
+	})
+	s.t.Cleanup(stop)
+	return stop
 }
 
 // receiveWebhook is the receiver of docs/guides/webhooks.md. It sometimes fails after storing a

@@ -73,11 +73,7 @@ func (s *soak) measure(round int) {
 	for shard := range uint32(shards) {
 		s.transfer(shard+1, s.nodes[0])
 	}
-	s.client.Close()
-	s.rooms.Close()
-	for _, c := range s.direct {
-		c.Close()
-	}
+	s.closeIdleConnections()
 	if round == 1 {
 		s.appendLine("samples.csv", "seconds,round,zone,node,heap_mib,goroutines,descriptors,disk_mib")
 	}
@@ -119,7 +115,7 @@ func (s *soak) usageOf(n *fleettest.Node) usage {
 
 func (s *soak) readAdmin(n *fleettest.Node, path string) (body []byte) {
 	s.await(n.ID+" serves "+path, func(ctx context.Context) (err error) {
-		body, err = fetch(ctx, n.Addrs[1]+path)
+		body, err = s.fetch(ctx, n.Admin()+path)
 		return err
 	})
 	return body

@@ -87,6 +87,37 @@ func TestCheckEvents(t *testing.T) {
 	}
 }
 
+// An order was paid twice, and returned. Each case damages its events.
+func TestCheckMoney(t *testing.T) {
+	event := func(kind, field string, amount int) client.Event {
+		return client.Event{Type: kind, Data: fmt.Appendf(nil, `{"order":"o",%q:%d}`, field, amount)}
+	}
+	good := []client.Event{
+		event("order.confirmed", "paid_amount", 900), event("payment.refund_due", "amount", 900),
+		event("payment.refunded", "amount", 900), event("order.returned", "refund_amount", 900),
+	}
+	var p provider
+	p.add("o", account{charged: 1800, refunded: 900, returned: 900})
+	for name, events := range map[string][]client.Event{
+		"intact":          good,
+		"no money":        nil,
+		"payment missing": good[1:],
+		"refunded twice":  append(slices.Clone(good), good[2]),
+		"a cent too much": append(slices.Clone(good[:3]), event("order.returned", "refund_amount", 901)),
+		"another order":   append(slices.Clone(good), client.Event{Type: "order.confirmed", Data: []byte(`{"order":"x","paid_amount":1}`)}),
+	} {
+		got := make(book)
+		for _, e := range events {
+			if err := got.addEvent(e); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if err := p.compare("feed", got); (err == nil) != (name == "intact") {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
+
 func TestFeatureWithoutSuccessIsMissing(t *testing.T) {
 	var c counts
 	c.add("orders", 1)

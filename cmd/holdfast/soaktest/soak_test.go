@@ -22,7 +22,8 @@ import (
 var (
 	duration  = flag.Duration("duration", 0, "how long TestSoak runs; 0 skips it")
 	seed      = flag.Uint64("seed", 0, "seed of the buyers and the faults; 0 is random")
-	rate      = flag.Int("rate", 25, "buyers per second")
+	rate      = flag.Int("rate", 25, "buyers per second, beside the bursts")
+	peak      = flag.Int("peak", 0, "buyers of a drop per second that the cluster can serve; 0 measures it")
 	database  = flag.String("database", "postgres", "postgres or mysql")
 	binary    = flag.String("binary", "holdfast", "the program under test")
 	outputDir = flag.String("dir", "", "new directory for data, logs and samples (default: a temporary one)")
@@ -41,15 +42,18 @@ type soak struct {
 	*cluster
 	started        time.Time
 	random         *rand.Rand // only for the test's goroutine
-	counts         counts
 	feed, webhooks *stream
 	lasting        *catalogue
 	lastKey        atomic.Int64
 	nextFaults     []string
+	nextOutages    []string
+	repairs        sync.WaitGroup // of the second fault
 	injected       int
 	samples        [len(zones)][]usage // by zone and round
 	hashed         map[uint32]uint64   // by shard: the index of the last compared state hash
 	retiredRows    int                 // in the database, of deleted catalogues
+	burstRates     []int               // by round: the buyers per second that were served
+	disasters      int
 }
 
 func TestSoak(t *testing.T) {
@@ -57,25 +61,27 @@ func TestSoak(t *testing.T) {
 		t.Skip("skipped: run make soak, or pass -args -duration 1h")
 	}
 	s := startSoak(t)
-	var previous *catalogue
+	stopFollowing := s.followEvents()
+	s.promote()
+	s.lasting = s.openCatalogue("lasting", holdTime)
+	previous := s.measurePeak()
 	for round := 1; time.Since(s.started) < *duration || s.injected < len(faults); round++ {
 		current := s.openRound(round)
 		injected := s.sell(current, previous)
 		s.check(current)
 		s.check(s.lasting)
-		if previous != nil {
-			s.check(previous)
-			s.retire(previous)
-		}
+		s.check(previous)
+		s.retire(previous)
 		s.await("the replicas are identical", s.checkHashes)
 		s.checkLogs()
 		s.measure(round)
-		t.Logf("%v round %d: %d orders; n1 has %v; %s", time.Since(s.started).Round(time.Second), round,
-			current.log.Accepted(), s.samples[0][round-1], strings.Join(injected, ", "))
+		t.Logf("%v round %d: %d orders; burst at %d/s; n1 has %v; %s", time.Since(s.started).Round(time.Second), round,
+			current.log.Accepted(), s.burstRates[round-1], s.samples[0][round-1], strings.Join(injected, ", "))
 		previous = current
 	}
-	s.checkRowCount(s.retiredRows + previous.rows + s.lasting.rows)
-	if missing := s.counts.missing(slices.Concat(features, faultNames())); len(missing) > 0 {
+	stopFollowing()
+	s.surviveDisasters(previous, s.lasting)
+	if missing := s.counts.missing(slices.Concat(features, faultNames(), outageNames())); len(missing) > 0 {
 		t.Errorf("never succeeded: %s", strings.Join(missing, ", "))
 	}
 	if least := levelRetentions * *retention; *duration < least {
@@ -100,8 +106,7 @@ func startSoak(t *testing.T) *soak {
 		feed: newStream("feed"), webhooks: newStream("webhooks"), hashed: make(map[uint32]uint64),
 	}
 	t.Cleanup(s.report)
-	s.followEvents()
-	s.lasting = s.openCatalogue("lasting")
+	t.Cleanup(s.repairs.Wait)
 	return s
 }
 
@@ -113,9 +118,9 @@ func (s *soak) sell(current, previous *catalogue) (injected []string) {
 	s.load.Go(func() { s.sendBuyers(open, current, random) })
 	s.spawn(&s.load, func() error { return s.runRaffle(current) })
 	s.spawn(&s.load, func() error { return s.sendCounts(current) })
-	if previous != nil {
-		s.spawn(&s.load, func() error { return s.deleteSKUs(previous) })
-	}
+	s.spawn(&s.load, func() error { return s.deleteSKUs(previous) })
+	burstDelay := time.Duration(s.random.Int64N(int64(roundTime - burstTime)))
+	s.load.Go(func() { s.sendBurst(current, burstDelay) })
 	for end := time.Now().Add(roundTime); time.Now().Before(end); {
 		s.sleepUpTo(4 * time.Second)
 		injected = append(injected, s.injectFault())
@@ -133,7 +138,7 @@ func (s *soak) sleepUpTo(most time.Duration) {
 func (s *soak) report() {
 	var text strings.Builder
 	table := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
-	for _, name := range slices.Concat(features, faultNames()) {
+	for _, name := range slices.Concat(features, faultNames(), outageNames()) {
 		fmt.Fprintf(table, "%s\t%d\n", name, s.counts.get(name))
 	}
 	fmt.Fprintln(table, "\nzone\tmedian of\tfirst third\tmiddle third\tlast third")
@@ -144,7 +149,11 @@ func (s *soak) report() {
 		}
 	}
 	s.must(table.Flush())
-	s.t.Logf("%d faults in %v:\n%s", s.injected, time.Since(s.started).Round(time.Second), &text)
+	if rates := slices.Sorted(slices.Values(s.burstRates)); len(rates) > 0 {
+		fmt.Fprintf(&text, "\nbuyers per second: peak %d; bursts offered at %d, and served at %d to %d, median %d\n",
+			*peak, *peak/2, rates[0], rates[len(rates)-1], rates[len(rates)/2])
+	}
+	s.t.Logf("%d pairs of faults in %v:\n%s", s.injected, time.Since(s.started).Round(time.Second), &text)
 }
 
 // features must each succeed at least once in a run.
@@ -153,6 +162,9 @@ var features = []string{
 	"orders with gifts", "priced orders", "orders from the waiting room", "raffle entries", "paid wins", "verified draws",
 	"payments", "cancellations", "expired rows", "returns", "refunds", "refusals", "resolved unknown outcomes",
 	"stock counts", "deleted SKUs", "orders read back", "events in feed and webhooks", "repeated webhooks",
+	"orders with a budget", "orders in drops", "mixed batches", "late payments", "short payments", "double payments",
+	"money charged", "money refunded", "money paid for returns",
+	"orders lost by the restore", "orders lost by the promotion", "repeated orders",
 }
 
 // counts has the successes by feature or fault. It is safe for concurrent use.
