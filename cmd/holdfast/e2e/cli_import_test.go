@@ -87,6 +87,7 @@ func TestImport(t *testing.T) {
 		"draws and waves":     importDrawsAndWaves,
 		"a seat map":          importSeatMap,
 		"count of variants":   importCountOfVariants,
+		"twins":               importWithAndWithoutVariants,
 		"lost responses":      importWithLostResponses,
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -69,3 +69,26 @@ func importCountOfVariants(t *testing.T, node importer, c *client.Client) {
 		}
 	}
 }
+
+func importWithAndWithoutVariants(t *testing.T, node importer, _ *client.Client) {
+	// The test replaces each @ with a prefix.
+	for name, c := range map[string]struct{ format, file, flags string }{
+		"sizes":      {"shopify", "Handle,Option1 Value,Variant SKU,Variant Inventory Qty\n@tee,S,@s,5\n@tee,M,,5\n", ""},
+		"renamed":    {"shopify", "Handle,Option1 Value,Variant SKU,Variant Inventory Qty\n@tee,S,@s,5\n@tee,M,@s,5\n", "--duplicates rename"},
+		"variations": {"woocommerce", "ID,Type,SKU,Stock,Parent\n@2,variation,@s,5,id:@1\n@3,variation,,5,@tee\n@1,variable,@tee,,\n", ""},
+	} {
+		for first, second := range map[bool]bool{false: true, true: false} {
+			file := strings.ReplaceAll(c.file, "@", fmt.Sprintf("t-%s-%t-", name, first))
+			run := func(variants bool, wantCode int, want string) {
+				args := append([]string{"import", "-", fmt.Sprint("--variants=", variants)}, strings.Fields(c.flags)...)
+				out, errs := node.run(t, wantCode, file, args...)
+				if !strings.Contains(strings.Join(strings.Fields(out), " "), want) {
+					t.Errorf("%s, %v: want %q in\n%s%s", name, args, want, out, errs)
+				}
+			}
+			run(first, cli.ExitOK, c.format+" 2 0 0 0")
+			run(second, cli.ExitFailed, "delete that SKU FORMAT CREATED UPDATED UNCHANGED SKIPPED "+c.format+" 0 0 0 2")
+			run(first, cli.ExitOK, c.format+" 0 0 2 0")
+		}
+	}
+}

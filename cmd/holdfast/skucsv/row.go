@@ -35,6 +35,7 @@ type entry struct {
 func (p *parser) addRow() error {
 	e := entry{Item: Item{Row: p.row, Name: p.names()}, identity: Name{SKU: p.derivedSKU()}}
 	e.derived = e.Name == Name{}
+	p.findTwins(&e)
 	if p.Variants {
 		p.moveIntoProduct(&e)
 	}

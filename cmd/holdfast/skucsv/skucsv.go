@@ -101,6 +101,10 @@ type Item struct {
 	Row int
 	Name
 	Group string
+	// Twins are the SKUs that have the row's units if a shop's export was imported with the other
+	// value of Options.Variants. Either may be empty. The twin of a row without a variant is its
+	// product. Those of a variant are its SKU in the shop, and the name that it gets without one.
+	Twins [2]string
 	// Units is nil if the row has only settings, which it never does in a count.
 	Units        *int64
 	SoldSeen     int64
@@ -212,6 +216,8 @@ func Parse(in io.Reader, opts Options) (*File, error) {
 	}
 	if opts.Variants && t.format == wooCommerce {
 		p.joinParents()
+	} else if t.format == wooCommerce {
+		p.nameTwinParents()
 	}
 	if opts.Duplicates == "rename" {
 		p.eachName(renameVariants)

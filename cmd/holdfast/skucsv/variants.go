@@ -40,21 +40,48 @@ func (p *parser) moveIntoProduct(e *entry) {
 	e.Name = Name{product, e.SKU}
 }
 
+// findTwins sets Item.Twins. It must precede moveIntoProduct.
+func (p *parser) findTwins(e *entry) {
+	if p.productField() == "" || p.has(variantColumn) {
+		return
+	}
+	moved := *e
+	p.moveIntoProduct(&moved)
+	switch {
+	case moved.Variant == "" && moved.identity.Variant == "": // Both imports give it one name.
+	case p.Variants:
+		e.Twins = [2]string{e.SKU, e.identity.SKU}
+	default:
+		e.Twins[0] = moved.SKU
+	}
+}
+
+// parentName returns the SKU of a WooCommerce product, which its variations may name by its ID.
+func (p *parser) parentName(parent string) string { return cmp.Or(p.parents[parent], parent) }
+
+// nameTwinParents gives the twins the names that joinParents would give them.
+func (p *parser) nameTwinParents() {
+	for i := range p.entries {
+		if twin := &p.entries[i].Twins[0]; *twin != "" {
+			*twin = p.parentName(*twin)
+		}
+	}
+}
+
 // joinParents completes the products of WooCommerce, which have a row themselves. If some
 // variations have separate stock, the stock that the others share becomes one more variant.
 func (p *parser) joinParents() {
-	nameOf := func(parent string) string { return cmp.Or(p.parents[parent], parent) }
 	hasVariants := make(map[string]bool)
 	for i := range p.entries {
 		if e := &p.entries[i]; e.Variant != "" {
-			e.SKU = nameOf(e.SKU)
+			e.SKU = p.parentName(e.SKU)
 			e.identity.SKU = e.SKU
 			hasVariants[e.SKU] = true
 		}
 	}
 	shared := make(map[string]bool)
 	for i, r := range p.file.Remarks {
-		if parent := nameOf(r.SKU); r.Reason == ParentStock && hasVariants[parent] {
+		if parent := p.parentName(r.SKU); r.Reason == ParentStock && hasVariants[parent] {
 			shared[parent] = true
 			p.file.Remarks[i].Detail = fmt.Sprintf("it shares the stock of its parent; place its orders for the variant %q", parent)
 		}

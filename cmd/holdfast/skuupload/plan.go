@@ -19,6 +19,7 @@ const (
 	Lookalike   = "lookalike"
 	NotExported = "not_exported"
 	Ambiguous   = "ambiguous"
+	Twin        = "twin"
 )
 
 // harmless are the reasons that do not stop a count, because a correct file has them too.
@@ -27,7 +28,7 @@ var harmless = []string{skucsv.Untracked, skucsv.ParentStock, stock.StaleCount.S
 // Skippable are the values of Options.Skip.
 var Skippable = append([]string{
 	stock.SKUNotFound.String(), stock.VariantNotFound.String(), stock.SKUExists.String(), stock.InvalidValue.String(),
-	skucsv.Duplicate, skucsv.NoSKU, skucsv.NoQuantity, Lookalike, NotExported, Ambiguous,
+	skucsv.Duplicate, skucsv.NoSKU, skucsv.NoQuantity, Lookalike, NotExported, Ambiguous, Twin,
 }, harmless...)
 
 // Options control a plan.
@@ -57,6 +58,7 @@ type Plan struct {
 	hasVariants map[string]bool // by SKU of the catalogue
 	hasCodes    map[string]bool // a subset of hasVariants
 	suspicions  map[int]string  // by row; see suspicion
+	plainTwins  map[string]bool // by twin of a variant: whether it exists, and has no variants
 }
 
 // Change has the available units before and after a count. A shortfall is negative.
@@ -75,6 +77,7 @@ func NewPlan(ctx context.Context, c *client.Client, file *skucsv.File, opts Opti
 func newPlan(ctx context.Context, try sendBatch, existing catalogue, file *skucsv.File, opts Options) (*Plan, error) {
 	p := &Plan{trial: newUpload(file, opts.Progress), hasVariants: make(map[string]bool), suspicions: make(map[int]string)}
 	p.hasCodes = make(map[string]bool)
+	p.watchTwins()
 	plain := slices.DeleteFunc(slices.Clone(file.Items), func(item skucsv.Item) bool { return item.Variant != "" })
 	if err := p.trial.run(ctx, try, plain); err != nil {
 		return nil, err
@@ -165,6 +168,7 @@ func (p *Plan) compare(skus iter.Seq2[[]client.SKU, error]) error {
 			return err
 		}
 		for _, s := range page {
+			p.noteTwin(&s)
 			item, inFile := named[s.SKU]
 			if !inFile {
 				similar.addAbsent(s.VariantCount > 0, s.SKU)
@@ -232,7 +236,10 @@ func (p *Plan) checkItem(item skucsv.Item, exactNames bool) {
 	setsStock := isNew || u.file.IsCount()
 	// An unmatched lookalike gets its own reason, so that --skip sku_not_found does not hide it.
 	otherFailure := failed && failure.Reason != stock.SKUNotFound.String() && failure.Reason != stock.VariantNotFound.String()
+	twin := p.describeTwin(&item)
 	switch {
+	case isNew && twin != "":
+		u.fail(item, Twin, twin)
 	case suspicion != "" && setsStock && !exactNames && !otherFailure:
 		u.fail(item, Lookalike, suspicion)
 	case failed:
