@@ -197,7 +197,20 @@ func (a *app) readImport(path string, o *importOptions) (*skucsv.File, error) {
 	case file.IsCount() && len(file.Items)+len(file.Remarks) == 0:
 		return nil, exitWith(ExitUsage, errors.New("the count has no rows; check the program that wrote it"))
 	}
-	return file, nil
+	return file, o.checkLimitScope(file)
+}
+
+// checkLimitScope demands a choice if a limit per user would apply to each size of a product. A
+// raffle and a queue need that limit, so it covers them too.
+func (o *importOptions) checkLimitScope(file *skucsv.File) error {
+	if file.IsCount() || !o.flags.Changed("limit-per-user") || o.flags.Changed("variants") {
+		return nil
+	}
+	if product := file.SplitProduct(); product != "" {
+		return usagef("each variant of %q would be a SKU with a separate --limit-per-user; "+
+			"pass --variants for one limit per product, or --variants=false for one per variant", product)
+	}
+	return nil
 }
 
 // parseInput parses a file, or stdin if the path is "-".

@@ -102,11 +102,6 @@ func (a *app) adviseImport(file *skucsv.File, plan *skuupload.Plan, o *importOpt
 	if plan.DefaultMaxQty > 0 {
 		a.note("Warning: new SKUs with max_qty 1, which refuse an order for two units: %d. To allow more, import with --max-qty N.", plan.DefaultMaxQty)
 	}
-	fromShop := strings.HasPrefix(file.Format, "shopify") || file.Format == "woocommerce"
-	if fromShop && !o.parse.Variants && plan.Created > 1 && o.flags.Changed("limit-per-user") {
-		a.note("Warning: without --variants, each size is a separate SKU with a separate limit per user. " +
-			"For one limit per product, import with --variants, and delete any SKUs that this import has created.")
-	}
 	if !file.IsCount() && plan.Updated+plan.Unchanged > 0 {
 		a.note("Existing SKUs keep their stock. To apply the quantities as a count, pass --counted-at.")
 	}

@@ -88,6 +88,7 @@ func TestImport(t *testing.T) {
 		"a seat map":          importSeatMap,
 		"count of variants":   importCountOfVariants,
 		"twins":               importWithAndWithoutVariants,
+		"limit of a product":  importLimitOfAProduct,
 		"lost responses":      importWithLostResponses,
 	} {
 		t.Run(name, func(t *testing.T) {

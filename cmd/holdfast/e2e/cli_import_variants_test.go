@@ -70,6 +70,16 @@ func importCountOfVariants(t *testing.T, node importer, c *client.Client) {
 	}
 }
 
+func importLimitOfAProduct(t *testing.T, node importer, _ *client.Client) {
+	const header = "Handle,Variant SKU,Variant Inventory Qty\n"
+	const sizes = header + "p-tee,p-s,5\np-tee,p-m,5\n"
+	if _, errs := node.run(t, cli.ExitUsage, sizes, "import", "-", "--limit-per-user=1"); !strings.Contains(errs, "pass --variants") {
+		t.Errorf("got %s", errs)
+	}
+	node.imports(t, sizes, cli.ExitOK, reportOf("shopify", 2, 0, 0, 0), "--limit-per-user=1", "--variants=false")
+	node.imports(t, header+"p-cap,p-1,5\np-mug,p-2,5\n", cli.ExitOK, reportOf("shopify", 2, 0, 0, 0), "--limit-per-user=1")
+}
+
 func importWithAndWithoutVariants(t *testing.T, node importer, _ *client.Client) {
 	// The test replaces each @ with a prefix.
 	for name, c := range map[string]struct{ format, file, flags string }{

@@ -129,6 +129,22 @@ func settingsOf(rows []entry) (Item, error) {
 	return source.Item, nil
 }
 
+// SplitProduct returns a product of the shop whose variants are separate SKUs in the file, or "".
+func (f *File) SplitProduct() string {
+	seen := make(map[string]bool)
+	for _, item := range f.Items {
+		product := item.Twins[0]
+		if item.Variant != "" || product == "" {
+			continue
+		}
+		if seen[product] {
+			return product
+		}
+		seen[product] = true
+	}
+	return ""
+}
+
 // Resolve gives an item of a count the full name of its variant, and that variant's totals.
 func (f *File) Resolve(item *Item, name Name) {
 	item.Name = name
