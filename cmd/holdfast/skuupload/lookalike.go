@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
+	"time"
 	"unicode"
 
 	"golang.org/x/text/encoding/charmap"
@@ -16,7 +17,25 @@ var (
 	scientific = regexp.MustCompile(`^\d([.,]\d+)?[Ee]\+\d+$`)
 	decimal    = regexp.MustCompile(`^\d+[.,]\d+$`)
 	longNumber = regexp.MustCompile(`^(\d{15})(\d+)$`)
+	// mayBeDate only saves most names the attempts to parse them.
+	mayBeDate = regexp.MustCompile(`^(\d{1,4}[-/.]|[A-Za-z]{3}-?)\d[-/\d]*$`)
 )
+
+// spreadsheetDates has the layouts of names that a spreadsheet reads as a day or as a month, and
+// the layouts in which it saves them.
+var spreadsheetDates = []struct{ read, saved []string }{
+	{
+		read: []string{"1-2", "2-1", "1/2", "2/1", "2.1", "Jan2", "Jan-2", "1-2-06", "2-1-06", "2006-1-2"},
+		saved: []string{
+			"2-Jan", "2. Jan", "1月2日", "1/2/2006", "01/02/2006", "01/02/06", "02/01/2006", "02/01/06",
+			"02.01.2006", "02.01.06", "2006/1/2", "2006-01-02",
+		},
+	},
+	{
+		read:  []string{"1-06", "1/06", "1-2006", "1/2006", "2006-1", "Jan06"},
+		saved: []string{"Jan-06", "2006-01-02"},
+	},
+}
 
 // lookalikes finds the names that a file lacks, but that look like one of its names. It compares
 // only the names of one scope.
@@ -48,7 +67,7 @@ func (similar lookalikes[S]) find(scope S, name string) string {
 }
 
 // damagedForms returns the skeletons that a name can have after a spreadsheet, which may read UTF-8
-// as Windows-1252, and keeps only 15 digits of a number.
+// as Windows-1252, keeps only 15 digits of a number, and converts what resembles a date.
 func damagedForms(name string) []string {
 	forms := []string{skeleton(name)}
 	if misread, err := charmap.Windows1252.NewDecoder().String(name); err == nil && misread != name {
@@ -56,6 +75,28 @@ func damagedForms(name string) []string {
 	}
 	if parts := longNumber.FindStringSubmatch(forms[0]); parts != nil {
 		forms = append(forms, parts[1]+strings.Repeat("0", len(parts[2])))
+	}
+	if mayBeDate.MatchString(name) {
+		forms = append(forms, dateForms(name)...)
+	}
+	return forms
+}
+
+// dateForms returns the skeletons of a name that a spreadsheet has saved as a date this year.
+func dateForms(name string) (forms []string) {
+	for _, layouts := range spreadsheetDates {
+		for _, read := range layouts.read {
+			date, err := time.Parse(read, name)
+			if err != nil {
+				continue
+			}
+			if date.Year() == 0 {
+				date = date.AddDate(time.Now().Year(), 0, 0)
+			}
+			for _, saved := range layouts.saved {
+				forms = append(forms, skeleton(date.Format(saved)))
+			}
+		}
 	}
 	return forms
 }

@@ -12,7 +12,7 @@ import (
 	"holdfast/cmd/holdfast/skucsv"
 )
 
-var existing = []string{"00417", "07", "7", "lamp", "old", "unexported", "Bär", "12345678901234567"}
+var existing = []string{"00417", "07", "7", "lamp", "old", "unexported", "Bär", "12345678901234567", "10-12", "MAR1", "7-45", "2030-01-02"}
 
 // planAndApply returns the reasons in the plan, and the names that are then sent.
 func planAndApply(t *testing.T, names string, count bool, opts Options) string {
@@ -82,6 +82,9 @@ func TestPlanDecidesWhatIsSent(t *testing.T) {
 		"but not if the file has both":         {"7 07", true, Options{}, "[] [7 07]"},
 		"an import creates no twin":            {"417 LAMP 4,01235E+12 m\ufffdsli new", false, Options{}, "[lookalike lookalike lookalike lookalike] [new]"},
 		"nor one with lost digits or letters":  {"BÃ¤r 12345678901234500 12345678901234568", false, Options{}, "[lookalike lookalike] [12345678901234568]"},
+		"nor one that has become a date":       {"12-Oct 01-Mar Jul-45 1/2/2030", false, Options{}, "[lookalike lookalike lookalike lookalike] []"},
+		"also with the current year":           {fmt.Sprint("10/12/", time.Now().Year()), false, Options{}, "[lookalike] []"},
+		"but other dates are new":              {"12-10 2030-02-01 MAR2", false, Options{}, "[] [12-10 2030-02-01 MAR2]"},
 		"unless the names are exact":           {"417", false, Options{ExactNames: true}, "[] [417]"},
 		"an interrupted import goes on":        {"00417 417", false, Options{}, "[] [00417 417]"},
 		"a barcode is no quantity":             {"lamp;4012345678901\n7 07", true, Options{}, "[invalid_value] []"},
