@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"maps"
 	"reflect"
+	"regexp"
 	"slices"
 
 	"holdfast/stock"
@@ -34,7 +35,35 @@ func (p *parser) checkLocations() error {
 	if len(names) > 1 && len(p.Locations) == 0 {
 		return fmt.Errorf("the file has the locations %s; pass --location NAME for each one to sell from, or --location all", quoteAll(names))
 	}
+	if total := p.findTotal(names); total != "" && slices.Contains(p.Locations, allLocations) {
+		return fmt.Errorf("--location all: %.60q seems to be a sum of other locations, so units would count twice; "+
+			"pass --location NAME for each one to sell from, of %s", total, quoteAll(names))
+	}
 	return nil
+}
+
+// totalName matches what reports call a sum. Other names are recognized by their quantities.
+var totalName = regexp.MustCompile(`(?i)\b((sub)?totals?|sum|summe|gesamt)\b|[合总小]计`)
+
+// findTotal returns the location that seems to be a sum of others, or "".
+func (p *parser) findTotal(names []string) string {
+	var all int64
+	nonEmpty := 0
+	for _, name := range names {
+		all = addUnits(all, p.unitsAt[name])
+		if p.unitsAt[name] != 0 {
+			nonEmpty++
+		}
+	}
+	for _, name := range names {
+		isNamedSo := len(names) > 1 && totalName.MatchString(name)
+		// Two locations often have the same stock.
+		equalsOthers := nonEmpty > 2 && 2*p.unitsAt[name] == all
+		if isNamedSo || equalsOthers {
+			return name
+		}
+	}
+	return ""
 }
 
 // eachName calls visit with the entries of each name, in the order of their rows.

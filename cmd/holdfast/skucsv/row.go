@@ -64,6 +64,9 @@ func (p *parser) addRow() error {
 		e.invalid = p.readCells(&e)
 		p.entries = append(p.entries, e)
 	}
+	if e.location != "" && e.Units != nil {
+		p.unitsAt[e.location] = addUnits(p.unitsAt[e.location], *e.Units)
+	}
 	if errors.Is(e.invalid, ErrNoSoldSeen) {
 		return e.invalid
 	}
@@ -296,6 +299,7 @@ func (p *parser) sumOfLocations() (*int64, error) {
 		}
 		sum = cmp.Or(sum, new(int64))
 		*sum = addUnits(*sum, units)
+		p.unitsAt[p.header[i]] = addUnits(p.unitsAt[p.header[i]], units)
 	}
 	return sum, nil
 }

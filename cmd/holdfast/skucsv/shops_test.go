@@ -24,6 +24,7 @@ const (
 		"1,variable,tee,1,2,\n2,variation,tee-s,1,parent,tee\n3,variable,cap,1,,\n" +
 		"4,\"variation, virtual\",,1,6,cap,Size\n5,simple,mug,1,,,\n6,simple,gone,0,,,"
 	warehouses = "sku,on_hand\na,0\nb,1\na,48\n"
+	sums       = "sku,on_hand,location\na,5,N\na,7,S\na,12,Yhteensä\n"
 )
 
 // translated returns a complete WooCommerce export whose header has no English word.
@@ -56,6 +57,11 @@ var shopCases = map[string]struct {
 	"all columns":             {text: wideInventory, opts: Options{Locations: []string{"South", "North"}}, want: "L=12 B=1"},
 	"one column":              {text: wideInventory, opts: Options{Locations: []string{"North"}}, want: "L=5 B=0"},
 	"a subtotal":              {text: "sku,on_hand,location\na,5,N\na,5,\n", opts: Options{Locations: []string{"all"}}, want: "2:duplicate 3:duplicate"},
+	"a named total":           {text: "sku,on_hand,location\na,5,N\na,5,Total\n", opts: Options{Locations: []string{"all"}}, err: `"Total" seems to be a sum`},
+	"a row with the sum":      {text: sums, opts: Options{Locations: []string{"all"}}, err: `"Yhteensä" seems to be a sum`},
+	"a column with the sum":   {text: "Handle,SKU,COO,N,S,Both\na,A,,5,7,12\n", opts: Options{Locations: []string{"all"}}, err: `"Both" seems to be a sum`},
+	"named despite the sum":   {text: sums, opts: Options{Locations: []string{"N", "S", "Yhteensä"}}, want: "a=24"},
+	"two equal locations":     {text: "sku,on_hand,location\na,5,N\na,5,S\n", opts: Options{Locations: []string{"all"}}, want: "a=10"},
 	"a recount":               {text: "Handle,SKU,Location,Available (not editable),On hand (current),On hand (new)\na,A,N,5,7,3\nb,B,N,5,7,\n", want: "A=1 B=5"},
 	"one edited column":       {text: edited, want: "2:invalid_value"},
 	"the edited column":       {text: edited, opts: Options{Columns: map[string]string{"on_hand": "On hand"}}, want: "L=2"},

@@ -187,6 +187,7 @@ type parser struct {
 	file    *File
 	entries []entry
 	stocked map[string]bool   // by location: whether it carries any variant
+	unitsAt map[string]int64  // by location: the sum of the quantities that were read
 	parents map[string]string // the SKUs of WooCommerce's products, by names such as id:417
 }
 
@@ -208,6 +209,7 @@ func Parse(in io.Reader, opts Options) (*File, error) {
 	}
 	file.IgnoresSettings = file.IsCount() && t.has(returnedTotalColumn)
 	p := parser{Options: opts, table: t, file: file, stocked: make(map[string]bool), parents: make(map[string]string)}
+	p.unitsAt = make(map[string]int64)
 	if err := t.eachRow(p.addRow); err != nil {
 		return nil, err
 	}
