@@ -89,7 +89,7 @@ func (o *relayOptions) defineFlags(cmd *cobra.Command) {
 	f.StringVar(&o.receiverCA, "receiver-ca", "", "PEM CA certificates for verifying the receiver (default: system CAs and --ca)")
 	f.StringVar(&o.secretFile, "secret-file", "", "file with one whsec_ secret, or two during a rotation (required with --url)")
 	f.StringVar(&o.relay.StateFile, "state-file", "", "file in which the relay keeps its position (required)")
-	f.StringVar(&o.relay.Query.Cursor, "cursor", client.FeedNow, "position to start at without a state file: a cursor, start, now or stored")
+	f.StringVar(&o.relay.Query.Cursor, "cursor", client.FeedStart, "position to start at without a state file: a cursor, start, now or stored")
 	f.StringVar(&o.relay.Query.SKU, "sku", "", "SKU whose events to send (default: all SKUs)")
 	f.StringSliceVar(&o.relay.Query.Types, "types", nil, "prefixes of the event types to send (default: all types)")
 	f.BoolVar(&o.relay.Single, "single", false, "send one event per request instead of pages")
@@ -135,7 +135,7 @@ func (o *relayOptions) checkDestination(f *pflag.FlagSet) (err error) {
 func (o *relayOptions) checkValues() error {
 	const minPageBytes = 1 << 10 // Below it, the value was probably meant as KB.
 	switch {
-	case o.relay.Query.Cursor == "": // A failed command substitution must not mean "now".
+	case o.relay.Query.Cursor == "": // A failed command substitution must not select a position.
 		return usagef("--cursor is empty; pass the receiver's cursor, start, now or stored")
 	case o.relay.MaxEvents < 1:
 		return usagef("--max-page-events must be positive")

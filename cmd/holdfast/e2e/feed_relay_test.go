@@ -87,7 +87,7 @@ func launchRelay(t testing.TB, dir, admin, url string, args ...string) *relayPro
 func launchRelayTo(t testing.TB, dir, admin string, args ...string) *relayProcess {
 	t.Helper()
 	p := &relayProcess{Cmd: exec.CommandContext(t.Context(), program(t), "feed", "relay", "--admin-addr", admin,
-		"--state-file", "state", "--cursor", "start")}
+		"--state-file", "state")}
 	p.Args = append(p.Args, args...)
 	p.Dir, p.Stderr = dir, &p.log
 	if err := p.Start(); err != nil {
@@ -168,7 +168,7 @@ func TestFeedRelay(t *testing.T) {
 	if !slices.Equal(got, want) {
 		t.Errorf("got orders %q, want %q", got, want)
 	}
-	if log := firstRelay.log.String(); !strings.Contains(log, "no state file") {
+	if log := firstRelay.log.String(); !strings.Contains(log, "no state file; starting at the oldest event") {
 		t.Errorf("the first start logged: %s", log)
 	}
 	last.respond <- 410

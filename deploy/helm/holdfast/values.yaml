@@ -109,7 +109,7 @@ relay:
     # plain, scram-sha-256 or scram-sha-512. Needs kafka.password in that Secret.
     sasl: ""
     user: ""
-  # Further flags of "holdfast feed relay", for example [--cursor=start].
+  # Further flags of "holdfast feed relay", for example [--types=order].
   args: []
   resources:
     requests: {cpu: 100m, memory: 256Mi}
