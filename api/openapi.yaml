@@ -2821,7 +2821,7 @@ components:
             window_ms. It cannot have a queue. The default is first_come.
         draw_at:
           $ref: '#/components/schemas/TimeInput'
-          description: The end of the entry period, after opens_at and at most closes_at.
+          description: The end of the entry period, in the future, after opens_at and at most closes_at.
         window_ms:
           type: integer
           minimum: 0

@@ -24,12 +24,18 @@ import (
 	"holdfast/stock/internal/ranking"
 )
 
+// maxDrawAgeMS is how far a new SKU's draw_at may be behind log time, which allows for the
+// caller's clock and retries. After draw_at the fastest request wins, and no patch can move it.
+const maxDrawAgeMS = 60_000
+
 // checkNewDraw returns the refusal of a creation with a spec that has passed Check, or zero.
-func checkNewDraw(s *stock.Spec, seed stock.Hash) stock.Outcome {
+func checkNewDraw(s *stock.Spec, seed stock.Hash, now stock.Time) stock.Outcome {
 	switch {
 	case !s.Ranked():
 	case s.DrawAt > s.ClosesAt:
 		return invalid("draw_at", "must be at most closes_at")
+	case s.DrawAt != 0 && s.DrawAt.Add(maxDrawAgeMS) < now:
+		return invalid("draw_at", "has passed, so the SKU would sell without a draw; check its date and time zone")
 	case seed == stock.Hash{}:
 		return invalid("allocation", "needs a seed from the node that has received the request")
 	}

@@ -67,7 +67,7 @@ func (b *Book) checkCreation(c Command, spec *stock.Spec, seed stock.Hash, now s
 	if spec.LatePaymentMS > b.settings.RetentionMS {
 		return invalid("late_payment_ms", lateRange)
 	}
-	return checkNewDraw(spec, seed)
+	return checkNewDraw(spec, seed, now)
 }
 
 // lastNumberOf returns the counter that numbers the SKUs of a name's kind.

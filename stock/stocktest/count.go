@@ -44,8 +44,8 @@ func (o *Oracle) upsertNew(at stock.Position, c *ledger.Upsert) stock.Outcome {
 		return refuse(stock.DeadlineExceeded)
 	case no.Code != 0:
 		return no
-	case checkCreation(&spec, c.Seed).Code != 0:
-		return checkCreation(&spec, c.Seed)
+	case checkCreation(&spec, c.Seed, at.Now).Code != 0:
+		return checkCreation(&spec, c.Seed, at.Now)
 	case isAhead(c.Count, at.Now):
 		return countAhead()
 	}

@@ -248,7 +248,7 @@ func (o *Oracle) create(at stock.Position, c *ledger.Create) stock.Outcome {
 		if c.Spec.LatePaymentMS > o.settings.RetentionMS {
 			return lateAboveRetention()
 		}
-		if no := checkCreation(&c.Spec, c.Seed); no.Code != 0 {
+		if no := checkCreation(&c.Spec, c.Seed, at.Now); no.Code != 0 {
 			return no
 		}
 		o.add(s)

@@ -105,12 +105,14 @@ func checkAllocation(spec *stock.Spec) stock.Outcome {
 }
 
 // checkCreation has the rules that a later patch need not keep.
-func checkCreation(spec *stock.Spec, seed stock.Hash) stock.Outcome {
+func checkCreation(spec *stock.Spec, seed stock.Hash, now stock.Time) stock.Outcome {
 	switch {
 	case spec.ShadowTTLMS != 0 && !isShadow(spec.SKU):
 		return onlyForShadows()
 	case spec.DrawAt > spec.ClosesAt:
 		return invalidValue("draw_at", "must be at most closes_at")
+	case spec.DrawAt != 0 && now-spec.DrawAt > 60_000:
+		return invalidValue("draw_at", "has passed, so the SKU would sell without a draw; check its date and time zone")
 	case spec.Allocation != stock.AllocationFirstCome && seed == stock.Hash{}:
 		return invalidValue("allocation", "needs a seed from the node that has received the request")
 	}

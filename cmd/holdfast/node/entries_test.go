@@ -157,6 +157,7 @@ func (o *boxOffice) forbiddenSettings() {
 		{farRaffle + `,"opens_at":"2099-01-01T00:00:00Z"`, "draw_at"},
 		{`"allocation":"raffle","closes_at":"2098-01-01T00:00:00Z",` + drawAt + "," + perUser, "draw_at"},
 		{drawAt + "," + farClose, "draw_at"},
+		{`"allocation":"raffle","draw_at":"2020-01-01T00:00:00Z",` + farClose + "," + perUser, "draw_at"},
 		{`"window_ms":1000`, "window_ms"},
 		{`"public_source":"dice"`, "public_source"},
 		{`"delete_after_ms":1000`, "delete_after_ms"},

@@ -1846,7 +1846,7 @@ export interface components {
             public?: boolean;
             /** @description A ranked SKU needs mode hold, limit_per_user, closes_at, and either draw_at or window_ms. It cannot have a queue. The default is first_come. */
             allocation?: components["schemas"]["Allocation"];
-            /** @description The end of the entry period, after opens_at and at most closes_at. */
+            /** @description The end of the entry period, in the future, after opens_at and at most closes_at. */
             draw_at?: components["schemas"]["TimeInput"];
             /** @description The first entry sets draw_at this much later, at most to closes_at. 0 is off. The default is 0. */
             window_ms?: number;

@@ -1077,7 +1077,7 @@ class CreateSku(TypedDict):
     """A ranked SKU needs mode hold, limit_per_user, closes_at, and either draw_at or window_ms. It
     cannot have a queue. The default is first_come."""
     draw_at: NotRequired[datetime | str | None]
-    """The end of the entry period, after opens_at and at most closes_at."""
+    """The end of the entry period, in the future, after opens_at and at most closes_at."""
     window_ms: NotRequired[int]
     """The first entry sets draw_at this much later, at most to closes_at. 0 is off. The default is
     0."""
