@@ -24,9 +24,7 @@ type outcomeCache struct {
 type shares struct {
 	hash  statehash.Chain
 	index map[outcomeKey]*remembered // nil up to fewRemembered
-	// owners is parallel to the list. After a restore, an owner is the caller in the key.
-	owners []string
-	// admin counts administrative outcomes, and callers counts the rest by owner.
+	// admin counts administrative outcomes, and callers counts the rest by caller.
 	admin   int64
 	callers map[string]int64
 }
@@ -80,30 +78,21 @@ func (m *outcomeCache) lookup(k outcomeKey) (stock.Outcome, stock.Time) {
 }
 
 func (m *outcomeCache) remember(k outcomeKey, until, now stock.Time, out stock.Outcome) {
-	m.rememberFor(k.Caller, k, until, now, out)
-}
-
-// rememberFor charges the outcome to a caller that may be absent from the key.
-func (m *outcomeCache) rememberFor(caller string, k outcomeKey, until, now stock.Time, out stock.Outcome) {
 	if until <= now {
 		return
 	}
 	// The strings alias a whole request or log entry.
-	caller = strings.Clone(caller)
+	k.Caller = strings.Clone(k.Caller)
 	k.Key = strings.Clone(k.Key)
-	if k.Caller != "" {
-		k.Caller = caller
-	}
-	m.add(caller, &remembered{Key: k, Until: until, Outcome: out})
+	m.add(&remembered{Key: k, Until: until, Outcome: out})
 }
 
-func (m *outcomeCache) add(owner string, r *remembered) {
+func (m *outcomeCache) add(r *remembered) {
 	if m.shares == nil {
 		m.shares = new(shares)
 	}
 	m.list = append(m.list, r)
-	m.shares.owners = append(m.shares.owners, owner)
-	m.shares.count(owner, &r.Key, 1)
+	m.shares.count(&r.Key, 1)
 	m.shares.hash.Push(r.hash())
 	switch {
 	case m.shares.index != nil:
@@ -140,7 +129,7 @@ func (m *outcomeCache) last(k outcomeKey) *remembered {
 // extend prolongs an outcome to the deadline of a later retry.
 func (m *outcomeCache) extend(k outcomeKey, until stock.Time) {
 	if r := m.last(k); r != nil && until > r.Until {
-		m.add(r.Key.Caller, &remembered{Key: r.Key, Until: until, Outcome: r.Outcome})
+		m.add(&remembered{Key: r.Key, Until: until, Outcome: r.Outcome})
 	}
 }
 
@@ -153,8 +142,7 @@ func (m *outcomeCache) expire(now stock.Time) {
 	for n < min(len(m.list), expireOutcomes) && m.list[n].Until <= now {
 		r := m.list[n]
 		m.shares.hash.Shift(r.hash(), len(m.list)-n)
-		m.shares.count(m.shares.owners[n], &r.Key, -1)
-		m.shares.owners[n] = ""
+		m.shares.count(&r.Key, -1)
 		if m.shares.index[r.Key] == r {
 			delete(m.shares.index, r.Key)
 		}
@@ -167,10 +155,9 @@ func (m *outcomeCache) expire(now stock.Time) {
 		return
 	}
 	m.list = m.list[n:]
-	m.shares.owners = m.shares.owners[n:]
 }
 
-func (s *shares) count(owner string, k *outcomeKey, n int64) {
+func (s *shares) count(k *outcomeKey, n int64) {
 	if k.isAdmin() {
 		s.admin += n
 		return
@@ -178,9 +165,9 @@ func (s *shares) count(owner string, k *outcomeKey, n int64) {
 	if s.callers == nil {
 		s.callers = make(map[string]int64)
 	}
-	s.callers[owner] += n
-	if s.callers[owner] == 0 {
-		delete(s.callers, owner)
+	s.callers[k.Caller] += n
+	if s.callers[k.Caller] == 0 {
+		delete(s.callers, k.Caller)
 	}
 }
 
@@ -231,7 +218,7 @@ func (m *outcomeCache) restore(list []*remembered) error {
 		if r == nil {
 			return fmt.Errorf("%w: an outcome is missing", stock.ErrMalformed)
 		}
-		m.add(r.Key.Caller, r)
+		m.add(r)
 	}
 	return nil
 }

@@ -112,7 +112,7 @@ func (l *Ledger) dropShadow() {
 	var kept outcomeCache
 	for _, r := range l.outcomes.list {
 		if r.Key.Space == spaceAdmin && r.Until > l.now {
-			kept.add(r.Key.Caller, r)
+			kept.add(r)
 		}
 	}
 	spec := stock.DefaultSpec(l.spec.SKU)
