@@ -58,7 +58,7 @@ func (l *Ledger) payLate(c *Pay, p *payment) stock.Outcome {
 	case k.open != nil:
 		return refuse(stock.Busy)
 	case l.latePaymentTime(r, l.now) >= r.expires.Add(l.lateWindow(k)):
-		return l.refundLate(p, stock.RefundTooLate)
+		return l.refusePayment(p, stock.RefundTooLate)
 	}
 	d := demand{order: c.Order, caller: l.callers[r.caller], user: r.user, known: true}
 	vote := l.fitLate(&d, k.lateLines(l.address()), c.Recovery)
@@ -66,11 +66,11 @@ func (l *Ledger) payLate(c *Pay, p *payment) stock.Outcome {
 	case vote.Code == stock.Aborted: // The payment has prepared nothing yet, so it can wait (R35).
 		return refuse(stock.Busy)
 	case refundFor(vote.Code) != 0:
-		return l.refundLate(p, refundFor(vote.Code))
+		return l.refusePayment(p, refundFor(vote.Code))
 	case vote.Code != 0:
 		return vote
 	case l.mismatch(r, c.charge()) != 0:
-		return l.refundLate(p, l.mismatch(r, c.charge()))
+		return l.refusePayment(p, l.mismatch(r, c.charge()))
 	case r.needsRevision(c.charge()):
 		return missingRevision()
 	}
@@ -160,17 +160,6 @@ func refundFor(vote stock.Code) stock.RefundReason {
 	return 0
 }
 
-func (l *Ledger) refundLate(p *payment, reason stock.RefundReason) stock.Outcome {
-	if l.recovering() { // R41
-		return l.refuseFrozen()
-	}
-	ok := l.decline(p, reason)
-	if !ok {
-		return refundsExhausted()
-	}
-	return l.oweRefund(p)
-}
-
 // voteLate is Prepare.apply for a late payment.
 func (c *Prepare) voteLate(l *Ledger) stock.Outcome {
 	wanted := stock.WantedPart{Address: c.To, Lines: c.Lines}
@@ -219,7 +208,7 @@ func (c *Decide) decidePayment(l *Ledger, k *cart) stock.Outcome {
 	l.abort(counter, &p.row, k)
 	out := refuse(stock.Aborted)
 	if c.Refund != 0 && undecided {
-		out = l.refundLate(&p, c.Refund)
+		out = l.refusePayment(&p, c.Refund)
 	}
 	out.Decision = l.Decision(c.Order)
 	return out

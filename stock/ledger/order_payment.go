@@ -86,14 +86,20 @@ func (c *Pay) apply(l *Ledger) stock.Outcome {
 	case busy:
 		return refuse(stock.Busy)
 	}
-	if l.recovering() { // A lost change or win may have let this payment buy the order.
+	return l.refusePayment(&p, reason)
+}
+
+// refusePayment makes a payment due for a refund. A recovering SKU decides nothing, because a lost
+// change or win may have let the payment buy its order (R41).
+func (l *Ledger) refusePayment(p *payment, reason stock.RefundReason) stock.Outcome {
+	if l.recovering() {
 		return l.refuseFrozen()
 	}
-	ok := l.decline(&p, reason)
+	ok := l.decline(p, reason)
 	if !ok {
 		return refundsExhausted()
 	}
-	return l.oweRefund(&p)
+	return l.oweRefund(p)
 }
 
 func (l *Ledger) oweRefund(p *payment) stock.Outcome {
