@@ -239,7 +239,7 @@ func (r *queueRecord) cohortOver(opensAt, now stock.Time) bool {
 }
 
 func (l *Ledger) selling(now stock.Time) bool {
-	return !l.frozen && !l.broken && now >= l.spec.OpensAt && (l.spec.ClosesAt == 0 || now < l.spec.ClosesAt)
+	return !l.frozen && !l.broken && now >= l.spec.OpensAt && !l.closed(now)
 }
 
 // NextServe returns the time of the next evaluation: the opening, or the next multiple of

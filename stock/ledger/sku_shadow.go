@@ -10,7 +10,6 @@ package ledger
 
 import (
 	"math"
-	"reflect"
 
 	"holdfast/stock"
 )
@@ -156,9 +155,7 @@ func ShadowRequest(r Request) (Request, bool) {
 	if _, hasNames := r.(shadowable); !hasNames {
 		return r, IsShadowRequest(r)
 	}
-	clone := reflect.New(reflect.TypeOf(r).Elem())
-	clone.Elem().Set(reflect.ValueOf(r).Elem())
-	renamed := clone.Interface().(shadowable)
+	renamed := Clone(r).(shadowable)
 	renamed.toShadow()
 	return renamed, IsShadowRequest(renamed)
 }
