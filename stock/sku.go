@@ -86,8 +86,6 @@ type Availability struct {
 	AutoFrozen bool
 	// Recovering is SKU.Recovering, except for a broken SKU, which cannot be reopened.
 	Recovering bool
-	// NotInCarts is set if the SKU's mode, ranks or waves keep it out of orders with other SKUs.
-	NotInCarts bool
 	// Allocating is set if all available units are kept for entries.
 	Allocating bool
 	// Draw is 0 unless the SKU is ranked.

@@ -241,7 +241,6 @@ func (l *Ledger) Availability() stock.Availability {
 		SKU: l.spec.SKU, Frozen: l.frozen || l.broken, Available: c.Available, Held: c.Held, Sold: c.Sold,
 		Shortfall: c.Shortfall, OpensAt: l.spec.OpensAt, ClosesAt: l.spec.ClosesAt, Public: l.spec.Public, Index: l.version,
 		AutoFrozen: l.autoFrozen(), Recovering: l.recovering() && !l.broken, Variants: int64(l.variantCount()),
-		NotInCarts: l.conflict(stock.FeatureSeveralSKUs) != nil,
 	}
 	if a := l.allocation; a != nil {
 		v.Entries = a.entries
