@@ -231,11 +231,6 @@ func ReadTotals(ctx context.Context, sink string) ([]Total, error) {
 	return readAll(ctx, sink, (*Audit).Totals)
 }
 
-// ReadVariantTotals collects Audit.VariantTotals.
-func ReadVariantTotals(ctx context.Context, sink string) ([]Total, error) {
-	return readAll(ctx, sink, (*Audit).VariantTotals)
-}
-
 // ReadVariants collects Audit.Variants.
 func ReadVariants(ctx context.Context, sink string) ([]VariantRow, error) {
 	return readAll(ctx, sink, (*Audit).Variants)

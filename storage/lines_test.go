@@ -100,7 +100,7 @@ func TestVariantsFollowTheirSKU(t *testing.T) {
 		audit := func(want string) {
 			t.Helper()
 			totals, err1 := ReadTotals(t.Context(), sink)
-			sizes, err2 := ReadVariantTotals(t.Context(), sink)
+			sizes, err2 := readAll(t.Context(), sink, (*Audit).VariantTotals)
 			variants, err3 := ReadVariants(t.Context(), sink)
 			if got := fmt.Sprint(totals, sizes, variants); got != want {
 				t.Errorf("got %s, want %s: %v, %v, %v", got, want, err1, err2, err3)

@@ -90,3 +90,5 @@ func (b *Book) HasUserBytes(text string) (found bool) {
 }
 
 func (l *Ledger) EntriesEndAt() stock.Time { return l.entriesEndAt() }
+
+func (l *Ledger) used(user string) int64 { return l.usedBy(l.userAt(user)) }

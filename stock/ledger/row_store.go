@@ -148,9 +148,7 @@ func (l *Ledger) addUsed(user uint32, delta int64) {
 	l.hash += u.hashWith(uint64(user), name)
 }
 
-func (l *Ledger) used(user string) int64 { return l.usedBy(l.userAt(user)) }
-
-// usedBy is used for the results of userAt.
+// usedBy returns the units that count towards a user's limit. It takes the results of userAt.
 func (l *Ledger) usedBy(user uint32, known bool) int64 {
 	if known {
 		return l.users.used(user)
