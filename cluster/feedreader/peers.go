@@ -18,7 +18,7 @@ var errUnreachable = errors.New("the node is unreachable")
 
 // The requests that readers send to each other. Pages are not JSON, because its field names and
 // escapes would take MaxLimit events above the frame limit. So after a release, a new field of
-// stock.Event requires a stock.Layout.
+// stock.Event must be omitted while it is zero; see docs/reference/compatibility.md.
 var (
 	readMethod     = peer.Method[feed.Query, readResult]{Kind: peer.KindFeed, Encoding: peer.Strict}
 	describeMethod = peer.Method[struct{}, description]{Kind: peer.KindFeedBounds, Encoding: peer.JSON}

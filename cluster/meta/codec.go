@@ -21,7 +21,7 @@ import (
 //	| 1 byte  | uint32 | uint32 | msgpack |   snapshot: [log time, table, remembered outcomes]
 //	+---------+--------+--------+---------+
 //
-// Structs are encoded as arrays, so after a release a new field requires a stock.Layout.
+// Structs are encoded as arrays, so after a release a new field must be omitted while it is zero.
 const (
 	frameVersion   = 1
 	frameHeadBytes = 9
