@@ -134,14 +134,3 @@ func refuse(c stock.Code) stock.Outcome { return stock.Outcome{Code: c} }
 func refuseWith(c stock.Code, d stock.Detail) stock.Outcome {
 	return stock.Outcome{Code: c, Detail: &d}
 }
-
-func checkSettings(s *stock.Settings) stock.Outcome {
-	if field, reason := s.Check(); field != "" {
-		return invalid(field, reason)
-	}
-	return stock.Outcome{}
-}
-
-// lateRange is the reason for a late_payment_ms above the shard's retention. The table cannot check
-// that, because the retention is not part of the Spec and may be lowered later.
-const lateRange = "must be 0 to retention_ms"

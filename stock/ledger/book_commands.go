@@ -129,6 +129,13 @@ func (b *Book) checkSettings(at stock.Position, c *SetSettings) stock.Outcome {
 	return checkSettings(&c.Settings)
 }
 
+func checkSettings(s *stock.Settings) stock.Outcome {
+	if field, reason := s.Check(); field != "" {
+		return invalid(field, reason)
+	}
+	return stock.Outcome{}
+}
+
 // MaxEpoch is the highest epoch.
 const MaxEpoch = 1<<15 - 1
 

@@ -48,6 +48,10 @@ func (c *Create) applyToShard(b *Book, at stock.Position) stock.Outcome {
 	return out
 }
 
+// lateRange is the reason for a late_payment_ms above the shard's retention. The table cannot check
+// that, because the retention is not part of the Spec and may be lowered later.
+const lateRange = "must be 0 to retention_ms"
+
 // checkCreation returns the refusal of a command that would create a SKU with the spec, or zero.
 func (b *Book) checkCreation(c Command, spec *stock.Spec, seed stock.Hash, now stock.Time) stock.Outcome {
 	switch {
