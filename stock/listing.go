@@ -19,7 +19,8 @@ const (
 	MaxRefundBytes = 768
 )
 
-// Page is the result of ListOrders, FindOrders, ListVariants, ListRefunds or FindRefunds.
+// Page is the result of ListOrders, FindOrders, ListVariants, ListRefunds, FindRefunds or
+// GetShortfall.
 type Page struct {
 	// SKU and Number identify the ledger that was read.
 	SKU    string

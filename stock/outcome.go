@@ -35,7 +35,7 @@ type Outcome struct {
 	Draw *Draw `msgpack:"-"`
 	// Queue is set by SyncQueue.
 	Queue *QueueState `msgpack:"-"`
-	// Page is set by the queries in listing.go.
+	// Page is set by the listings, the search and GetShortfall.
 	Page *Page `msgpack:"-"`
 	// Transaction is set by a BeginPlace, a BeginChange or a Pay that needs votes.
 	Transaction *Transaction `msgpack:"-"`

@@ -15,7 +15,7 @@
 //
 // # Reading order
 //
-// Four files have the core:
+// These files have the core:
 //
 //	ledger.go       the state of one SKU
 //	apply.go        what all commands have in common

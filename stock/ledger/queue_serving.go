@@ -24,7 +24,7 @@ const (
 	// bounds the head starts without progress, because a user who polls need not order.
 	headStartMS   = 3000
 	maxHeadStarts = 4
-	// paceWindowMS is the period for which demand.pace limits the activations.
+	// paceWindowMS is the period for which servingInput.pace limits the activations.
 	paceWindowMS = 2000
 	// maxStep exceeds the users of any queue.
 	maxStep = (stock.MaxCohorts + 1) * stock.MaxCohortSize

@@ -77,7 +77,7 @@ func (q *Queue) First() (Item, bool) {
 	return q.chunks[0].at(0), true
 }
 
-// FirstCurrent is like first, but drops stale items before it.
+// FirstCurrent is like First, but drops stale items before it.
 func (q *Queue) FirstCurrent(current func(Item) bool) (Item, bool) {
 	for {
 		if e, ok := q.First(); !ok || current(e) {

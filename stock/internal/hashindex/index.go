@@ -14,7 +14,7 @@ import (
 )
 
 // Index maps 32-bit hashes to row positions. It stores no keys, so the garbage collector does not
-// scan it and the caller must compare the rows that seek finds.
+// scan it and the caller must compare the rows that Seek finds.
 //
 // It uses extendible hashing (Fagin et al., 1979) over small open-addressing tables. A table grows
 // to indexSlots and then splits, so an insert moves at most about a thousand entries. If
@@ -73,7 +73,7 @@ type Slots struct{ slots paged.Table[uint64] }
 // Add collects a position, which must not be 0.
 func (e *Slots) Add(hash, pos uint32) { e.slots.Push(uint64(hash)<<32 | uint64(pos)) }
 
-// Build fills an empty index. It is several times faster than add, because it sizes every table
+// Build fills an empty index. It is several times faster than Add, because it sizes every table
 // once, and prefetches. It stops and returns false if same is true for two positions with one hash.
 func (x *Index) Build(entries *Slots, same func(a, b uint32) bool) bool {
 	x.allocate(entries)

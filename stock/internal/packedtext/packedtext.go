@@ -91,7 +91,7 @@ func (t Text) Span() (from, to int) {
 	}
 }
 
-// verbatim reports whether the bytes of span are the whole text.
+// verbatim reports whether the bytes of Span are the whole text.
 func (t Text) verbatim() bool { return t[0] < textUUID }
 
 // AppendTo appends the unpacked text to b. It needs the prefix that t was packed with.

@@ -77,8 +77,8 @@ func (p *Table[T]) Push(row T) uint64 {
 	return i
 }
 
-// Set writes any row of a sparse table, and allocates only that row's page. A table uses either set
-// or push.
+// Set writes any row of a sparse table, and allocates only that row's page. A table uses either Set
+// or Push.
 func (p *Table[T]) Set(i uint64, row T) {
 	for p.n <= i {
 		p.pages = append(p.pages, nil)
