@@ -330,3 +330,27 @@ func TestRestoreSkipsLostRevisions(t *testing.T) {
 	n.want(&Confirm{Order: restored, PaymentID: "p", Revision: 3_000_002}, stock.OK)
 	n.want(&Confirm{Order: fresh, PaymentID: "q", Revision: 2}, stock.OK)
 }
+
+func TestDelayedExtensionKeepsAShortenedHold(t *testing.T) {
+	t.Parallel()
+	n := newEntryNode(t, quantities{"cap": 5, "shoe": 5, "sock": 1})
+	id := n.run(n.placement("ann", "k", quantities{"cap": 1, "shoe": 1})).Order.ID
+	delayed := Amend{Meta: Meta{Key: "a", Deadline: 5000}, Order: id, ExpiresAt: 100_000, ByStaff: true}
+	retry := delayed
+	retry.Retry = true
+	n.run(&retry)
+
+	change := n.change(id, 1, quantities{"cap": 1, "shoe": 1, "sock": 1})
+	change.Plan.HoldTTLMS, change.Plan.MaxHoldMS = 10_000, 10_000
+	short := n.run(change).Order.ExpiresAt
+	if got := n.want(&delayed, stock.OK).Order.ExpiresAt; got != short {
+		t.Errorf("the delayed copy has moved the deadline from %d to %d", short, got)
+	}
+	n.wantBalances("4/1/0", "4/1/0", "0/1/0")
+
+	next := delayed
+	next.Key = "b"
+	if got := n.want(&next, stock.OK).Order.ExpiresAt; got != next.ExpiresAt {
+		t.Errorf("a new extension gives the deadline %d, want %d", got, next.ExpiresAt)
+	}
+}

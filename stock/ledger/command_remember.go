@@ -11,8 +11,8 @@ import (
 	"holdfast/stock/internal/statehash"
 )
 
-// outcomeCache remembers outcomes until a deadline in log time: refusals of retried commands (R4)
-// and all outcomes of administrative commands (R5). It is replicated state.
+// outcomeCache remembers outcomes until a deadline in log time: refusals of retried commands (R4),
+// retried extensions, and all outcomes of administrative commands (R5). It is replicated state.
 type outcomeCache struct {
 	// list is in insertion order. Entries are immutable, so a shallow copy is a snapshot.
 	list   []*remembered
@@ -41,6 +41,7 @@ const (
 	spaceRefusals uint8 = iota + 1
 	spaceAdmin
 	spaceRetries
+	spaceExtensions
 )
 
 type remembered struct {

@@ -5,8 +5,8 @@ import (
 	"holdfast/stock/internal/deadline"
 )
 
-// Amend extends the deadline of an unpaid order. An earlier deadline changes nothing, so a delayed
-// duplicate is harmless. BeginChange changes quantities.
+// Amend extends the deadline of an unpaid order. An earlier deadline changes nothing. BeginChange
+// changes quantities.
 type Amend struct {
 	Meta
 	Order     stock.OrderID
@@ -29,7 +29,23 @@ func (c *Amend) fields(codec *stock.Codec) {
 	codec.Bool(&c.ByStaff)
 }
 
+// apply remembers the success of a retry, because a new line can shorten the hold. A delayed copy
+// would then extend it again (R5).
 func (c *Amend) apply(l *Ledger) stock.Outcome {
+	key := outcomeKey{Space: spaceExtensions, Caller: c.Caller, Key: c.Key}
+	repeated := l.remembers(key, l.now)
+	out := c.decide(l, repeated)
+	switch {
+	case !c.Retry || out.Code != stock.OK:
+	case repeated:
+		l.outcomes.extend(key, c.Deadline)
+	default:
+		l.outcomes.remember(key, c.Deadline, l.now, stock.Outcome{Code: stock.OK})
+	}
+	return out
+}
+
+func (c *Amend) decide(l *Ledger, repeated bool) stock.Outcome {
 	r := l.order(c.Order)
 	switch {
 	case r.state == 0:
@@ -43,7 +59,7 @@ func (c *Amend) apply(l *Ledger) stock.Outcome {
 	case l.overdue(&r, l.now):
 		l.expireOrder(c.Order.Counter)
 		return refuseWith(stock.InvalidState, stock.Detail{State: stock.StateExpired})
-	case c.ExpiresAt <= r.expires:
+	case repeated || c.ExpiresAt <= r.expires:
 		return l.reply(c.Order.Counter, &r)
 	}
 	latest := l.latestDeadline(&r, l.cartOf(&r))

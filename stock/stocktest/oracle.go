@@ -44,14 +44,16 @@ func scopeOf(m *ledger.Meta) scope { return scope{m.Caller, m.Key} }
 type retryKey struct {
 	kind ledger.Kind
 	scope
+	// extended marks the success of an Amend, instead of a refusal.
+	extended bool
 }
 
 // retryKeyOf gives all placements one space of keys.
 func retryKeyOf(c ledger.Command) retryKey {
 	if c.Kind() == ledger.KindBeginPlace {
-		return retryKey{ledger.KindPlace, scopeOf(c.Head())}
+		return retryKey{kind: ledger.KindPlace, scope: scopeOf(c.Head())}
 	}
-	return retryKey{c.Kind(), scopeOf(c.Head())}
+	return retryKey{kind: c.Kind(), scope: scopeOf(c.Head())}
 }
 
 // remembered is an outcome that is repeated until a deadline.
@@ -191,7 +193,7 @@ func (o *Oracle) handle(at stock.Position, request ledger.Request) stock.Outcome
 	case *ledger.Confirm:
 		return o.unlessRefused(s, at, c, func() stock.Outcome { return s.confirm(r, at, c) })
 	case *ledger.Amend:
-		return o.unlessRefused(s, at, c, func() stock.Outcome { return s.amend(r, at, c) })
+		return o.unlessRefused(s, at, c, func() stock.Outcome { return s.amendOnce(r, at, c) })
 	case *ledger.Cancel:
 		return s.cancel(r, at, c)
 	case *ledger.Return:

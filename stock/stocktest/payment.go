@@ -233,6 +233,22 @@ func (s *sku) markRefunded(r *row, p payment, at stock.Position, m *ledger.Meta)
 
 func (s *sku) maxHold() int64 { return cmp.Or(s.row.MaxHoldMS, s.row.HoldTTLMS) }
 
+// amendOnce turns the copies of a successful retry into extensions that change nothing (R5).
+func (s *sku) amendOnce(r *row, at stock.Position, c *ledger.Amend) stock.Outcome {
+	key := retryKeyOf(c)
+	key.extended = true
+	until := s.refused[key].until
+	step := *c
+	if at.Now < until {
+		step.ExpiresAt = r.order.ExpiresAt
+	}
+	out := s.amend(r, at, &step)
+	if c.Retry && out.Code == stock.OK {
+		s.refused[key] = remembered{until: max(until, c.Deadline)}
+	}
+	return out
+}
+
 func (s *sku) amend(r *row, at stock.Position, c *ledger.Amend) stock.Outcome {
 	switch {
 	case !r.pending():
