@@ -514,3 +514,30 @@ func (a *cartAudit) count(l *ledger.Ledger, c ledger.Command, out stock.Outcome,
 		note("too_late_for_cart", refund.Reason == stock.RefundTooLate && a.book.Now() < o.ExpiredAt.Add(l.View().LatePaymentMS))
 	}
 }
+
+// A Forget leaves a tombstone. The Repair of the same order drops it, although the row is gone.
+func TestRepairDropsTheTombstoneOfAForgottenOrder(t *testing.T) {
+	jar := stock.Address{SKU: "jar", Number: 1}
+	create := &ledger.Create{Spec: stock.DefaultSpec("jar")}
+	create.Spec.Stock = 1
+	ask := ledger.Ask{Order: stock.OrderID{SKU: 2, Counter: 1}, User: "ada", Lines: []ledger.Line{{SKU: "jar", Qty: 1}}}
+	sale := &ledger.Resolve{
+		Status: stock.Status{Order: ask.Order, Seq: 2, Until: 5000, State: stock.StateConfirmed, CreatedAt: 1, ConfirmedAt: 1},
+		Part:   stock.Part{Address: jar, Units: []stock.Units{{Qty: 1}}},
+	}
+	var steps []stocktest.Step
+	for i, c := range []ledger.Command{
+		&ledger.Init{Partitions: []stock.Partition{stock.PartitionOf("jar")}, Settings: stock.DefaultSettings()},
+		create,
+		&ledger.Prepare{To: jar, Ask: ask, Seq: 1, Until: 5000},
+		sale,
+		&ledger.Forget{To: jar, Order: ask.Order},
+		&ledger.Repair{Status: stock.Status{Order: ask.Order}, Part: stock.Part{Address: jar}, Forget: true},
+		sale,
+	} {
+		steps = append(steps, stocktest.Step{At: stock.Position{Index: uint64(i + 1), Now: 1}, Command: c})
+	}
+	if diff, _, _ := compareWithOracle(steps, true, 1); diff != "" {
+		t.Error(diff)
+	}
+}

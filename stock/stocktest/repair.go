@@ -20,8 +20,9 @@ func (o *Oracle) repair(s *sku, at stock.Position, c *ledger.Repair) stock.Outco
 		s.repairOrder(r, at, c)
 		return stock.Outcome{Code: stock.OK}
 	case c.Forget:
-		r.until = 0
-		return s.forget(at, &ledger.Forget{To: c.Part.Address, Order: c.Order})
+		out := s.forget(at, &ledger.Forget{To: c.Part.Address, Order: c.Order})
+		s.unhold(at, s.takeRecord(c.Order).takes)
+		return out
 	}
 	step := &ledger.Resolve{Status: c.Status, Part: c.Part}
 	step.Until = 0
