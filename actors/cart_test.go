@@ -17,13 +17,13 @@ func (n *node) beginCart(hot bool) *stock.Transaction {
 	plan := ledger.Plan{HoldTTLMS: 60_000, MaxHoldMS: 60_000}
 	for _, sku := range []string{"cap", "shoe"} {
 		created := n.must(spec(sku, 1, hot)).SKU
-		plan.Parts = append(plan.Parts, stock.WantedPart{Address: stock.Address{SKU: sku, Number: created.Number}, Lines: []ledger.Line{{Qty: 1}}})
+		plan.Parts = append(plan.Parts, stock.WantedPart{Address: stock.Address{SKU: sku, Number: created.Number}, Lines: []stock.Wanted{{Qty: 1}}})
 	}
 	return n.must(&ledger.BeginPlace{Meta: ledger.Meta{Key: "cart"}, SKU: "cap", User: "ann", Plan: plan}).Transaction
 }
 
 func checkOf(sku string, qty int64) *ledger.Check {
-	return &ledger.Check{SKU: sku, Ask: ledger.Ask{User: "bob", Lines: []ledger.Line{{Qty: qty}}}}
+	return &ledger.Check{SKU: sku, Ask: ledger.Ask{User: "bob", Lines: []stock.Wanted{{Qty: qty}}}}
 }
 
 func TestCompletionPassesEveryOverload(t *testing.T) {

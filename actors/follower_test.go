@@ -349,7 +349,7 @@ func TestFollowerRefusesACart(t *testing.T) {
 	withFollower(t, false, func(t *testing.T, f *refuser, held stock.OrderID) {
 		f.leader.must(spec("cups", 5, false))
 		f.catchUp()
-		ask := ledger.Ask{User: "bob", Lines: []ledger.Line{{Qty: 1}}}
+		ask := ledger.Ask{User: "bob", Lines: []stock.Wanted{{Qty: 1}}}
 		checks := []ledger.Request{&ledger.Check{SKU: "cups", Ask: ask}, &ledger.Check{SKU: "tea", Ask: ask}}
 		outs := f.gateway.Refuse(t.Context(), checks)
 		want(t, "the line in stock", outs[0], stock.OK)

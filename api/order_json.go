@@ -113,7 +113,7 @@ func (o *orderBody) scan(s *scanner, names []string) *problem {
 	}
 	o.Variant = chosen.variant
 	if chosen.anyOf != nil || chosen.ref != "" {
-		o.SetLines([]ledger.Line{{SKU: o.SKU, Variant: o.Variant, AnyOf: chosen.anyOf, Ref: chosen.ref, Qty: o.Qty, Amount: o.Amount}})
+		o.SetLines([]stock.Wanted{{SKU: o.SKU, Variant: o.Variant, AnyOf: chosen.anyOf, Ref: chosen.ref, Qty: o.Qty, Amount: o.Amount}})
 	}
 	if o.priced != nil {
 		o.rejection = cmp.Or(o.rejection, o.completePriced(&chosen))

@@ -7,7 +7,6 @@ import (
 
 	"holdfast/cluster/cart"
 	"holdfast/stock"
-	"holdfast/stock/ledger"
 )
 
 // lines parses the lines of a placement.
@@ -191,7 +190,7 @@ func (r *refParser) choice(line *cart.Line, name string) (bad, v *refError) {
 }
 
 func refChoose(o *orderBody, chosen *cart.Line) {
-	o.SetLines([]ledger.Line{{SKU: o.SKU, Variant: chosen.Variant, AnyOf: chosen.AnyOf, Ref: chosen.Ref, Qty: o.Qty, Amount: o.Amount}})
+	o.SetLines([]stock.Wanted{{SKU: o.SKU, Variant: chosen.Variant, AnyOf: chosen.AnyOf, Ref: chosen.Ref, Qty: o.Qty, Amount: o.Amount}})
 	if o.priced != nil && o.lines == nil {
 		line := &o.priced.only[0]
 		*line = cart.Line{

@@ -181,7 +181,7 @@ func joinsAgain(act behavior) behavior {
 func (x *line) lower(u *lineUser) {
 	c := &ledger.BeginChange{Meta: x.meta(), Order: u.held.ID, Revision: 1}
 	at := u.held.Lines()[0].Address
-	c.Plan.Parts = []stock.WantedPart{{Address: at, Lines: []ledger.Line{{SKU: at.SKU, Qty: 1}}}}
+	c.Plan.Parts = []stock.WantedPart{{Address: at, Lines: []stock.Wanted{{SKU: at.SKU, Qty: 1}}}}
 	u.held = x.must(x.now, c).Order
 }
 

@@ -122,7 +122,7 @@ func (s *shop) checkCounters(l *ledger.Ledger) {
 		}
 	}
 	for _, user := range shopUsers {
-		check := &ledger.Check{SKU: l.Name(), Ask: ledger.Ask{User: user, Lines: []ledger.Line{{Variant: variants[0].Name, Qty: shopLimit + 1}}}}
+		check := &ledger.Check{SKU: l.Name(), Ask: ledger.Ask{User: user, Lines: []stock.Wanted{{Variant: variants[0].Name, Qty: shopLimit + 1}}}}
 		_, out := new(ledger.Admission).Admit(l, 0, &ledger.Flight{Req: check})
 		if out.Code != stock.LimitExceeded || out.Detail.Used != used[user] {
 			s.t.Errorf("%s has %d of %s, but gets %v %+v", user, used[user], l.Name(), out.Code, out.Detail)

@@ -167,9 +167,9 @@ type lines map[string]int64
 
 func (s *shop) plan(want lines) ledger.Plan {
 	p := ledger.Plan{HoldTTLMS: shopHoldMS, MaxHoldMS: 10 * shopHoldMS}
-	var all []ledger.Line
+	var all []stock.Wanted
 	for _, name := range slices.Sorted(maps.Keys(want)) {
-		line := ledger.Line{Qty: want[name]}
+		line := stock.Wanted{Qty: want[name]}
 		line.SKU, line.Variant, _ = strings.Cut(name, " ")
 		if line.Variant == "any" {
 			line.Variant, line.AnyOf = "", []string{"any"}

@@ -158,7 +158,7 @@ func (k *pricer) obstacle(p *planner, v *verdict) string {
 }
 
 // newGift returns a promotion with a gift for which the order lacks one of the lines, or "".
-func (k *pricer) newGift(g *goal, lines []ledger.Line) string {
+func (k *pricer) newGift(g *goal, lines []stock.Wanted) string {
 	for _, line := range slices.Backward(lines) {
 		if isDerived(line) && k.givesGift(line.Ref) && !g.holds(&line) {
 			return line.Ref
@@ -167,7 +167,7 @@ func (k *pricer) newGift(g *goal, lines []ledger.Line) string {
 	return ""
 }
 
-func lastPromotion(lines []ledger.Line) string {
+func lastPromotion(lines []stock.Wanted) string {
 	for _, line := range slices.Backward(lines) {
 		if isDerived(line) {
 			return line.Ref
@@ -179,7 +179,7 @@ func lastPromotion(lines []ledger.Line) string {
 // giftsOf returns the promotions of a voter that takes part only for gifts and their coupons.
 func giftsOf(t *stock.Transaction, voter *stock.WantedPart) (promotions []string) {
 	for _, line := range voter.Lines {
-		isGift := func(other ledger.Line) bool { return other.Kind == stock.KindGift && other.Ref == line.Ref }
+		isGift := func(other stock.Wanted) bool { return other.Kind == stock.KindGift && other.Ref == line.Ref }
 		hasGift := func(part stock.WantedPart) bool { return slices.ContainsFunc(part.Lines, isGift) }
 		if isGoods(line) || !slices.ContainsFunc(t.Voters, hasGift) {
 			return nil

@@ -31,7 +31,7 @@ type goal struct {
 	coordinator, owner, user string
 	// lines is the result of normalize. A change may instead have the variant, the qty or the
 	// amount of the order's only line.
-	lines   []ledger.Line
+	lines   []stock.Wanted
 	variant string
 	qty     int64
 	amount  stock.Amount
@@ -58,12 +58,12 @@ func (g *goal) changeable(revision int64) bool {
 // isOneCommand reports whether the goal is a new order of one SKU's goods, which needs only a
 // Place.
 func (g *goal) isOneCommand() bool {
-	isOther := func(line ledger.Line) bool { return isDerived(line) || line.SKU != g.coordinator }
+	isOther := func(line stock.Wanted) bool { return isDerived(line) || line.SKU != g.coordinator }
 	return g.order == nil && !slices.ContainsFunc(g.lines, isOther)
 }
 
 // holds reports whether the order has all units of a line already.
-func (g *goal) holds(line *ledger.Line) bool {
+func (g *goal) holds(line *stock.Wanted) bool {
 	covers := func(had stock.Line) bool { return sameIdentity(line, &had) && had.Qty >= line.Qty }
 	return g.order != nil && slices.ContainsFunc(g.order.Lines(), covers)
 }
@@ -107,7 +107,7 @@ func newPlanner(g *goal) *planner {
 		p.invalid = invalid(fieldLines, stock.ReasonMissingPrice)
 	case len(p.before.Lines) == 1:
 		had := p.before.Lines[0]
-		p.add(ledger.Line{SKU: had.SKU, Variant: cmp.Or(g.variant, had.Variant), Ref: had.Ref, Qty: cmp.Or(g.qty, had.Qty), Amount: g.amount}, had)
+		p.add(stock.Wanted{SKU: had.SKU, Variant: cmp.Or(g.variant, had.Variant), Ref: had.Ref, Qty: cmp.Or(g.qty, had.Qty), Amount: g.amount}, had)
 	case g.qty != 0:
 		p.invalid = invalid("qty", needsOneLine)
 	case g.variant != "":
@@ -124,7 +124,7 @@ func newPlanner(g *goal) *planner {
 }
 
 // lineBefore returns the order's line with the same identity, or a zero line.
-func (p *planner) lineBefore(line *ledger.Line) stock.Line {
+func (p *planner) lineBefore(line *stock.Wanted) stock.Line {
 	for _, had := range p.before.Lines {
 		if sameIdentity(line, &had) && !line.Picks() {
 			return had
@@ -135,7 +135,7 @@ func (p *planner) lineBefore(line *ledger.Line) stock.Line {
 
 // add adds a line in place of had. It inherits no price, because that may depend on the other
 // lines.
-func (p *planner) add(line ledger.Line, had stock.Line) {
+func (p *planner) add(line stock.Wanted, had stock.Line) {
 	hasAmount := func(before stock.Line) bool { return before.Amount.Present() }
 	switch {
 	case p.order == nil, isDerived(line), line.UnitPrice.Present():
@@ -157,11 +157,11 @@ func (p *planner) add(line ledger.Line, had stock.Line) {
 	it.Lines = append(it.Lines, line)
 }
 
-func sameIdentity(line *ledger.Line, had *stock.Line) bool {
+func sameIdentity(line *stock.Wanted, had *stock.Line) bool {
 	return had.SKU == line.SKU && had.Variant == line.Variant && had.Kind == line.Kind && had.Ref == line.Ref
 }
 
-func missing(line *ledger.Line, field, reason string) stock.Outcome {
+func missing(line *stock.Wanted, field, reason string) stock.Outcome {
 	detail := stock.Detail{Field: field, Reason: reason, SKU: line.SKU, Variant: line.Variant, Ref: line.Ref}
 	return stock.Outcome{Code: stock.InvalidValue, Detail: &detail}
 }
@@ -243,7 +243,7 @@ func (p *planner) dropOptional(it *item) {
 // drop leaves out optional lines. A line that the order has keeps its quantity and its amount. It
 // copies the lines, because an actor may still read them in a Check.
 func (it *item) drop(dropped []stock.DroppedLine) {
-	var kept []ledger.Line
+	var kept []stock.Wanted
 	// A line with any_of follows a line without a variant, and can have its identity. Such a SKU
 	// has no variants to pick, so the later line is dropped first.
 	unmatched := slices.Clone(dropped)
@@ -251,7 +251,7 @@ func (it *item) drop(dropped []stock.DroppedLine) {
 		i := slices.IndexFunc(unmatched, func(d stock.DroppedLine) bool { return d.Variant == line.Variant && d.Ref == line.Ref })
 		if i >= 0 && line.Optional {
 			unmatched = slices.Delete(unmatched, i, i+1)
-			line = ledger.Line{SKU: line.SKU, Variant: line.Variant, Ref: line.Ref, Qty: line.Had, Amount: line.HadAmount}
+			line = stock.Wanted{SKU: line.SKU, Variant: line.Variant, Ref: line.Ref, Qty: line.Had, Amount: line.HadAmount}
 		}
 		if line.Qty > 0 {
 			kept = append(kept, line)

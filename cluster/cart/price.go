@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"holdfast/stock"
-	"holdfast/stock/ledger"
 	"holdfast/stock/pricing"
 )
 
@@ -191,11 +190,11 @@ func (k *pricer) withdraw(promotions ...string) {
 }
 
 // lines returns the lines of the order that buys k.Quote: the goods, the gifts and the coupons.
-func (k *pricer) lines() []ledger.Line {
-	lines := make([]ledger.Line, 0, len(k.Quote.Lines)+len(k.Quote.Coupons))
+func (k *pricer) lines() []stock.Wanted {
+	lines := make([]stock.Wanted, 0, len(k.Quote.Lines)+len(k.Quote.Coupons))
 	for _, quoted := range [...][]pricing.QuotedLine{k.Quote.Lines, k.Quote.Coupons} {
 		for _, q := range quoted {
-			line := ledger.Line{
+			line := stock.Wanted{
 				SKU: k.ledgerName(q.SKU), Variant: q.Variant, Kind: q.Kind, Ref: q.Ref, AnyOf: q.AnyOf,
 				Qty: q.Qty, Amount: stock.AmountOf(q.Amount),
 			}
@@ -217,5 +216,5 @@ func (k *pricer) ledgerName(sku string) string {
 	return sku
 }
 
-func isGoods(line ledger.Line) bool   { return line.Kind == stock.KindGoods }
-func isDerived(line ledger.Line) bool { return line.Kind != stock.KindGoods }
+func isGoods(line stock.Wanted) bool   { return line.Kind == stock.KindGoods }
+func isDerived(line stock.Wanted) bool { return line.Kind != stock.KindGoods }

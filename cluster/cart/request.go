@@ -87,10 +87,10 @@ func (p *Placement) Coordinator() (sku string) {
 }
 
 // normalize sorts the lines and adds up equal ones, or returns the reason why they are invalid.
-func normalize(requested []Line) (lines []ledger.Line, problem string) {
-	lines = make([]ledger.Line, len(requested))
+func normalize(requested []Line) (lines []stock.Wanted, problem string) {
+	lines = make([]stock.Wanted, len(requested))
 	for i, l := range requested {
-		lines[i] = ledger.Line{SKU: l.SKU, Variant: l.Variant, Ref: l.Ref, AnyOf: l.AnyOf, Qty: l.Qty, Amount: l.Amount, Optional: l.Optional}
+		lines[i] = stock.Wanted{SKU: l.SKU, Variant: l.Variant, Ref: l.Ref, AnyOf: l.AnyOf, Qty: l.Qty, Amount: l.Amount, Optional: l.Optional}
 	}
 	return ledger.NormalizeLines(lines)
 }
@@ -116,7 +116,7 @@ func (r runner) place(ctx context.Context, p *Placement) stock.Outcome {
 }
 
 // validate returns the normalized lines or a failure. A priced order gets its lines later.
-func (p *Placement) validate() (lines []ledger.Line, failure stock.Outcome) {
+func (p *Placement) validate() (lines []stock.Wanted, failure stock.Outcome) {
 	if excluded := (stock.FeatureHold | p.options()).Conflict(stock.FeatureSeveralSKUs.If(!ofOneSKU(p.Lines))); excluded != nil {
 		return nil, excluded.Refusal()
 	}
@@ -138,7 +138,7 @@ func (p *Placement) options() stock.Features {
 }
 
 // newPlace returns the command for normalized goods of one SKU.
-func (p *Placement) newPlace(m ledger.Meta, lines []ledger.Line) *ledger.Place {
+func (p *Placement) newPlace(m ledger.Meta, lines []stock.Wanted) *ledger.Place {
 	order := new(ledger.Place)
 	if p.options() != 0 || p.Pricing != nil {
 		order.Options = &ledger.PlaceOptions{Score: p.Score, Wave: p.Wave, Waitlist: p.Waitlist}
@@ -164,7 +164,7 @@ func (p *Placement) setBuyer(order *ledger.Place, m ledger.Meta) {
 }
 
 // digest returns what the key covers of the lines. For a priced order, it ignores its argument.
-func (p *Placement) digest(lines []ledger.Line) uint64 {
+func (p *Placement) digest(lines []stock.Wanted) uint64 {
 	if p.Pricing != nil {
 		return p.Pricing.digest(p.Lines, p.Score, p.Wave)
 	}
@@ -185,7 +185,7 @@ func (p *Placement) explain(out stock.Outcome) stock.Outcome {
 	return listRefusal(out, p.Lines[0].SKU)
 }
 
-func (r runner) newPlacement(p *Placement, lines []ledger.Line) *call {
+func (r runner) newPlacement(p *Placement, lines []stock.Wanted) *call {
 	c := r.newCall(p.Meta, p.Lines, p.Verify)
 	c.recovery = p.Recovery
 	if c.meta.Key == "" { // All attempts need the same key.
@@ -233,7 +233,7 @@ func (r runner) changeOrder(ctx context.Context, change *Change) stock.Outcome {
 	return r.newChange(change, lines).run(ctx)
 }
 
-func (r runner) newChange(change *Change, lines []ledger.Line) *call {
+func (r runner) newChange(change *Change, lines []stock.Wanted) *call {
 	c := r.newCall(change.Meta, change.Lines, change.Verify)
 	c.recovery = change.Recovery
 	c.change = change
@@ -251,7 +251,7 @@ func (r runner) newChange(change *Change, lines []ledger.Line) *call {
 
 // key is the same for all duplicates of a change, on every node (R36). It covers the tickets, so
 // that a remembered refusal for a missing ticket does not apply to a request that has it (R4).
-func (c *Change) key(lines []ledger.Line) string {
+func (c *Change) key(lines []stock.Wanted) string {
 	text := fmt.Appendf(nil, "%s %d %q %d %s %d", c.Order, c.Revision, c.Variant, c.Qty, c.Amount, c.ExpiresAt)
 	for _, line := range lines {
 		text = fmt.Appendf(text, " %q %q %q %q %d %s %t", line.SKU, line.Variant, line.Ref, line.AnyOf, line.Qty, line.Amount, line.Optional)

@@ -22,7 +22,7 @@ func (w *world) prepareLastShoe() *ledger.Resolve {
 		Seq:   2, Until: stock.TimeOf(time.Now()).Add(stock.TransactionMS),
 	}
 	shoe := stock.Address{SKU: "shoe", Number: 1}
-	w.must(&ledger.Prepare{To: shoe, Ask: ledger.Ask{Order: status.Order, User: "ann", Lines: []ledger.Line{{Qty: 1}}}, Seq: 1, Until: status.Until})
+	w.must(&ledger.Prepare{To: shoe, Ask: ledger.Ask{Order: status.Order, User: "ann", Lines: []stock.Wanted{{Qty: 1}}}, Seq: 1, Until: status.Until})
 	return &ledger.Resolve{Status: status, Part: stock.Part{Address: shoe}}
 }
 
@@ -145,9 +145,9 @@ func TestLargestBeginCanBeForwarded(t *testing.T) {
 	}
 	for i := range stock.MaxLines {
 		at := stock.Address{SKU: fmt.Sprintf("%0*d", stock.MaxNameBytes, i), Number: math.MaxUint32}
-		line := ledger.Line{SKU: at.SKU, Ref: long[:stock.MaxRefBytes], AnyOf: slices.Repeat([]string{long}, stock.MaxAnyOf), Qty: stock.MaxStock}
+		line := stock.Wanted{SKU: at.SKU, Ref: long[:stock.MaxRefBytes], AnyOf: slices.Repeat([]string{long}, stock.MaxAnyOf), Qty: stock.MaxStock}
 		line.Discounts = stock.DiscountsOf(slices.Repeat([]stock.Discount{{Promotion: line.Ref, Amount: stock.MaxAmount}}, stock.MaxDiscounts))
-		begin.Plan.Parts = append(begin.Plan.Parts, stock.WantedPart{Address: at, Lines: []ledger.Line{line}})
+		begin.Plan.Parts = append(begin.Plan.Parts, stock.WantedPart{Address: at, Lines: []stock.Wanted{line}})
 	}
 	for range stock.MaxLines {
 		begin.Plan.Dropped = append(begin.Plan.Dropped, stock.DroppedLine{SKU: long, Variant: long, Ref: long[:stock.MaxRefBytes], Code: stock.SoldOut})

@@ -430,7 +430,7 @@ func (m *admissionModel) again() {
 	c := m.w.parked[0].Req.(*Place)
 	claims := m.counted()
 	due, waits := m.l.NextDue()
-	d := m.l.demandOf(c.Caller, &Ask{User: c.User, Lines: []Line{{Qty: c.Qty}}, Ticket: c.Ticket})
+	d := m.l.demandOf(c.Caller, &Ask{User: c.User, Lines: []stock.Wanted{{Qty: c.Qty}}, Ticket: c.Ticket})
 	if m.l.checkCapacity(&d, claims) == 0 || (m.l.checkCapacity(&d, inFlight{}) != 0 && (!waits || due > m.clock)) {
 		m.rt.Fatalf("%+v is parked with nothing to wait for", c)
 	}

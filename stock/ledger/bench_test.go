@@ -24,8 +24,8 @@ func BenchmarkApply(b *testing.B) {
 		{"work=place", bigLedger, func(i int) Command { return place(i) }},
 		{"work=replay", bigLedger, func(int) Command { return place(0) }},
 		{"work=refused", bigLedger, func(i int) Command { return order("shoe", "user-0", fmt.Sprint("other-", i), 1) }},
-		{"work=sizes", sizesLedger, func(i int) Command { return withLines(place(i), Line{Variant: fmt.Sprint(i % 12)}) }},
-		{"work=seats", seatsLedger, func(i int) Command { return withLines(place(i), Line{AnyOf: []string{"stalls"}}) }},
+		{"work=sizes", sizesLedger, func(i int) Command { return withLines(place(i), stock.Wanted{Variant: fmt.Sprint(i % 12)}) }},
+		{"work=seats", seatsLedger, func(i int) Command { return withLines(place(i), stock.Wanted{AnyOf: []string{"stalls"}}) }},
 	} {
 		b.Run(c.name, func(b *testing.B) {
 			const ahead = 1 << 16
@@ -308,10 +308,10 @@ func uuidKeys(kind string, i int) string {
 // filledLedger has perUser orders of each user, optionally paid a minute later.
 func filledLedger(b testing.TB, orders, perUser int, paid bool, text func(kind string, i int) string) *Ledger {
 	b.Helper()
-	return fillLedger(b, bigLedger(), Line{}, orders, perUser, paid, text)
+	return fillLedger(b, bigLedger(), stock.Wanted{}, orders, perUser, paid, text)
 }
 
-func fillLedger(b testing.TB, l *Ledger, line Line, orders, perUser int, paid bool, text func(kind string, i int) string) *Ledger {
+func fillLedger(b testing.TB, l *Ledger, line stock.Wanted, orders, perUser int, paid bool, text func(kind string, i int) string) *Ledger {
 	b.Helper()
 	l.spec.LimitPerUser = int64(perUser)
 	for i := range orders {

@@ -11,18 +11,18 @@ import (
 // BenchmarkSale places and pays orders on a leader and two followers, with admission, the encoding
 // of the log, and events. One iteration is 100 orders, whose steps share their log entries.
 func BenchmarkSale(b *testing.B) {
-	priced := ledger.Line{
+	priced := stock.Wanted{
 		SKU: "sku-0", Qty: 1, Amount: stock.AmountOf(2250), UnitPrice: stock.AmountOf(2500),
 		Discounts: stock.DiscountsOf([]stock.Discount{{Promotion: "sale", Amount: 250}}),
 	}
-	place := func(key string, line ledger.Line) ledger.Command {
+	place := func(key string, line stock.Wanted) ledger.Command {
 		c := &ledger.Place{Meta: ledger.Meta{Key: key}, User: key}
-		c.SetLines([]ledger.Line{line})
+		c.SetLines([]stock.Wanted{line})
 		return c
 	}
 	for name, order := range map[string]func(key string, i int) ledger.Command{
 		"amount": func(key string, _ int) ledger.Command {
-			return place(key, ledger.Line{SKU: "sku-0", Qty: 1, Amount: priced.Amount})
+			return place(key, stock.Wanted{SKU: "sku-0", Qty: 1, Amount: priced.Amount})
 		},
 		"priced": func(key string, _ int) ledger.Command { return place(key, priced) },
 		"mixed": func(key string, i int) ledger.Command {
@@ -59,7 +59,7 @@ func benchCart(key string, i int) ledger.Command {
 	plan := ledger.Plan{HoldTTLMS: 1000, MaxHoldMS: 1000}
 	for n := i % 3; n < 9; n += 3 {
 		a := stock.Address{SKU: "sku-" + strconv.Itoa(n), Number: uint32(n + 1)}
-		plan.Parts = append(plan.Parts, stock.WantedPart{Address: a, Lines: []ledger.Line{{SKU: a.SKU, Qty: 1}}})
+		plan.Parts = append(plan.Parts, stock.WantedPart{Address: a, Lines: []stock.Wanted{{SKU: a.SKU, Qty: 1}}})
 	}
 	return &ledger.BeginPlace{Meta: ledger.Meta{Key: key}, SKU: plan.Parts[0].SKU, User: key, Lines: uint64(i), Plan: plan}
 }

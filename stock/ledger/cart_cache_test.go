@@ -13,7 +13,7 @@ func TestPricedOrdersShareNothingVisible(t *testing.T) {
 	apply(1, create("shoe", 100))
 	for i := range 12 {
 		price := stock.AmountOf(int64(100 + i/4))
-		c := withLines(order("shoe", "u", strconv.Itoa(i), 1), Line{UnitPrice: price, Amount: price})
+		c := withLines(order("shoe", "u", strconv.Itoa(i), 1), stock.Wanted{UnitPrice: price, Amount: price})
 		c.Options.Request = uint64(1 + i/3)
 		placed := apply(2, c).Order
 		placed.Cart.Lines[0].UnitPrice = stock.NoAmount
@@ -37,7 +37,7 @@ func TestAFollowerAllocatesNothingForAPricedSale(t *testing.T) {
 		key := strconv.Itoa(i)
 		price := stock.AmountOf(int64(i))
 		id := l.idOf(uint64(i+1), &row{issuer: l.issuer})
-		commands = append(commands, withLines(order("shoe", key, key, 1), Line{UnitPrice: price, Amount: price}),
+		commands = append(commands, withLines(order("shoe", key, key, 1), stock.Wanted{UnitPrice: price, Amount: price}),
 			&Pay{Order: id, PaymentID: key, Amount: price})
 	}
 	allocations := testing.AllocsPerRun(2*runs, func() {

@@ -19,7 +19,7 @@ func (k *cart) servesGift(line stock.Line) bool {
 }
 
 // lostGift returns the report of a line that a vote has not given its units.
-func lostGift(line *Line, vote stock.Code) stock.DroppedLine {
+func lostGift(line *stock.Wanted, vote stock.Code) stock.DroppedLine {
 	if vote != stock.Frozen && vote != stock.LimitExceeded {
 		vote = stock.SoldOut
 	}

@@ -22,22 +22,22 @@ func newGiftShop(t *testing.T) *entryNode {
 	return n
 }
 
-func pricedGoods(sku string, qty int64) Line {
-	return Line{SKU: sku, Qty: qty, UnitPrice: stock.AmountOf(100), Amount: stock.AmountOf(100 * qty)}
+func pricedGoods(sku string, qty int64) stock.Wanted {
+	return stock.Wanted{SKU: sku, Qty: qty, UnitPrice: stock.AmountOf(100), Amount: stock.AmountOf(100 * qty)}
 }
 
-func freeGift(sku string, qty int64) Line {
-	return Line{SKU: sku, Kind: stock.KindGift, Ref: "free", Qty: qty, Amount: stock.AmountOf(0)}
+func freeGift(sku string, qty int64) stock.Wanted {
+	return stock.Wanted{SKU: sku, Kind: stock.KindGift, Ref: "free", Qty: qty, Amount: stock.AmountOf(0)}
 }
 
-func couponOf(promotion string) Line {
-	return Line{SKU: "coupon", Kind: stock.KindCoupon, Ref: promotion, Qty: 2, Amount: stock.AmountOf(0)}
+func couponOf(promotion string) stock.Wanted {
+	return stock.Wanted{SKU: "coupon", Kind: stock.KindCoupon, Ref: promotion, Qty: 2, Amount: stock.AmountOf(0)}
 }
 
 // planWithCap returns the plan for one cap and further lines.
-func (n *entryNode) planWithCap(more ...Line) Plan {
+func (n *entryNode) planWithCap(more ...stock.Wanted) Plan {
 	p := Plan{HoldTTLMS: 1000, MaxHoldMS: 1000}
-	lines, _ := NormalizeLines(append([]Line{pricedGoods("cap", 1)}, more...))
+	lines, _ := NormalizeLines(append([]stock.Wanted{pricedGoods("cap", 1)}, more...))
 	for i, line := range lines {
 		if i == 0 || lines[i-1].SKU != line.SKU {
 			p.Parts = append(p.Parts, stock.WantedPart{Address: n.ledger(line.SKU).address()})
@@ -48,7 +48,7 @@ func (n *entryNode) planWithCap(more ...Line) Plan {
 	return p
 }
 
-func (n *entryNode) orderCap(more ...Line) stock.OrderID {
+func (n *entryNode) orderCap(more ...stock.Wanted) stock.OrderID {
 	n.Helper()
 	out := n.run(&BeginPlace{Meta: Meta{Key: "k"}, SKU: "cap", User: "ann", Plan: n.planWithCap(more...)})
 	if out.Code != stock.OK {
@@ -72,10 +72,10 @@ func TestLatePaymentWithDerivedLines(t *testing.T) {
 	freeze := func(sku string) []Command { return []Command{&Freeze{Meta: Meta{Key: "f"}, SKU: sku, Frozen: true}} }
 	erase := func(sku string) []Command { return append(freeze(sku), &Delete{Meta: Meta{Key: "d"}, SKU: sku}) }
 	limit := []Command{&Update{Meta: Meta{Key: "u"}, SKU: "pin", Patch: stock.Patch{LimitPerUser: new(int64(1))}}}
-	gift := []Line{freeGift("pin", 2), couponOf("free")}
-	discount := []Line{couponOf("sale")}
+	gift := []stock.Wanted{freeGift("pin", 2), couponOf("free")}
+	discount := []stock.Wanted{couponOf("sale")}
 	for name, c := range map[string]struct {
-		lines     []Line
+		lines     []stock.Wanted
 		meanwhile []Command
 		sold      [3]int64 // of cap, coupon and pin
 	}{
@@ -85,10 +85,10 @@ func TestLatePaymentWithDerivedLines(t *testing.T) {
 		"the gift is deleted":       {gift, erase("pin"), [3]int64{1}},
 		"the gift is over a limit":  {gift, limit, [3]int64{1}},
 		"the gift's coupon is gone": {gift, remove("coupon", 3), [3]int64{1}},
-		"one SKU has both":          {[]Line{freeGift("cap", 1)}, nil, [3]int64{2}},
-		"one SKU has only goods":    {[]Line{freeGift("cap", 1)}, remove("cap", 2), [3]int64{1}},
-		"the coordinator loses it":  {[]Line{freeGift("cap", 1), couponOf("free")}, freeze("coupon"), [3]int64{1}},
-		"a voter loses a part":      {[]Line{freeGift("coupon", 1), couponOf("sale")}, remove("coupon", 1), [3]int64{1, 2}},
+		"one SKU has both":          {[]stock.Wanted{freeGift("cap", 1)}, nil, [3]int64{2}},
+		"one SKU has only goods":    {[]stock.Wanted{freeGift("cap", 1)}, remove("cap", 2), [3]int64{1}},
+		"the coordinator loses it":  {[]stock.Wanted{freeGift("cap", 1), couponOf("free")}, freeze("coupon"), [3]int64{1}},
+		"a voter loses a part":      {[]stock.Wanted{freeGift("coupon", 1), couponOf("sale")}, remove("coupon", 1), [3]int64{1, 2}},
 		"the coupon is gone":        {discount, remove("coupon", 2), [3]int64{}},
 		"the coupon is frozen":      {discount, freeze("coupon"), [3]int64{}},
 		"the coupon is deleted":     {discount, erase("coupon"), [3]int64{}},
@@ -221,7 +221,7 @@ func TestCodeIsUsedOnce(t *testing.T) {
 		}
 		add(stock.OK, list...)
 	}
-	id := n.orderCap(Line{SKU: "codes", Variant: "C7", Kind: stock.KindCoupon, Ref: "sale", Qty: 1})
+	id := n.orderCap(stock.Wanted{SKU: "codes", Variant: "C7", Kind: stock.KindCoupon, Ref: "sale", Qty: 1})
 	q := GetSupply{SKU: "codes", Order: id, Codes: []string{"C1", "NO", "C7"}}
 	n.wantSupply(q, stock.Supply{Units: stock.MaxVariants, Codes: true, Known: []string{"C1", "C7"}, Free: []string{"C7", "C1"}})
 	n.run(&Pay{Order: id, PaymentID: "p"})
@@ -233,8 +233,8 @@ func TestCodeIsUsedOnce(t *testing.T) {
 	for _, code := range []string{"C2", "C7", "NO"} {
 		for _, r := range []Request{
 			&Place{SKU: "codes", Variant: code, Qty: 1},
-			&Check{SKU: "codes", Ask: Ask{Lines: []Line{{AnyOf: []string{code}, Qty: 1, Optional: true}}}},
-			&Check{SKU: "codes", Ask: Ask{Order: id, Lines: []Line{{Variant: code, Qty: 1}}}},
+			&Check{SKU: "codes", Ask: Ask{Lines: []stock.Wanted{{AnyOf: []string{code}, Qty: 1, Optional: true}}}},
+			&Check{SKU: "codes", Ask: Ask{Order: id, Lines: []stock.Wanted{{Variant: code, Qty: 1}}}},
 		} {
 			if out := n.send(r); !reflect.DeepEqual(out, refuseCodesAsGoods()) {
 				t.Errorf("%+v: %v %+v", r, out.Code, out.Detail)
@@ -256,7 +256,7 @@ func TestKeyCoversTheRequestOfAPricedOrder(t *testing.T) {
 			line.Amount = stock.AmountOf(100 - saving)
 			line.Discounts = stock.DiscountsOf([]stock.Discount{{Promotion: "sale", Amount: saving}})
 			c := &Place{Meta: Meta{Key: "k"}, User: "ann", Options: &PlaceOptions{Request: request}}
-			c.SetLines([]Line{line})
+			c.SetLines([]stock.Wanted{line})
 			return c
 		}
 		changed := &BeginPlace{Meta: Meta{Key: "k"}, SKU: "cap", User: "ann", Lines: 7}
@@ -277,7 +277,7 @@ func TestKeyCoversTheRequestOfAPricedOrder(t *testing.T) {
 
 func TestLargestPricedCartFitsItsRow(t *testing.T) {
 	long := strings.Repeat("x", stock.MaxNameBytes)
-	line := Line{SKU: long, Variant: long, Ref: long[:stock.MaxRefBytes], AnyOf: slices.Repeat([]string{long}, stock.MaxAnyOf)}
+	line := stock.Wanted{SKU: long, Variant: long, Ref: long[:stock.MaxRefBytes], AnyOf: slices.Repeat([]string{long}, stock.MaxAnyOf)}
 	voter := len(stock.Encode((*stock.Codec).Wanted, &line)) + stock.MaxLineBytes + stock.MaxDiscountsBytes
 	// A row has the first, the current and the next revision.
 	size := (3*stock.MaxContentsSize+stock.MaxParticipants)*stock.MaxLineBytes + stock.MaxLines*voter

@@ -54,7 +54,7 @@ func TestLinesWaitForAVoteAndADueHold(t *testing.T) {
 	gig := &ledger.Create{Spec: stock.DefaultSpec("gig"), Variants: []stock.VariantSpec{{Name: "F1", Stock: 1}, {Name: "F2", Stock: 1}}}
 	gig.Spec.MaxQty = 2
 	a.applyAt(1, gig)
-	lines := []ledger.Line{{SKU: "gig", Variant: "F1", Qty: 1}, {SKU: "gig", Variant: "F2", Qty: 1}}
+	lines := []stock.Wanted{{SKU: "gig", Variant: "F1", Qty: 1}, {SKU: "gig", Variant: "F2", Qty: 1}}
 	ask := ledger.Ask{Order: stock.OrderID{SKU: 2, Counter: 1}, User: "ada", Lines: lines[:1]}
 	a.applyAt(1, &ledger.Prepare{To: stock.Address{SKU: "gig", Number: 1}, Ask: ask, Seq: 1, Until: 5000})
 	a.applyAt(1, &ledger.Place{Meta: ledger.Meta{Key: "due"}, SKU: "gig", Variant: "F2", User: "bob", Qty: 1, HoldTTLMS: 5})
@@ -63,7 +63,7 @@ func TestLinesWaitForAVoteAndADueHold(t *testing.T) {
 	if out := a.applyAt(10, both); out.Code != stock.Busy || a.failure != "" {
 		t.Errorf("%v; %s", out.Code, a.failure)
 	}
-	both.SetLines([]ledger.Line{{SKU: "gig", Qty: 1, Optional: true}, lines[1]})
+	both.SetLines([]stock.Wanted{{SKU: "gig", Qty: 1, Optional: true}, lines[1]})
 	if out := a.applyAt(10, both); out.Code != stock.InvalidValue || a.failure != "" {
 		t.Errorf("an optional line without a variant: %v; %s", out.Code, a.failure)
 	}
@@ -325,7 +325,7 @@ func (a *cartAudit) compareCheck(l *ledger.Ledger, c ledger.Command) {
 	switch c := c.(type) {
 	case *ledger.Place:
 		q.Caller = c.Caller
-		q.Ask = ledger.Ask{User: c.User, Lines: []ledger.Line{{SKU: c.SKU, Variant: c.Variant, Qty: min(c.Qty, 9)}}, Ticket: c.Ticket}
+		q.Ask = ledger.Ask{User: c.User, Lines: []stock.Wanted{{SKU: c.SKU, Variant: c.Variant, Qty: min(c.Qty, 9)}}, Ticket: c.Ticket}
 		if c.Options != nil && c.Options.Lines != nil && c.Qty < 100 {
 			q.Lines = c.Options.Lines
 		}
@@ -520,7 +520,7 @@ func TestRepairDropsTheTombstoneOfAForgottenOrder(t *testing.T) {
 	jar := stock.Address{SKU: "jar", Number: 1}
 	create := &ledger.Create{Spec: stock.DefaultSpec("jar")}
 	create.Spec.Stock = 1
-	ask := ledger.Ask{Order: stock.OrderID{SKU: 2, Counter: 1}, User: "ada", Lines: []ledger.Line{{SKU: "jar", Qty: 1}}}
+	ask := ledger.Ask{Order: stock.OrderID{SKU: 2, Counter: 1}, User: "ada", Lines: []stock.Wanted{{SKU: "jar", Qty: 1}}}
 	sale := &ledger.Resolve{
 		Status: stock.Status{Order: ask.Order, Seq: 2, Until: 5000, State: stock.StateConfirmed, CreatedAt: 1, ConfirmedAt: 1},
 		Part:   stock.Part{Address: jar, Units: []stock.Units{{Qty: 1}}},

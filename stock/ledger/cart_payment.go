@@ -33,10 +33,10 @@ func (l *Ledger) lateWindow(k *cart) int64 {
 }
 
 // lateLines returns what a late payment needs of a SKU. All that it can do without is a gift.
-func (k *cart) lateLines(a stock.Address) []Line {
-	var lines []Line
+func (k *cart) lateLines(a stock.Address) []stock.Wanted {
+	var lines []stock.Wanted
 	for _, had := range k.LinesOf(a) {
-		line := Line{SKU: a.SKU, Variant: had.Variant, Kind: had.Kind, Qty: had.Qty}
+		line := stock.Wanted{SKU: a.SKU, Variant: had.Variant, Kind: had.Kind, Qty: had.Qty}
 		if k.servesGift(had) {
 			line.Kind = stock.KindGift
 			line.Ref = had.Ref
@@ -84,8 +84,8 @@ func (l *Ledger) payLate(c *Pay, p *payment) stock.Outcome {
 
 // fitLate returns lateVote for the lines besides the gifts. It then adds each gift that fits to the
 // demand, and the others to d.dropped.
-func (l *Ledger) fitLate(d *demand, lines []Line, recovery bool) stock.Outcome {
-	var gifts []Line
+func (l *Ledger) fitLate(d *demand, lines []stock.Wanted, recovery bool) stock.Outcome {
+	var gifts []stock.Wanted
 	for _, line := range lines {
 		if line.Kind == stock.KindGift {
 			gifts = append(gifts, line)
@@ -110,7 +110,7 @@ func (l *Ledger) fitLate(d *demand, lines []Line, recovery bool) stock.Outcome {
 	return stock.Outcome{}
 }
 
-func (l *Ledger) addLate(d *demand, line *Line) {
+func (l *Ledger) addLate(d *demand, line *stock.Wanted) {
 	v, _ := l.findVariant(line.Variant)
 	d.takes = plus(d.takes, portions{{v, line.Qty}})
 	d.units += line.Qty

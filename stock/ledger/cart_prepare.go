@@ -19,7 +19,7 @@ type Ask struct {
 	Order stock.OrderID
 	User  string
 	// Lines are all lines of the SKU. Only the units that the order lacks must be available.
-	Lines []Line
+	Lines []stock.Wanted
 	// Ticket is needed only if the order has no units of the SKU.
 	Ticket *stock.Ticket
 }
@@ -94,7 +94,7 @@ func (q *Check) answer(a *Admission, l *Ledger, clock stock.Time, _ *Flight) (Ac
 }
 
 func (a *Ask) leavesChoice() bool {
-	return slices.ContainsFunc(a.Lines, func(line Line) bool { return line.Optional || len(line.AnyOf) > 0 })
+	return slices.ContainsFunc(a.Lines, func(line stock.Wanted) bool { return line.Optional || len(line.AnyOf) > 0 })
 }
 
 // yes returns a vote for the commit, with the pick of a record.

@@ -28,7 +28,7 @@ type quantities map[string]int64
 func changeQty(id stock.OrderID, sku string, revision, qty int64) *BeginChange {
 	return &BeginChange{
 		Meta: Meta{Key: fmt.Sprint(id, revision, qty)}, Order: id, Revision: revision,
-		Plan: Plan{Parts: []stock.WantedPart{{Address: stock.Address{SKU: sku, Number: id.SKU}, Lines: []Line{{SKU: sku, Qty: qty}}}}},
+		Plan: Plan{Parts: []stock.WantedPart{{Address: stock.Address{SKU: sku, Number: id.SKU}, Lines: []stock.Wanted{{SKU: sku, Qty: qty}}}}},
 	}
 }
 
@@ -65,7 +65,7 @@ func (n *entryNode) want(r Request, code stock.Code) stock.Outcome {
 // plan is step 1, without the refusals.
 func (n *entryNode) plan(lines quantities) (p Plan) {
 	for _, sku := range slices.Sorted(maps.Keys(lines)) {
-		p.Parts = append(p.Parts, stock.WantedPart{Address: n.ledger(sku).address(), Lines: []Line{{SKU: sku, Qty: lines[sku]}}})
+		p.Parts = append(p.Parts, stock.WantedPart{Address: n.ledger(sku).address(), Lines: []stock.Wanted{{SKU: sku, Qty: lines[sku]}}})
 	}
 	return p
 }

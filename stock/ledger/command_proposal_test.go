@@ -342,9 +342,9 @@ func everyCommand() Proposal {
 func lineCommands(meta func(key string) Meta, id stock.OrderID) []Command {
 	const until = 1_700_000_000_000
 	own, other := stock.Address{SKU: "cap", Number: 70_000}, stock.Address{SKU: "gig", Number: 3}
-	seats := []Line{{SKU: "gig", AnyOf: []string{"stalls", "B1"}, Qty: 2, Amount: stock.AmountOf(9000)}, {SKU: "gig", Variant: "F12", Ref: "child", Qty: 1}}
+	seats := []stock.Wanted{{SKU: "gig", AnyOf: []string{"stalls", "B1"}, Qty: 2, Amount: stock.AmountOf(9000)}, {SKU: "gig", Variant: "F12", Ref: "child", Qty: 1}}
 	plan := Plan{
-		Parts:   []stock.WantedPart{{Address: own, Lines: []Line{{SKU: "cap", Qty: 2}}}, {Address: other, Lines: seats}},
+		Parts:   []stock.WantedPart{{Address: own, Lines: []stock.Wanted{{SKU: "cap", Qty: 2}}}, {Address: other, Lines: seats}},
 		Dropped: []stock.DroppedLine{{SKU: "socks", Variant: "42", Ref: "gift", Code: stock.SoldOut}}, HoldTTLMS: 60_000, MaxHoldMS: 120_000,
 	}
 	pick := stock.Contents{Lines: []stock.Line{{Address: other, Variant: "B1", Qty: 2, Amount: stock.AmountOf(9000)}}}

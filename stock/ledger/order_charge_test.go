@@ -160,12 +160,12 @@ func TestCouponsComeBackWithTheLastGoods(t *testing.T) {
 	begin := n.placement("ann", "k", quantities{"a": 1, "b": 1, "c": 1})
 	free := stock.AmountOf(0)
 	saving := stock.DiscountsOf([]stock.Discount{{Promotion: "sale", Amount: 4}})
-	begin.Plan.Parts[0].Lines = []Line{
+	begin.Plan.Parts[0].Lines = []stock.Wanted{
 		{SKU: "a", Qty: 2, UnitPrice: stock.AmountOf(50), Discounts: saving, Amount: stock.AmountOf(96)},
 		{SKU: "a", Qty: 1, Kind: stock.KindGift, Ref: "extra", Amount: free},
 	}
-	begin.Plan.Parts[1].Lines = []Line{{SKU: "b", Qty: 4, Kind: stock.KindCoupon, Ref: "sale", Amount: free}}
-	begin.Plan.Parts[2].Lines = []Line{{SKU: "c", Qty: 1, Kind: stock.KindCoupon, Ref: "extra", Amount: free}}
+	begin.Plan.Parts[1].Lines = []stock.Wanted{{SKU: "b", Qty: 4, Kind: stock.KindCoupon, Ref: "sale", Amount: free}}
+	begin.Plan.Parts[2].Lines = []stock.Wanted{{SKU: "c", Qty: 1, Kind: stock.KindCoupon, Ref: "extra", Amount: free}}
 	id := n.run(begin).Order.ID
 	n.run(&Pay{Order: id, PaymentID: "p", Amount: stock.AmountOf(96)})
 

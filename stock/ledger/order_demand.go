@@ -25,7 +25,7 @@ type demand struct {
 	// A Place of one line may have only the name of its variant. Any other demand has lines; see
 	// setLines.
 	name    string
-	lines   []Line
+	lines   []stock.Wanted
 	has     portions
 	counted int64
 	// user is valid only if known is set.
@@ -53,7 +53,7 @@ type demand struct {
 	named, lacks portions
 	// anyOf is the line with any_of, or nil. Its picks are in the order of its sources. They
 	// are nil if onlyPick has set variant instead.
-	anyOf   *Line
+	anyOf   *stock.Wanted
 	sources []source
 	picks   []portion
 	// takes has all units that a cart's step must take.

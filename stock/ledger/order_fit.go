@@ -18,14 +18,14 @@ import (
 
 // setLines gives the demand all lines that the order is to have of the SKU, and the units that it
 // has. The counted sum is lower than theirs while a change of variant is undecided.
-func (d *demand) setLines(lines []Line, has portions, counted int64) {
+func (d *demand) setLines(lines []stock.Wanted, has portions, counted int64) {
 	d.has = has
 	d.counted = counted
 	d.rise = len(has) > 0
 	d.want(lines)
 }
 
-func (d *demand) want(lines []Line) {
+func (d *demand) want(lines []stock.Wanted) {
 	d.lines = lines
 	d.qty = 0
 	d.derived = 0
@@ -49,8 +49,8 @@ func (d *demand) hasOptional() bool {
 
 // withOptional returns the required lines and the chosen optional ones. Any other line has only the
 // units that it had.
-func withOptional(requested []Line, chosen *[stock.MaxLines]bool) []Line {
-	lines := make([]Line, 0, len(requested))
+func withOptional(requested []stock.Wanted, chosen *[stock.MaxLines]bool) []stock.Wanted {
+	lines := make([]stock.Wanted, 0, len(requested))
 	for i, line := range requested {
 		if line.MayDrop() && !chosen[i] {
 			line.Qty = line.Had
@@ -103,7 +103,7 @@ func dropsLine(code stock.Code) bool {
 }
 
 // optionalInTurn returns the positions of the lines that may be dropped, with any_of last.
-func optionalInTurn(lines []Line) []int {
+func optionalInTurn(lines []stock.Wanted) []int {
 	var named, picking []int
 	for i := range lines {
 		switch {
@@ -177,7 +177,7 @@ func (l *Ledger) resolve(d *demand) stock.Outcome {
 }
 
 // resolveLine adds a line to the demand's named units or sources, or returns its unknown name.
-func (l *Ledger) resolveLine(d *demand, line *Line) (name string, found bool) {
+func (l *Ledger) resolveLine(d *demand, line *stock.Wanted) (name string, found bool) {
 	if !line.Picks() {
 		d.variant, found = l.findVariant(line.Variant)
 		d.named.add(d.variant, line.Qty)
@@ -459,7 +459,7 @@ func (l *Ledger) pickFrom(d *demand, p *picker, v variant) {
 		p.lines++
 		return
 	}
-	sameLine := func(line Line) bool {
+	sameLine := func(line stock.Wanted) bool {
 		return line.Variant == l.variantName(v) && line.Kind == d.anyOf.Kind && line.Ref == d.anyOf.Ref
 	}
 	switch i := slices.IndexFunc(d.lines, sameLine); {
@@ -531,7 +531,7 @@ func (l *Ledger) explainStock(code stock.Code, d *demand) stock.Outcome {
 	}
 	detail.Variant = l.variantName(d.variant)
 	detail.OthersSell = l.balance.Takeable() > 0
-	if i := slices.IndexFunc(d.lines, func(line Line) bool { return line.Variant == detail.Variant }); i >= 0 {
+	if i := slices.IndexFunc(d.lines, func(line stock.Wanted) bool { return line.Variant == detail.Variant }); i >= 0 {
 		detail.Ref = strings.Clone(d.lines[i].Ref) // The ledger may remember the refusal.
 	}
 	return stock.Outcome{Code: code, Detail: detail}

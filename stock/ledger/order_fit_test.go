@@ -16,7 +16,7 @@ import (
 )
 
 // withLines gives an order lines, whose quantity defaults to 1.
-func withLines(c *Place, lines ...Line) *Place {
+func withLines(c *Place, lines ...stock.Wanted) *Place {
 	lines = slices.Clone(lines)
 	for i := range lines {
 		lines[i].SKU = c.SKU
@@ -30,7 +30,7 @@ func withLines(c *Place, lines ...Line) *Place {
 	return c
 }
 
-func anyLine(qty int64, names ...string) Line { return Line{AnyOf: names, Qty: qty} }
+func anyLine(qty int64, names ...string) stock.Wanted { return stock.Wanted{AnyOf: names, Qty: qty} }
 
 // hall has the seats c, a and b in the group front, and three units of back. After the test, its
 // state must survive a snapshot.
@@ -62,12 +62,12 @@ func newHall(t *testing.T, change func(*Create)) hall {
 	return h
 }
 
-func (h hall) place(lines ...Line) *Place {
+func (h hall) place(lines ...stock.Wanted) *Place {
 	h.keys++
 	return withLines(order("tea", "ada", fmt.Sprint("k", h.keys), 1), lines...)
 }
 
-func (h hall) placeWith(o PlaceOptions, lines ...Line) *Place {
+func (h hall) placeWith(o PlaceOptions, lines ...stock.Wanted) *Place {
 	c := h.place(lines...)
 	o.Lines = c.Options.orZero().Lines
 	c.Options = &o
@@ -77,7 +77,7 @@ func (h hall) placeWith(o PlaceOptions, lines ...Line) *Place {
 // change gives an order the one line.
 func (h hall) change(o *stock.Order, variant string, qty int64) *BeginChange {
 	h.keys++
-	part := stock.WantedPart{Address: h.ledger.address(), Lines: []Line{{SKU: "tea", Variant: variant, Qty: qty}}}
+	part := stock.WantedPart{Address: h.ledger.address(), Lines: []stock.Wanted{{SKU: "tea", Variant: variant, Qty: qty}}}
 	return &BeginChange{Meta: Meta{Key: fmt.Sprint("k", h.keys)}, Order: o.ID, Revision: o.Revision(), Plan: Plan{Parts: []stock.WantedPart{part}}}
 }
 
@@ -108,29 +108,29 @@ func (h hall) expect(now stock.Time, r Request, want string) stock.Outcome {
 
 func TestLinesFitTheStock(t *testing.T) {
 	for name, c := range map[string]struct {
-		lines []Line
+		lines []stock.Wanted
 		want  string
 	}{
-		"no variant":             {[]Line{{}}, "invalid_value variant"},
-		"group as variant":       {[]Line{{Variant: "front"}}, "variant_not_found front"},
-		"unknown in any_of":      {[]Line{anyLine(1, "a", "z")}, "variant_not_found z"},
-		"refs share a variant":   {[]Line{{Variant: "a", Ref: "X"}, {Variant: "a", Ref: "Y"}}, "insufficient_stock a X"},
-		"order of creation":      {[]Line{anyLine(1, "front")}, "c=1"},
-		"in turn":                {[]Line{anyLine(4, "back", "front")}, "back=3 c=1"},
-		"named first":            {[]Line{anyLine(1, "front"), {Variant: "c"}}, "a=1 c=1"},
-		"named leave too few":    {[]Line{anyLine(3, "front"), {Variant: "c"}}, "insufficient_stock"},
-		"overlap picked once":    {[]Line{anyLine(2, "c", "front")}, "a=1 c=1"},
-		"overlap counted once":   {[]Line{anyLine(4, "c", "front", "front")}, "insufficient_stock"},
-		"pick joins named line":  {[]Line{anyLine(2, "back"), {Variant: "back"}}, "back=3"},
-		"pick at the same price": {[]Line{{AnyOf: []string{"back"}, Qty: 2, Amount: stock.AmountOf(20)}, {Variant: "back", Amount: stock.AmountOf(10)}}, "back=3:30"},
-		"pick after rounding":    {[]Line{{AnyOf: []string{"back"}, Qty: 2, Amount: stock.AmountOf(19)}, {Variant: "back", Amount: stock.AmountOf(10)}}, "back=3:29"},
-		"pick at another price":  {[]Line{{AnyOf: []string{"back"}, Amount: stock.AmountOf(20)}, {Variant: "back", Amount: stock.AmountOf(10)}}, "invalid_value lines back"},
-		"pick without a price":   {[]Line{anyLine(1, "back"), {Variant: "back", Amount: stock.AmountOf(0)}}, "invalid_value lines back"},
-		"amount by units":        {[]Line{{AnyOf: []string{"a", "back"}, Qty: 3, Amount: stock.AmountOf(100)}}, "a=1:33 back=2:67"},
-		"max_qty of the sum":     {[]Line{anyLine(3, "front"), {Variant: "back", Qty: 3}}, "qty_above_max"},
-		"optional served first":  {[]Line{anyLine(1, "front"), {Variant: "c", Optional: true}}, "a=1 c=1"},
-		"optional yields":        {[]Line{anyLine(3, "front"), {Variant: "c", Optional: true}}, "a=1 b=1 c=1 c=insufficient_stock"},
-		"optional unknown":       {[]Line{{Variant: "a"}, {Variant: "z", Optional: true}}, "a=1 z=variant_not_found"},
+		"no variant":             {[]stock.Wanted{{}}, "invalid_value variant"},
+		"group as variant":       {[]stock.Wanted{{Variant: "front"}}, "variant_not_found front"},
+		"unknown in any_of":      {[]stock.Wanted{anyLine(1, "a", "z")}, "variant_not_found z"},
+		"refs share a variant":   {[]stock.Wanted{{Variant: "a", Ref: "X"}, {Variant: "a", Ref: "Y"}}, "insufficient_stock a X"},
+		"order of creation":      {[]stock.Wanted{anyLine(1, "front")}, "c=1"},
+		"in turn":                {[]stock.Wanted{anyLine(4, "back", "front")}, "back=3 c=1"},
+		"named first":            {[]stock.Wanted{anyLine(1, "front"), {Variant: "c"}}, "a=1 c=1"},
+		"named leave too few":    {[]stock.Wanted{anyLine(3, "front"), {Variant: "c"}}, "insufficient_stock"},
+		"overlap picked once":    {[]stock.Wanted{anyLine(2, "c", "front")}, "a=1 c=1"},
+		"overlap counted once":   {[]stock.Wanted{anyLine(4, "c", "front", "front")}, "insufficient_stock"},
+		"pick joins named line":  {[]stock.Wanted{anyLine(2, "back"), {Variant: "back"}}, "back=3"},
+		"pick at the same price": {[]stock.Wanted{{AnyOf: []string{"back"}, Qty: 2, Amount: stock.AmountOf(20)}, {Variant: "back", Amount: stock.AmountOf(10)}}, "back=3:30"},
+		"pick after rounding":    {[]stock.Wanted{{AnyOf: []string{"back"}, Qty: 2, Amount: stock.AmountOf(19)}, {Variant: "back", Amount: stock.AmountOf(10)}}, "back=3:29"},
+		"pick at another price":  {[]stock.Wanted{{AnyOf: []string{"back"}, Amount: stock.AmountOf(20)}, {Variant: "back", Amount: stock.AmountOf(10)}}, "invalid_value lines back"},
+		"pick without a price":   {[]stock.Wanted{anyLine(1, "back"), {Variant: "back", Amount: stock.AmountOf(0)}}, "invalid_value lines back"},
+		"amount by units":        {[]stock.Wanted{{AnyOf: []string{"a", "back"}, Qty: 3, Amount: stock.AmountOf(100)}}, "a=1:33 back=2:67"},
+		"max_qty of the sum":     {[]stock.Wanted{anyLine(3, "front"), {Variant: "back", Qty: 3}}, "qty_above_max"},
+		"optional served first":  {[]stock.Wanted{anyLine(1, "front"), {Variant: "c", Optional: true}}, "a=1 c=1"},
+		"optional yields":        {[]stock.Wanted{anyLine(3, "front"), {Variant: "c", Optional: true}}, "a=1 b=1 c=1 c=insufficient_stock"},
+		"optional unknown":       {[]stock.Wanted{{Variant: "a"}, {Variant: "z", Optional: true}}, "a=1 z=variant_not_found"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			h := newHall(t, func(c *Create) { c.Spec.MaxQty = 5 })
@@ -147,8 +147,8 @@ func TestLinesFitTheStock(t *testing.T) {
 }
 
 func TestLinesAreNormalized(t *testing.T) {
-	long := Line{SKU: strings.Repeat("s", 128), Variant: strings.Repeat("v", 128), Ref: strings.Repeat("€", 21), Qty: 1, Amount: stock.AmountOf(1)}
-	for want, lines := range map[string][]Line{
+	long := stock.Wanted{SKU: strings.Repeat("s", 128), Variant: strings.Repeat("v", 128), Ref: strings.Repeat("€", 21), Qty: 1, Amount: stock.AmountOf(1)}
+	for want, lines := range map[string][]stock.Wanted{
 		"twice, with an amount":    {long, long},
 		"second line with any_of":  {anyLine(1, "a"), anyLine(1, "b")},
 		"either variant or any_of": {{Variant: "a", AnyOf: []string{"b"}, Qty: 1}},
@@ -158,8 +158,8 @@ func TestLinesAreNormalized(t *testing.T) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
-	got, _ := NormalizeLines([]Line{{Qty: 1, Optional: true}, {Ref: "x", Qty: 1}, {Qty: 2}})
-	if !reflect.DeepEqual(got, []Line{{Qty: 3}, {Ref: "x", Qty: 1}}) {
+	got, _ := NormalizeLines([]stock.Wanted{{Qty: 1, Optional: true}, {Ref: "x", Qty: 1}, {Qty: 2}})
+	if !reflect.DeepEqual(got, []stock.Wanted{{Qty: 3}, {Ref: "x", Qty: 1}}) {
 		t.Errorf("got %+v", got)
 	}
 }
@@ -171,13 +171,13 @@ func TestLinesOfAPickAreBounded(t *testing.T) {
 			c.Variants = append(c.Variants, stock.VariantSpec{Name: fmt.Sprint(i), Group: "front", Stock: 1})
 		}
 	})
-	h.expect(2, h.place(anyLine(stock.MaxLines, "front"), Line{Variant: "back"}), "invalid_value any_of")
-	h.want(2, h.place(anyLine(stock.MaxLines, "back", "front"), Line{Variant: "back", Qty: 2}), stock.OK)
+	h.expect(2, h.place(anyLine(stock.MaxLines, "front"), stock.Wanted{Variant: "back"}), "invalid_value any_of")
+	h.want(2, h.place(anyLine(stock.MaxLines, "back", "front"), stock.Wanted{Variant: "back", Qty: 2}), stock.OK)
 }
 
 func TestLinesAreKeyedByTheRequest(t *testing.T) {
 	h := newHall(t, nil)
-	keyed := func(lines ...Line) *Place { return withLines(order("tea", "ada", "key", 1), lines...) }
+	keyed := func(lines ...stock.Wanted) *Place { return withLines(order("tea", "ada", "key", 1), lines...) }
 	o := h.expect(2, keyed(anyLine(1, "front")), "c=1").Order
 	if o.Cart != nil {
 		t.Error("one picked variant has a cart")
@@ -185,8 +185,8 @@ func TestLinesAreKeyedByTheRequest(t *testing.T) {
 	for range 2 {
 		h.expect(2, keyed(anyLine(1, "front")), "c=1")
 		h.expect(2, keyed(anyLine(1, "c")), "idempotency_key_reused any_of")
-		h.expect(2, keyed(Line{Variant: "c"}), "idempotency_key_reused variant,any_of")
-		h.expect(2, keyed(Line{Variant: "c", Ref: "X"}), "idempotency_key_reused lines")
+		h.expect(2, keyed(stock.Wanted{Variant: "c"}), "idempotency_key_reused variant,any_of")
+		h.expect(2, keyed(stock.Wanted{Variant: "c", Ref: "X"}), "idempotency_key_reused lines")
 		o = h.expect(2, h.change(o, "back", 2), "back=2").Order
 	}
 }
@@ -195,30 +195,30 @@ func TestLinesAreReturnedInEveryMode(t *testing.T) {
 	for _, mode := range []stock.Mode{stock.ModeHold, stock.ModeOnOrder, stock.ModeOnPayment} {
 		h := newHall(t, func(c *Create) { c.Spec.Mode = mode })
 		const lines = "a=1 back=1:5000 backX=1:1000"
-		adult := Line{Variant: "back", Amount: stock.AmountOf(5000)}
-		child := Line{Variant: "back", Ref: "X", Amount: stock.AmountOf(1000)}
-		id := h.expect(2, h.place(adult, child, Line{Variant: "a"}), lines).Order.ID
+		adult := stock.Wanted{Variant: "back", Amount: stock.AmountOf(5000)}
+		child := stock.Wanted{Variant: "back", Ref: "X", Amount: stock.AmountOf(1000)}
+		id := h.expect(2, h.place(adult, child, stock.Wanted{Variant: "a"}), lines).Order.ID
 		h.expect(3, &Confirm{Order: id, PaymentID: "p"}, lines)
 		h.expect(4, &Return{Order: id, SKU: "tea"}, "invalid_value variant")
 		h.expect(4, &Return{Order: id, Variant: "back"}, "invalid_value ref")
 		h.expect(4, &Return{Order: id, Variant: "a", Ref: new("X")}, "invalid_value ref")
-		for _, line := range []Line{child, adult, child} {
+		for _, line := range []stock.Wanted{child, adult, child} {
 			c := &Return{Meta: Meta{Key: "r" + line.Ref}, Order: id, Variant: "back", Ref: &line.Ref, Restock: true}
 			if got := h.expect(4, c, lines).RefundAmount; got != line.Amount {
 				t.Errorf("%v: refunded %v, want %v", mode, got, line.Amount)
 			}
 		}
 		h.expect(4, &Return{Meta: Meta{Key: "r"}, Order: id, Variant: "back", Restock: true}, "idempotency_key_reused ref")
-		h.expect(5, h.place(Line{Variant: "back", Qty: 3}), "back=3")
-		h.expect(5, h.place(Line{Variant: "a"}), "sold_out a")
+		h.expect(5, h.place(stock.Wanted{Variant: "back", Qty: 3}), "back=3")
+		h.expect(5, h.place(stock.Wanted{Variant: "a"}), "sold_out a")
 	}
 }
 
 func TestLinesArePaidWholeOrNotAtAll(t *testing.T) {
 	for mode, now := range map[stock.Mode]stock.Time{stock.ModeOnPayment: 3, stock.ModeHold: 2000} {
 		h := newHall(t, func(c *Create) { c.Spec.Mode, c.Spec.LatePaymentMS = mode, 9000 })
-		both := h.expect(2, h.place(Line{Variant: "a"}, Line{Variant: "b"}), "a=1 b=1").Order.ID
-		other := h.apply(now, h.place(Line{Variant: "b"})).Order.ID
+		both := h.expect(2, h.place(stock.Wanted{Variant: "a"}, stock.Wanted{Variant: "b"}), "a=1 b=1").Order.ID
+		other := h.apply(now, h.place(stock.Wanted{Variant: "b"})).Order.ID
 		h.want(now, &Confirm{Order: other, PaymentID: "p"}, stock.OK)
 		if h.want(now, &Pay{Order: both, PaymentID: "q"}, stock.OK).Refund == nil || h.ledger.balance.Sold() != 1 {
 			t.Errorf("%v: the payment took units", mode)
@@ -232,8 +232,8 @@ func TestLinesArePaidWholeOrNotAtAll(t *testing.T) {
 
 func TestLinesCountAsASumInAWave(t *testing.T) {
 	h := newHall(t, func(c *Create) { c.Spec.Waves = stock.WavesOf(stock.Wave{Name: "w", Relative: true, Cap: 2}) })
-	h.expect(2, h.placeWith(PlaceOptions{Wave: "w"}, Line{Variant: "a"}, anyLine(2, "back")), "wave_sold_out")
-	o := h.expect(2, h.placeWith(PlaceOptions{Wave: "w"}, Line{Variant: "a"}, Line{Variant: "b"}), "a=1 b=1").Order
+	h.expect(2, h.placeWith(PlaceOptions{Wave: "w"}, stock.Wanted{Variant: "a"}, anyLine(2, "back")), "wave_sold_out")
+	o := h.expect(2, h.placeWith(PlaceOptions{Wave: "w"}, stock.Wanted{Variant: "a"}, stock.Wanted{Variant: "b"}), "a=1 b=1").Order
 	o = h.expect(2, h.change(o, "back", 2), "back=2").Order
 	o = h.expect(2, h.change(o, "c", 1), "c=1").Order
 	o = h.expect(2, h.change(o, "back", 2), "back=2").Order
@@ -247,16 +247,16 @@ func TestLinesLeaveEntriesTheirVariant(t *testing.T) {
 	h := newHall(t, func(c *Create) { c.Spec.ClosesAt = 9000 })
 	wait := PlaceOptions{Waitlist: true}
 	h.expect(2, h.placeWith(wait, anyLine(1, "front")), "invalid_value any_of")
-	h.expect(2, h.placeWith(wait, Line{Variant: "a"}, Line{Variant: "b"}), "invalid_value lines")
-	o := h.expect(2, h.place(Line{Variant: "back"}), "back=1").Order
-	h.expect(2, h.placeWith(wait, Line{Variant: "back", Ref: "X", Qty: 3}), "backX=3")
+	h.expect(2, h.placeWith(wait, stock.Wanted{Variant: "a"}, stock.Wanted{Variant: "b"}), "invalid_value lines")
+	o := h.expect(2, h.place(stock.Wanted{Variant: "back"}), "back=1").Order
+	h.expect(2, h.placeWith(wait, stock.Wanted{Variant: "back", Ref: "X", Qty: 3}), "backX=3")
 	other := h.expect(2, h.place(anyLine(1, "back", "front")), "c=1").Order
 	h.expect(2, h.place(anyLine(3, "back", "front")), "entries_waiting")
 	h.expect(2, h.change(other, "back", 1), "entries_waiting back")
 	h.want(3, &Cancel{Order: o.ID}, stock.OK)
 	h.apply(3, &Expire{SKU: "tea"})
-	h.expect(3, h.place(Line{Variant: "back"}), "sold_out_pending back")
-	h.expect(3, h.placeWith(wait, Line{Variant: "back", Ref: "Y"}), "backY=1")
+	h.expect(3, h.place(stock.Wanted{Variant: "back"}), "sold_out_pending back")
+	h.expect(3, h.placeWith(wait, stock.Wanted{Variant: "back", Ref: "Y"}), "backY=1")
 }
 
 func TestLinesOfAWinnerKeepTheirVariant(t *testing.T) {
@@ -265,7 +265,7 @@ func TestLinesOfAWinnerKeepTheirVariant(t *testing.T) {
 		c.Spec.DrawAt, c.Spec.ClosesAt = 100, 9000
 		c.Seed = stock.Hash{1}
 	})
-	o := h.expect(2, h.place(Line{Variant: "back", Qty: 2}), "back=2").Order
+	o := h.expect(2, h.place(stock.Wanted{Variant: "back", Qty: 2}), "back=2").Order
 	h.apply(100, &Expire{SKU: "tea"})
 	h.expect(100, h.change(o, "a", 1), "invalid_value variant")
 	h.expect(100, h.change(o, "back", 1), "back=1")
@@ -273,24 +273,24 @@ func TestLinesOfAWinnerKeepTheirVariant(t *testing.T) {
 
 func TestLinesAreRefusedWithTheirOwnStock(t *testing.T) {
 	h := newHall(t, nil)
-	h.want(2, h.place(Line{Variant: "back"}), stock.OK)
+	h.want(2, h.place(stock.Wanted{Variant: "back"}), stock.OK)
 	first := h.want(3, h.place(anyLine(2, "front")), stock.OK).Order.ID
-	h.want(4, h.place(Line{Variant: "b"}), stock.OK)
-	check := func(line Line, held int64, at stock.Time, everyone bool) {
+	h.want(4, h.place(stock.Wanted{Variant: "b"}), stock.OK)
+	check := func(line stock.Wanted, held int64, at stock.Time, everyone bool) {
 		t.Helper()
 		out := h.want(5, h.place(line), stock.SoldOutPending)
 		if out.Detail.Held != held || out.Detail.NextReleaseAt != at || out.RefusesEveryone() != everyone {
 			t.Errorf("%+v: %+v", line, out.Detail)
 		}
 	}
-	check(Line{Variant: "b"}, 1, 1004, false)
+	check(stock.Wanted{Variant: "b"}, 1, 1004, false)
 	check(anyLine(1, "b", "front"), 3, 1003, false)
 	h.want(5, &Confirm{Order: first, PaymentID: "p"}, stock.OK)
-	h.want(5, h.place(Line{Variant: "back", Qty: 2}), stock.OK)
+	h.want(5, h.place(stock.Wanted{Variant: "back", Qty: 2}), stock.OK)
 	check(anyLine(1, "front"), 1, 1004, true)
 	// The hold of another variant is due, which must not park the order.
-	h.expect(1002, h.place(Line{Variant: "b"}), "sold_out_pending b")
-	if action, _ := h.admission.Admit(h.ledger, 1004, &Flight{Req: h.place(Line{Variant: "b"})}); action != Park {
+	h.expect(1002, h.place(stock.Wanted{Variant: "b"}), "sold_out_pending b")
+	if action, _ := h.admission.Admit(h.ledger, 1004, &Flight{Req: h.place(stock.Wanted{Variant: "b"})}); action != Park {
 		t.Errorf("the order for a due hold got action %v", action)
 	}
 }
@@ -301,11 +301,11 @@ func TestLinesWaitForADueHoldBeyondTheBatch(t *testing.T) {
 		settings := stock.DefaultSettings()
 		settings.ExpiryBatch = 2
 		h.apply(1, &SetSettings{Meta: Meta{Key: "s"}, Settings: settings})
-		expired := h.apply(1, h.place(Line{Variant: "a"})).Order.ID
+		expired := h.apply(1, h.place(stock.Wanted{Variant: "a"})).Order.ID
 		for _, name := range []string{"b", "c", "a"} {
-			h.apply(2000, h.place(Line{Variant: name}))
+			h.apply(2000, h.place(stock.Wanted{Variant: name}))
 		}
-		var c Command = h.place(Line{Variant: "a"})
+		var c Command = h.place(stock.Wanted{Variant: "a"})
 		if late {
 			c = &Pay{Order: expired, PaymentID: "p"}
 		}
@@ -320,13 +320,13 @@ func TestLinesWaitForADueHoldBeyondTheBatch(t *testing.T) {
 func TestLinesWaitOnlyForTheirPreparedUnits(t *testing.T) {
 	h := newHall(t, nil)
 	h.want(2, h.place(anyLine(2, "front")), stock.OK)
-	ask := Ask{Order: stock.OrderID{SKU: 9, Counter: 1}, User: "bob", Lines: []Line{{SKU: "tea", Variant: "b", Qty: 1}}}
+	ask := Ask{Order: stock.OrderID{SKU: 9, Counter: 1}, User: "bob", Lines: []stock.Wanted{{SKU: "tea", Variant: "b", Qty: 1}}}
 	h.want(2, &Prepare{To: h.ledger.address(), Ask: ask, Seq: 1, Until: 5000}, stock.OK)
-	h.expect(3, h.place(Line{Variant: "a"}), "sold_out_pending a")
-	h.expect(3, h.place(Line{Variant: "b"}), "busy")
+	h.expect(3, h.place(stock.Wanted{Variant: "a"}), "sold_out_pending a")
+	h.expect(3, h.place(stock.Wanted{Variant: "b"}), "busy")
 	h.expect(3, h.place(anyLine(1, "front")), "busy")
 	h.expect(3, h.place(anyLine(2, "front")), "sold_out_pending")
-	h.expect(3, h.place(Line{Variant: "back"}, Line{Variant: "b", Optional: true}), "busy")
+	h.expect(3, h.place(stock.Wanted{Variant: "back"}, stock.Wanted{Variant: "b", Optional: true}), "busy")
 }
 
 func TestLinesArePausedByVariant(t *testing.T) {
@@ -336,22 +336,22 @@ func TestLinesArePausedByVariant(t *testing.T) {
 	})
 	queue := h.ledger.queue.Queue.ID
 	h.apply(2, &AdvanceQueue{SKU: "tea", Queue: queue, Size: 1, Close: true, Serving: stock.QueuePosition{Cohort: 1}})
-	try := func(now stock.Time, line Line, want string) {
+	try := func(now stock.Time, line stock.Wanted, want string) {
 		t.Helper()
 		c := h.place(line)
 		c.Ticket = &stock.Ticket{Queue: queue}
 		h.expect(now, c, want)
 	}
-	try(2, Line{Variant: "a", Qty: 2}, "insufficient_stock a")
+	try(2, stock.Wanted{Variant: "a", Qty: 2}, "insufficient_stock a")
 	try(2, anyLine(2, "b"), "insufficient_stock")
-	try(2, Line{Variant: "b"}, "b=1")
-	try(2, Line{Variant: "a"}, "rate_limited")
-	try(2, Line{Variant: "a", Ref: "X"}, "rate_limited")
+	try(2, stock.Wanted{Variant: "b"}, "b=1")
+	try(2, stock.Wanted{Variant: "a"}, "rate_limited")
+	try(2, stock.Wanted{Variant: "a", Ref: "X"}, "rate_limited")
 	try(2, anyLine(1, "back"), "rate_limited")
 	if len(h.admission.queue.refused) != 0 {
 		t.Error("a user who has ordered another variant counts as retrying")
 	}
-	try(2+RetryIntervalMS, Line{Variant: "a"}, "a=1")
+	try(2+RetryIntervalMS, stock.Wanted{Variant: "a"}, "a=1")
 }
 
 func TestHeapOfASoldOrder(t *testing.T) {
@@ -361,9 +361,9 @@ func TestHeapOfASoldOrder(t *testing.T) {
 	const orders = 125_000
 	for _, c := range []struct {
 		ledger func() *Ledger
-		line   Line
+		line   stock.Wanted
 		limit  float64
-	}{{bigLedger, Line{}, 64}, {sizesLedger, Line{Variant: "7"}, 72}, {sizesLedger, anyLine(1, "7"), 72}} {
+	}{{bigLedger, stock.Wanted{}, 64}, {sizesLedger, stock.Wanted{Variant: "7"}, 72}, {sizesLedger, anyLine(1, "7"), 72}} {
 		l := fillLedger(t, c.ledger(), c.line, orders, 1, true, numbered)
 		// Freeing the ledger shows its size, without what the runtime has allocated meanwhile.
 		runtime.GC() // A sync.Pool keeps its contents for one collection.
@@ -384,7 +384,7 @@ func TestOtherVariantsAreNotDecodedOrCollected(t *testing.T) {
 			c.Variants = append(c.Variants, stock.VariantSpec{Name: fmt.Sprint("s", i), Stock: 2})
 		}
 	})
-	held := h.want(2, h.place(Line{Variant: "a", Ref: "x"}), stock.OK).Order
+	held := h.want(2, h.place(stock.Wanted{Variant: "a", Ref: "x"}), stock.OK).Order
 	h.want(3, &Upsert{SKU: "tea", Variants: []UpsertVariant{{Name: "a", Count: &balance.Count{At: 3}}}}, stock.OK)
 	seat, _ := h.ledger.findVariant("a")
 	read := func() {
@@ -396,10 +396,10 @@ func TestOtherVariantsAreNotDecodedOrCollected(t *testing.T) {
 	}
 	alone := testing.AllocsPerRun(20, read)
 	for i := range others {
-		line := Line{SKU: "tea", Variant: fmt.Sprint("s", i), Ref: "x", Qty: 1}
+		line := stock.Wanted{SKU: "tea", Variant: fmt.Sprint("s", i), Ref: "x", Qty: 1}
 		h.want(4, h.place(line), stock.OK)
 		id := stock.OrderID{SKU: held.ID.SKU + 1, Counter: uint64(i + 1)}
-		h.want(4, &Prepare{To: h.ledger.address(), Ask: Ask{Order: id, User: "bob", Lines: []Line{line}}, Seq: 1, Until: 5000}, stock.OK)
+		h.want(4, &Prepare{To: h.ledger.address(), Ask: Ask{Order: id, User: "bob", Lines: []stock.Wanted{line}}, Seq: 1, Until: 5000}, stock.OK)
 	}
 	if got := testing.AllocsPerRun(20, read); got > alone+2 {
 		t.Errorf("%v allocations, and %v without the other orders", got, alone)

@@ -14,16 +14,13 @@ import (
 	"holdfast/stock/internal/statehash"
 )
 
-// Line is a line as the buyer requests it.
-type Line = stock.Wanted
-
-func compareLines(a, b Line) int {
+func compareLines(a, b stock.Wanted) int {
 	return cmp.Or(strings.Compare(a.SKU, b.SKU), strings.Compare(a.Variant, b.Variant),
 		cmp.Compare(a.Kind, b.Kind), strings.Compare(a.Ref, b.Ref), slices.Compare(a.AnyOf, b.AnyOf))
 }
 
 // describe names the line in a refusal. It shortens the names to keep within stock.MaxReasonBytes.
-func describe(line *Line) string {
+func describe(line *stock.Wanted) string {
 	text := quoteShort(stock.PublicName(line.SKU))
 	if line.Variant != "" {
 		text += " variant " + quoteShort(line.Variant)
@@ -41,13 +38,13 @@ func quoteShort(name string) string {
 
 // NormalizeLines returns the lines sorted, with those of one identity added up. If they are
 // invalid, it returns the Detail.Reason for the field lines instead.
-func NormalizeLines(requested []Line) (lines []Line, problem string) {
+func NormalizeLines(requested []stock.Wanted) (lines []stock.Wanted, problem string) {
 	if len(requested) == 0 || len(requested) > stock.MaxLines {
 		return nil, fmt.Sprintf("must have 1 to %d lines", stock.MaxLines)
 	}
 	sorted := slices.Clone(requested)
 	slices.SortFunc(sorted, compareLines)
-	lines = make([]Line, 0, len(sorted))
+	lines = make([]stock.Wanted, 0, len(sorted))
 	var total lineTotal
 	for i, line := range sorted {
 		if i > 0 && sorted[i-1].SKU != line.SKU {
@@ -81,7 +78,7 @@ type lineTotal struct {
 }
 
 // add returns the reason why the line is invalid beside the earlier ones, or "".
-func (t *lineTotal) add(line *Line) (problem string) {
+func (t *lineTotal) add(line *stock.Wanted) (problem string) {
 	switch {
 	case line.Qty < 1:
 		return "must have a qty of at least 1"
@@ -103,14 +100,14 @@ func (t *lineTotal) add(line *Line) (problem string) {
 	return ""
 }
 
-func codeLines(c *stock.Codec, lines *[]Line) {
+func codeLines(c *stock.Codec, lines *[]stock.Wanted) {
 	for i := range stock.Slice(c, lines, stock.MaxLines) {
 		c.Wanted(&(*lines)[i])
 	}
 }
 
 // SetLines makes c an order of normalized lines, which all have one SKU. It keeps the slice.
-func (c *Place) SetLines(lines []Line) {
+func (c *Place) SetLines(lines []stock.Wanted) {
 	c.SKU = lines[0].SKU
 	c.Variant = ""
 	c.Qty = 0
@@ -128,31 +125,33 @@ func (c *Place) SetLines(lines []Line) {
 }
 
 // isSimple reports whether a row can store the request without a cart.
-func isSimple(lines []Line) bool {
+func isSimple(lines []stock.Wanted) bool {
 	return len(lines) == 1 && lines[0].Ref == "" && !lines[0].Optional && !isPriced(&lines[0])
 }
 
 // isNamed reports whether the request is checked like a plain order, whatever its price.
-func isNamed(lines []Line) bool {
+func isNamed(lines []stock.Wanted) bool {
 	line := &lines[0]
 	plain := line.Ref == "" && !line.Optional && !line.Picks() && line.Kind == stock.KindGoods
 	return len(lines) == 1 && plain && line.Amount.Value() <= stock.MaxAmount
 }
 
-func isPriced(line *Line) bool { return line.UnitPrice.Present() || line.Kind != stock.KindGoods }
+func isPriced(line *stock.Wanted) bool {
+	return line.UnitPrice.Present() || line.Kind != stock.KindGoods
+}
 
 // keyedLine is what an idempotency key covers of a line, besides its SKU.
 type keyedLine struct {
 	variant, ref string
 	qty          int64
 	amount       stock.Amount
-	// anyOf is a digest of Line.AnyOf, or 0. It is short because rows store it. A collision only
+	// anyOf is a digest of Wanted.AnyOf, or 0. It is short because rows store it. A collision only
 	// turns the refusal of a reused key into a replay.
 	anyOf    uint32
 	optional bool
 }
 
-func keyedLineOf(line *Line) keyedLine {
+func keyedLineOf(line *stock.Wanted) keyedLine {
 	k := keyedLine{variant: line.Variant, ref: line.Ref, qty: line.Qty, amount: line.Amount, optional: line.Optional}
 	if line.Picks() {
 		var d statehash.Digest
@@ -170,7 +169,7 @@ func (k keyedLine) digest(earlier uint64, sku string) uint64 {
 	return uint64(d)
 }
 
-func digestLine(earlier uint64, sku string, line *Line) uint64 {
+func digestLine(earlier uint64, sku string, line *stock.Wanted) uint64 {
 	d := statehash.Digest(keyedLineOf(line).digest(earlier, sku))
 	if isPriced(line) {
 		d.Words(uint64(line.Kind), uint64(line.UnitPrice))
@@ -180,7 +179,7 @@ func digestLine(earlier uint64, sku string, line *Line) uint64 {
 }
 
 // DigestLines identifies the normalized lines of a placement for replays.
-func DigestLines(lines []Line) (digest uint64) {
+func DigestLines(lines []stock.Wanted) (digest uint64) {
 	for i := range lines {
 		digest = digestLine(digest, lines[i].SKU, &lines[i])
 	}

@@ -18,8 +18,8 @@ type PlaceOptions struct {
 	// Waitlist turns a refusal for stock into an entry.
 	Waitlist bool
 	// Lines replace the Variant, Qty and Amount of the Place; see Place.SetLines. They all belong
-	// to Place.SKU, whatever Line.SKU is. At least one of them is required.
-	Lines []Line
+	// to Place.SKU, whatever their SKU is. At least one of them is required.
+	Lines []stock.Wanted
 	// Request, unless it is 0, replaces the digest of priced Lines, like BeginPlace.Lines. It
 	// covers what the shop has sent, so a retry is a replay even if its discounts differ (R46).
 	Request uint64

@@ -310,7 +310,7 @@ func TestUsedTicketsAreSparseAndCopiedOnWrite(t *testing.T) {
 	for _, l := range []*Ledger{r.ledger, restored(t, r.book).slots[0].ledger} {
 		for user := range users {
 			c := r.order(fmt.Sprint(user), stock.QueuePosition{})
-			d := l.demandOf(c.Caller, &Ask{User: c.User, Lines: []Line{{Qty: 1}}, Ticket: c.Ticket})
+			d := l.demandOf(c.Caller, &Ask{User: c.User, Lines: []stock.Wanted{{Qty: 1}}, Ticket: c.Ticket})
 			if used := l.ticketUsed(&d); used != (user == 0 || user >= users-2) {
 				t.Fatalf("the ticket of user %d is used: %t", user, used)
 			}

@@ -77,7 +77,7 @@ func TestShadowIDsStayWithTheirKind(t *testing.T) {
 		}
 		other := s.Ledger(ids[1-i].SKU)
 		to := stock.Address{SKU: other.Name(), Number: other.Number()}
-		s.want(stock.SKUNotFound, &ledger.Prepare{To: to, Ask: ledger.Ask{Order: id, User: "ada", Lines: []ledger.Line{{Qty: 1}}}, Seq: 1, Until: s.now + 5})
+		s.want(stock.SKUNotFound, &ledger.Prepare{To: to, Ask: ledger.Ask{Order: id, User: "ada", Lines: []stock.Wanted{{Qty: 1}}}, Seq: 1, Until: s.now + 5})
 		s.want(stock.OrderNotFound, &ledger.Resolve{Status: stock.Status{Order: id, Seq: 1}, Part: stock.Part{Address: to}})
 	}
 }

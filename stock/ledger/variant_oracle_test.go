@@ -62,7 +62,7 @@ func TestPicksOfManySeatsMatchOracle(t *testing.T) {
 	var codes []stock.Code
 	for i, qty := range []int64{101, 100, 99, 12, 11} {
 		c := &ledger.Place{Meta: ledger.Meta{Key: fmt.Sprint(i)}, User: "ada"}
-		c.SetLines([]ledger.Line{{SKU: "gig", AnyOf: []string{"F8", "odd", "even"}, Qty: qty, Amount: stock.AmountOf(1001)}})
+		c.SetLines([]stock.Wanted{{SKU: "gig", AnyOf: []string{"F8", "odd", "even"}, Qty: qty, Amount: stock.AmountOf(1001)}})
 		codes = append(codes, a.applyAt(1, c).Code)
 	}
 	if want := []stock.Code{stock.InvalidValue, stock.OK, stock.OK, stock.InsufficientStock, stock.OK}; a.failure != "" || !slices.Equal(codes, want) {

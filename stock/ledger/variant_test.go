@@ -221,7 +221,7 @@ func TestSumsOfVariantsDoNotOverflow(t *testing.T) {
 func TestEntryReportsThePreparedUnitsOfItsVariant(t *testing.T) {
 	w := warehouseOf(t, teaInSizes())
 	w.RecordEvents()
-	ask := Ask{Order: stock.OrderID{SKU: 9, Counter: 1}, User: "ada", Lines: []Line{{SKU: "tea", Variant: "S", Qty: 2}}}
+	ask := Ask{Order: stock.OrderID{SKU: 9, Counter: 1}, User: "ada", Lines: []stock.Wanted{{SKU: "tea", Variant: "S", Qty: 2}}}
 	w.do(&Prepare{To: w.tea.address(), Ask: ask, Seq: 1, Until: 5000})
 	entry := teaOfSize("S", "bob", 1)
 	entry.Options = &PlaceOptions{Waitlist: true}

@@ -23,7 +23,7 @@ type cartState struct {
 	derived int64
 
 	// request has the lines of the placement. Of several SKUs, only their digest is known.
-	request    []ledger.Line
+	request    []stock.Wanted
 	digest     uint64
 	lastChange string
 	// latest bounds the extensions, unless it is zero.
@@ -70,7 +70,7 @@ func partOf(lines []stock.Line, a stock.Address) stock.Part {
 	return p
 }
 
-func planned(p *ledger.Plan, a stock.Address) []ledger.Line {
+func planned(p *ledger.Plan, a stock.Address) []stock.Wanted {
 	for _, part := range p.Parts {
 		if part.Address == a {
 			return part.Lines

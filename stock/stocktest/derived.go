@@ -11,11 +11,11 @@ import (
 	"holdfast/stock/ledger"
 )
 
-func isDerived(l ledger.Line) bool { return l.Kind != stock.KindGoods }
+func isDerived(l stock.Wanted) bool { return l.Kind != stock.KindGoods }
 
 func goodsIn(lines []stock.Line) int64 { return total(ofKind(lines, stock.KindGoods)) }
 
-func wantedGoods(lines []ledger.Line) (n int64) {
+func wantedGoods(lines []stock.Wanted) (n int64) {
 	for _, l := range lines {
 		if l.Kind == stock.KindGoods {
 			n += l.Qty
@@ -37,7 +37,7 @@ func (r *row) forGift(l stock.Line) bool {
 }
 
 // lateLines returns what a late payment requests of a SKU.
-func (r *row) lateLines(a stock.Address) []ledger.Line {
+func (r *row) lateLines(a stock.Address) []stock.Wanted {
 	var lines []stock.Line
 	for _, l := range linesOf(r.lines(), a) {
 		next := stock.Line{Address: a, Variant: l.Variant, Kind: l.Kind, Qty: l.Qty}
@@ -76,7 +76,7 @@ func (o *Oracle) retakeLines(s *sku, at stock.Position, d demand, recovery bool)
 		return refuse(stock.SoldOut)
 	}
 	all := d.Lines
-	d.Lines = slices.DeleteFunc(slices.Clone(all), func(l ledger.Line) bool { return l.Kind == stock.KindGift })
+	d.Lines = slices.DeleteFunc(slices.Clone(all), func(l stock.Wanted) bool { return l.Kind == stock.KindGift })
 	no := vote(d)
 	for _, l := range all {
 		if l.Kind != stock.KindGift || no.Code != 0 {
@@ -165,7 +165,7 @@ func RandomPrices(seed uint64, n int) []Step {
 }
 
 // priced gives goods a unit price and perhaps a discount.
-func (g *generator) priced(l ledger.Line) ledger.Line {
+func (g *generator) priced(l stock.Wanted) stock.Wanted {
 	l.Optional = false
 	l.Amount = stock.AmountOf(0)
 	if l.Kind == stock.KindGoods {
@@ -178,7 +178,7 @@ func (g *generator) priced(l ledger.Line) ledger.Line {
 }
 
 // withDerived turns some lines besides the first into gifts and coupons, or back into goods.
-func (g *generator) withDerived(lines []ledger.Line) []ledger.Line {
+func (g *generator) withDerived(lines []stock.Wanted) []stock.Wanted {
 	if !g.prices {
 		return lines
 	}
@@ -192,7 +192,7 @@ func (g *generator) withDerived(lines []ledger.Line) []ledger.Line {
 			lines[i].Kind = stock.KindGoods
 		case kind != l.Kind:
 			variant := cmp.Or(l.Variant, g.variantOf(l.SKU))
-			lines[i] = ledger.Line{SKU: l.SKU, Variant: variant, Kind: kind, Ref: oneOf(g, "free", "free", "sale"), Qty: l.Qty}
+			lines[i] = stock.Wanted{SKU: l.SKU, Variant: variant, Kind: kind, Ref: oneOf(g, "free", "free", "sale"), Qty: l.Qty}
 		}
 	}
 	return lines

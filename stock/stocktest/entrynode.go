@@ -168,7 +168,7 @@ func (g *generator) disturb() ledger.Command {
 		}
 		again := *first
 		own := stock.WantedPart{Address: stock.Address{SKU: again.SKU, Number: g.oracle.Counters(again.SKU).Number}}
-		own.Lines = []ledger.Line{{SKU: own.SKU, Variant: g.variantOf(own.SKU), Qty: 1}}
+		own.Lines = []stock.Wanted{{SKU: own.SKU, Variant: g.variantOf(own.SKU), Qty: 1}}
 		switch g.roll(4) {
 		case 0:
 			return &ledger.Fence{Meta: first.Meta, SKU: first.SKU}
@@ -199,7 +199,7 @@ func (g *generator) contend() ledger.Command {
 		l := g.line(s.row.SKU)
 		l.Optional = false
 		l.Qty = oneOf(g, l.Qty, g.counters(l.SKU, l.Variant).Available+1)
-		c.SetLines([]ledger.Line{l})
+		c.SetLines([]stock.Wanted{l})
 		c.Ticket = g.ticket(s.row.SKU)
 	}
 	return c
@@ -215,13 +215,13 @@ func (g *generator) ticket(name string) *stock.Ticket {
 }
 
 func (g *generator) beginPlace() ledger.Command {
-	var lines []ledger.Line
+	var lines []stock.Wanted
 	first := g.roll(3)
 	for i := range 2 + g.roll(2) {
 		lines = append(lines, g.line(g.skus()[(first+oneOf(g, i, i, 0))%3]))
 	}
 	lines = g.normalized(g.withDerived(lines))
-	coordinator := &lines[max(0, slices.IndexFunc(lines, func(l ledger.Line) bool { return !l.Optional && l.Kind == stock.KindGoods }))]
+	coordinator := &lines[max(0, slices.IndexFunc(lines, func(l stock.Wanted) bool { return !l.Optional && l.Kind == stock.KindGoods }))]
 	coordinator.Optional = false
 	if lines[0].SKU == lines[len(lines)-1].SKU && !slices.ContainsFunc(lines, isDerived) {
 		c := &ledger.Place{Meta: g.meta(), User: g.numbered("u", g.roll(3)), Ticket: g.ticket(coordinator.SKU)}
@@ -246,8 +246,8 @@ func (g *generator) sendBegin(c ledger.Command) ledger.Command {
 }
 
 // changedLines draws the next revision: lines leave, change their quantity or variant, or are new.
-func (g *generator) changedLines(o *stock.Order) []ledger.Line {
-	var lines []ledger.Line
+func (g *generator) changedLines(o *stock.Order) []stock.Wanted {
+	var lines []stock.Wanted
 	for _, l := range asWanted(o.Lines()) {
 		l.Qty = max(1, min(l.Qty, 9)+oneOf[int64](g, 0, 0, 1, -1))
 		l.Optional = g.roll(5) == 4
@@ -296,13 +296,13 @@ func (g *generator) beginChange() ledger.Command {
 
 // plan is step 1 for an order, which has no ID if it is new. Some plans skip the checks, as if the
 // SKUs had changed since.
-func (g *generator) plan(o *stock.Order, lines []ledger.Line) ledger.Plan {
+func (g *generator) plan(o *stock.Order, lines []stock.Wanted) ledger.Plan {
 	p := ledger.Plan{Ticket: g.ticket(o.SKU)}
 	checked := g.roll(4) != 3
 	for _, name := range slices.Sorted(slices.Values(g.skus())) {
 		row := g.oracle.Counters(name)
 		part := stock.WantedPart{Address: stock.Address{SKU: name, Number: row.Number}}
-		part.Lines = slices.DeleteFunc(slices.Clone(lines), func(l ledger.Line) bool { return l.SKU != name })
+		part.Lines = slices.DeleteFunc(slices.Clone(lines), func(l stock.Wanted) bool { return l.SKU != name })
 		var dropped []stock.DroppedLine
 		if rises(part, o.Lines()) && (checked || row.Number == 0) {
 			dropped, p.Refusal = g.checkPart(o, part, name != o.SKU || len(part.Lines) < len(lines))
@@ -311,7 +311,7 @@ func (g *generator) plan(o *stock.Order, lines []ledger.Line) ledger.Plan {
 			return ledger.Plan{Refusal: p.Refusal}
 		}
 		if name == o.SKU {
-			p.Optional = slices.ContainsFunc(part.Lines, func(l ledger.Line) bool { return l.Optional })
+			p.Optional = slices.ContainsFunc(part.Lines, func(l stock.Wanted) bool { return l.Optional })
 		}
 		p.Dropped = append(p.Dropped, dropped...)
 		part.Lines = required(part.Lines, dropped)
@@ -328,7 +328,7 @@ func (g *generator) plan(o *stock.Order, lines []ledger.Line) ledger.Plan {
 }
 
 // required returns the lines as a plan has them. A dropped line keeps what it had.
-func required(lines []ledger.Line, dropped []stock.DroppedLine) (kept []ledger.Line) {
+func required(lines []stock.Wanted, dropped []stock.DroppedLine) (kept []stock.Wanted) {
 	for _, l := range lines {
 		if slices.ContainsFunc(dropped, func(d stock.DroppedLine) bool { return d.Variant == l.Variant && d.Ref == l.Ref }) {
 			l.Qty = l.Had
@@ -418,7 +418,7 @@ func (g *generator) takeAll(l stock.Line) ledger.Command {
 		return &ledger.Upsert{Meta: g.nodeMeta(), SKU: l.SKU, Variants: []ledger.UpsertVariant{{Name: l.Variant, Count: count}}}
 	}
 	other := g.skus()[(slices.Index(g.skus(), l.SKU)+1)%3]
-	lines := g.normalized([]ledger.Line{{SKU: l.SKU, Variant: l.Variant, Qty: v.Available}, g.line(other)})
+	lines := g.normalized([]stock.Wanted{{SKU: l.SKU, Variant: l.Variant, Qty: v.Available}, g.line(other)})
 	plan := g.plan(&stock.Order{SKU: l.SKU, User: "u3"}, lines)
 	return &ledger.BeginPlace{Meta: g.nodeMeta(), SKU: l.SKU, User: "u3", Lines: ledger.DigestLines(lines), Plan: plan}
 }

@@ -12,9 +12,9 @@ import (
 	"holdfast/stock/ledger"
 )
 
-func asWanted(lines []stock.Line) (wanted []ledger.Line) {
+func asWanted(lines []stock.Line) (wanted []stock.Wanted) {
 	for _, l := range lines {
-		wanted = append(wanted, ledger.Line{SKU: l.SKU, Variant: l.Variant, Kind: l.Kind, Ref: l.Ref, Qty: l.Qty, Amount: l.Amount})
+		wanted = append(wanted, stock.Wanted{SKU: l.SKU, Variant: l.Variant, Kind: l.Kind, Ref: l.Ref, Qty: l.Qty, Amount: l.Amount})
 	}
 	return wanted
 }

@@ -147,16 +147,16 @@ func (d *demand) units() int64 { return max(0, d.qty()-d.counted) }
 func (d *demand) rise() bool { return d.counted > 0 }
 
 // anyOf returns the line with any_of, or a zero line.
-func (d *demand) anyOf() ledger.Line {
+func (d *demand) anyOf() stock.Wanted {
 	for _, l := range d.Lines {
 		if len(l.AnyOf) > 0 {
 			return l
 		}
 	}
-	return ledger.Line{}
+	return stock.Wanted{}
 }
 
-func named(a stock.Address, wanted []ledger.Line) (lines []stock.Line) {
+func named(a stock.Address, wanted []stock.Wanted) (lines []stock.Line) {
 	for _, l := range wanted {
 		if len(l.AnyOf) == 0 {
 			lines = append(lines, l.At(a))
@@ -254,8 +254,8 @@ func (s *sku) lacksStock(d demand) stock.Outcome {
 
 // mixedPrice returns the last pick that would join a named line with another price, or "".
 func (s *sku) mixedPrice(d demand) (variant string) {
-	price := func(l ledger.Line) int64 { return l.Amount.Value() / l.Qty }
-	differ := func(a, b ledger.Line) bool {
+	price := func(l stock.Wanted) int64 { return l.Amount.Value() / l.Qty }
+	differ := func(a, b stock.Wanted) bool {
 		return a.UnitPrice != b.UnitPrice || a.Amount.Present() != b.Amount.Present() || price(a) > price(b)+1 || price(b) > price(a)+1
 	}
 	for _, p := range s.pick(d) {
@@ -291,7 +291,7 @@ func (s *sku) aboutLine(d demand, variant string, no stock.Outcome) stock.Outcom
 	if !s.hasVariants() {
 		return no
 	}
-	i := slices.IndexFunc(d.Lines, func(l ledger.Line) bool { return l.Variant == variant })
+	i := slices.IndexFunc(d.Lines, func(l stock.Wanted) bool { return l.Variant == variant })
 	no = naming(variant, d.Lines[i].Ref, no)
 	no.Detail.OthersSell = s.row.Available > 0
 	return no
@@ -354,7 +354,7 @@ func (s *sku) fit(d demand, check func(demand) stock.Outcome) (demand, stock.Out
 	// The lines that name a variant go first.
 	slices.SortStableFunc(turns, func(a, b int) int { return len(wanted[a].AnyOf) - len(wanted[b].AnyOf) })
 	try := func() stock.Outcome {
-		d.Lines = slices.DeleteFunc(slices.Clone(kept), func(l ledger.Line) bool { return l.Qty == 0 })
+		d.Lines = slices.DeleteFunc(slices.Clone(kept), func(l stock.Wanted) bool { return l.Qty == 0 })
 		if d.needsNothing() {
 			return stock.Outcome{}
 		}

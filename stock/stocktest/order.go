@@ -10,10 +10,10 @@ import (
 )
 
 // requested returns the lines of a Place.
-func requested(c *ledger.Place) []ledger.Line {
+func requested(c *ledger.Place) []stock.Wanted {
 	lines := slices.Clone(optionsOf(c).Lines)
 	if len(lines) == 0 {
-		lines = []ledger.Line{{Variant: c.Variant, Qty: c.Qty, Amount: c.Amount}}
+		lines = []stock.Wanted{{Variant: c.Variant, Qty: c.Qty, Amount: c.Amount}}
 	}
 	for i := range lines {
 		lines[i].SKU = c.SKU
@@ -48,7 +48,7 @@ func (o *Oracle) place(s *sku, at stock.Position, c *ledger.Place) stock.Outcome
 	})
 }
 
-func simple(lines []ledger.Line) bool {
+func simple(lines []stock.Wanted) bool {
 	return len(lines) == 1 && lines[0].Ref == "" && !lines[0].UnitPrice.Present()
 }
 

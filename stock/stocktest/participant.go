@@ -131,7 +131,7 @@ func (o *Oracle) Check(now stock.Time, q *ledger.Check) stock.Outcome {
 		return no
 	}
 	out := s.yes(stock.Contents{})
-	if slices.ContainsFunc(q.Lines, func(l ledger.Line) bool { return l.Optional || len(l.AnyOf) > 0 }) {
+	if slices.ContainsFunc(q.Lines, func(l stock.Wanted) bool { return l.Optional || len(l.AnyOf) > 0 }) {
 		out.Vote.Contents = s.contents(d)
 	}
 	return out

@@ -68,8 +68,8 @@ func (g *generator) anyOf(sku string) (names []string) {
 	return names
 }
 
-func (g *generator) line(sku string) ledger.Line {
-	l := ledger.Line{SKU: sku, Variant: g.variantOf(sku), Optional: g.roll(5) == 4}
+func (g *generator) line(sku string) stock.Wanted {
+	l := stock.Wanted{SKU: sku, Variant: g.variantOf(sku), Optional: g.roll(5) == 4}
 	l.Qty = oneOf(g, 1, 1, 1, 1, 2, 2, 3, min(g.counters(sku, l.Variant).Available, 9)+1)
 	if !g.variants {
 		return l
@@ -83,9 +83,9 @@ func (g *generator) line(sku string) ledger.Line {
 }
 
 // normalized sorts the lines, removes the invalid ones, and gives some an amount.
-func (g *generator) normalized(drawn []ledger.Line) (lines []ledger.Line) {
+func (g *generator) normalized(drawn []stock.Wanted) (lines []stock.Wanted) {
 	for i, l := range drawn {
-		conflicts := func(o ledger.Line) bool {
+		conflicts := func(o stock.Wanted) bool {
 			picks := len(o.AnyOf)+len(l.AnyOf) > 0
 			return o.SKU == l.SKU && o.Variant == l.Variant && ((o.Kind == l.Kind && o.Ref == l.Ref) || picks)
 		}
@@ -97,7 +97,7 @@ func (g *generator) normalized(drawn []ledger.Line) (lines []ledger.Line) {
 			lines = append(lines, l)
 		}
 	}
-	slices.SortFunc(lines, func(a, b ledger.Line) int {
+	slices.SortFunc(lines, func(a, b stock.Wanted) int {
 		return slices.Compare([]string{a.SKU, a.Variant, string(rune(a.Kind)), a.Ref}, []string{b.SKU, b.Variant, string(rune(b.Kind)), b.Ref})
 	})
 	return lines
@@ -111,10 +111,10 @@ func (g *generator) withLines(c *ledger.Place) *ledger.Place {
 	s, _ := g.oracle.find(c.SKU)
 	mayEnter := optionsOf(c).Waitlist || (s != nil && s.entering(g.at.Now))
 	if g.roll(3) == 0 || (mayEnter && g.roll(10) != 9) {
-		c.SetLines([]ledger.Line{{SKU: c.SKU, Variant: g.variantOf(c.SKU), Ref: oneOf(g, "", "", "", "adult"), Qty: c.Qty, Amount: c.Amount}})
+		c.SetLines([]stock.Wanted{{SKU: c.SKU, Variant: g.variantOf(c.SKU), Ref: oneOf(g, "", "", "", "adult"), Qty: c.Qty, Amount: c.Amount}})
 		return c
 	}
-	var lines []ledger.Line
+	var lines []stock.Wanted
 	for range 1 + g.roll(3) {
 		lines = append(lines, g.line(c.SKU))
 	}
@@ -226,12 +226,12 @@ func (g *generator) overtake(o *stock.Order) ledger.Command {
 	})
 	if g.roll(2) == 0 {
 		c := &ledger.Place{Meta: g.meta(), User: "u7", Options: &ledger.PlaceOptions{Wave: wave}}
-		c.SetLines([]ledger.Line{{SKU: l.SKU, AnyOf: append([]string{cmp.Or(l.Variant, "m")}, g.anyOf(l.SKU)[1:]...), Qty: 1}})
+		c.SetLines([]stock.Wanted{{SKU: l.SKU, AnyOf: append([]string{cmp.Or(l.Variant, "m")}, g.anyOf(l.SKU)[1:]...), Qty: 1}})
 		return c
 	}
-	lines := []ledger.Line{{SKU: l.SKU, Variant: l.Variant, Qty: l.Qty + 1}}
+	lines := []stock.Wanted{{SKU: l.SKU, Variant: l.Variant, Qty: l.Qty + 1}}
 	if g.roll(3) == 2 {
-		lines[0] = ledger.Line{SKU: l.SKU, Variant: g.variantOf(l.SKU), Qty: l.Qty}
+		lines[0] = stock.Wanted{SKU: l.SKU, Variant: g.variantOf(l.SKU), Qty: l.Qty}
 	}
 	return &ledger.BeginChange{Meta: g.nodeMeta(), Order: o.ID, Revision: o.Revision(), Plan: g.plan(o, lines)}
 }

@@ -33,7 +33,7 @@ func TestFilterMatchesAnyLine(t *testing.T) {
 			apply(&ledger.Place{Meta: ledger.Meta{Key: "single"}, SKU: "hat", User: "shoe", Qty: 1})
 			plan := ledger.Plan{HoldTTLMS: 9, MaxHoldMS: 9}
 			for _, sku := range []string{"hat", "shoe"} {
-				plan.Parts = append(plan.Parts, stock.WantedPart{Address: stock.Address{SKU: sku, Number: 1}, Lines: []ledger.Line{{Qty: 1}}})
+				plan.Parts = append(plan.Parts, stock.WantedPart{Address: stock.Address{SKU: sku, Number: 1}, Lines: []stock.Wanted{{Qty: 1}}})
 			}
 			tx := apply(&ledger.BeginPlace{Meta: ledger.Meta{Key: "cart"}, SKU: "hat", User: "ada", Plan: plan}).Transaction
 			apply(ledger.NewDecide(tx, []stock.Outcome{{Code: stock.OK, Vote: new(stock.Vote)}}))

@@ -11,7 +11,6 @@ import (
 
 	"holdfast/client"
 	"holdfast/stock"
-	"holdfast/stock/ledger"
 )
 
 // oneOfEach creates SKUs with one unit, and returns an order of them all.
@@ -173,5 +172,5 @@ func TestPaidOrderIsOneRecord(t *testing.T) {
 
 // wantedPart is a step's request for units of a SKU without variants.
 func wantedPart(k *stock.SKU, qty int64) stock.WantedPart {
-	return stock.WantedPart{Address: stock.Address{SKU: k.SKU, Number: k.Number}, Lines: []ledger.Line{{SKU: k.SKU, Qty: qty}}}
+	return stock.WantedPart{Address: stock.Address{SKU: k.SKU, Number: k.Number}, Lines: []stock.Wanted{{SKU: k.SKU, Qty: qty}}}
 }

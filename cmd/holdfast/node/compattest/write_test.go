@@ -212,7 +212,7 @@ func (s *scenario) beginCart() *stock.Transaction {
 	for _, sku := range []string{"cap", "scarf"} {
 		s.create(sku, `"stock":5`)
 		number := s.Inside().Forwarder.Do(waittest.Context(s.t), &ledger.GetSKU{SKU: sku}).SKU.Number
-		plan.Parts = append(plan.Parts, stock.WantedPart{Address: stock.Address{SKU: sku, Number: number}, Lines: []ledger.Line{{Qty: 1}}})
+		plan.Parts = append(plan.Parts, stock.WantedPart{Address: stock.Address{SKU: sku, Number: number}, Lines: []stock.Wanted{{Qty: 1}}})
 	}
 	begin := &ledger.BeginPlace{Meta: ledger.Meta{Key: "open"}, SKU: "cap", User: "bob", Plan: plan}
 	out := s.Inside().Forwarder.Do(waittest.Context(s.t), begin)

@@ -364,7 +364,7 @@ func endOrdersInEveryWay(t *testing.T) *ledger.Book {
 	s.apply(&ledger.Return{Meta: meta("return"), Order: returned})
 	s.apply(&ledger.Cancel{Meta: meta("cancel"), Order: place("cancelled")})
 	lowered := place("expired")
-	line := stock.WantedPart{Address: stock.Address{SKU: c.SKU, Number: lowered.SKU}, Lines: []ledger.Line{{Variant: c.Variant, Qty: 1}}}
+	line := stock.WantedPart{Address: stock.Address{SKU: c.SKU, Number: lowered.SKU}, Lines: []stock.Wanted{{Variant: c.Variant, Qty: 1}}}
 	s.apply(&ledger.BeginChange{
 		Meta: meta("change"), Order: lowered, Revision: 1, Plan: ledger.Plan{Parts: []stock.WantedPart{line}},
 	})
