@@ -1384,7 +1384,7 @@ paths:
     parameters: *common
     post:
       operationId: balance
-      summary: Rebalance replicas and leaders
+      summary: Balance replicas and leaders
       tags: [cluster]
       parameters:
         - $ref: '#/components/parameters/dry_run'

@@ -405,7 +405,7 @@ func (c *Client) CallAdminIfMatch(ctx context.Context, method, path, etag string
 
 // WithReason returns a client that shares c's connections. Its Freeze, Unfreeze, UpdateSKU,
 // DeleteSKU, Reopen and MarkRefunded send reason for the audit log, as do transfers of leadership
-// and rebalancing.
+// and balancing.
 func (c *Client) WithReason(reason string) *Client {
 	with := *c
 	with.reason = reason

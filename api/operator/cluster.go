@@ -51,7 +51,7 @@ func RemoveNode(ctx context.Context, c *client.Client, node string, dryRun bool)
 	return plan(ctx, c, "DELETE", "/v1/cluster/nodes/"+url.PathEscape(node), nil, dryRun)
 }
 
-// Balance starts rebalancing replicas and leaders.
+// Balance starts spreading replicas and leaders evenly.
 func Balance(ctx context.Context, c *client.Client, dryRun bool) (meta.PlanResult, error) {
 	return plan(ctx, c, "POST", "/v1/cluster/balance", audited{Reason: c.Reason()}, dryRun)
 }

@@ -89,20 +89,20 @@ export function transfer(state, { id, leader, replicas }) {
   });
 }
 
-export async function rebalance(state) {
+export async function balance(state) {
   let plan;
   try {
     ({ plan } = await call('POST', 'v1/cluster/balance?dry_run=true'));
   } catch (error) {
-    return inform('Cannot plan a rebalance', h('p.error', error.message));
+    return inform('Cannot balance the cluster', h('p.error', error.message));
   }
   if (plan.length === 0) return inform('The cluster is balanced', h('p', 'The dry run found nothing to move.'));
   ask(state, {
-    title: 'Rebalance the cluster?',
+    title: 'Balance the cluster?',
     effect: `Leaders and replicas are spread evenly. Orders wait while their shard changes leader. The dry run found ${plural(plan.length, 'step')}:`,
     fields: h('ol.plan', plan.map((step) => h('li', step))),
-    button: 'Rebalance',
-    run: (body) => call('POST', 'v1/cluster/balance', { body }).then(() => 'The rebalance has started.'),
+    button: 'Balance',
+    run: (body) => call('POST', 'v1/cluster/balance', { body }).then(() => 'Balancing has started.'),
   });
 }
 

@@ -75,7 +75,7 @@ const actions = [
   [/^PUT \/v1\/skus\//, 'Create'],
   [/^PATCH \/v1\/skus\//, 'Update'],
   [/^POST \/v1\/cluster\/shards\/(\d+)\/transfer$/, 'Transfer shard'],
-  [/^POST \/v1\/cluster\/balance$/, 'Rebalance'],
+  [/^POST \/v1\/cluster\/balance$/, 'Balance the cluster'],
   [/^PATCH \/v1\/cluster\/limits$/, 'Change limits'],
   [/^PUT \/v1\/promotions$/, 'Replace promotions'],
   [/^JOIN/, 'Join'],

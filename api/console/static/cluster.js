@@ -1,6 +1,6 @@
 // The Cluster view, and the parts of it that the Sale view shows too.
 
-import { rebalance, transfer } from './actions.js';
+import { balance, transfer } from './actions.js';
 import { call, consoleURL } from './api.js';
 import { meter } from './charts.js';
 import { card, h, pill, table } from './dom.js';
@@ -97,7 +97,7 @@ function shardPanel(state) {
         { id: `transfer-${shard.id}`, 'aria-label': `Transfer shard ${shard.id}`, onclick: () => transfer(state, shard) }, 'Transfer')));
   };
   const headings = ['Shard', ...watch.nodes.map((n) => ` ${n.id}`), '#Term', '#Log index', ...(admin ? ['#Leadership'] : [])];
-  return card('shards', 'Shards', admin && h('button', { id: 'rebalance', onclick: () => rebalance(state) }, 'Rebalance'),
+  return card('shards', 'Shards', admin && h('button', { id: 'balance', onclick: () => balance(state) }, 'Balance'),
     table('Shards', headings, watch.shards.map(row)));
 }
 

@@ -134,7 +134,7 @@ var rules = []rule{
 	{"HoldfastFeedReaderBehind", ticket, "a reader of the change feed is behind", "Restart the reader.", nil, nil},
 	{"HoldfastChangeStuck", ticket, "Membership change is stuck", "Run 'holdfast cluster status'.",
 		nil, []string{checkChanges}},
-	{"HoldfastZoneAtRisk", ticket, "The cluster depends on one zone", "Run nodes in three zones, then rebalance.",
+	{"HoldfastZoneAtRisk", ticket, "The cluster depends on one zone", "Run nodes in three zones, then run 'holdfast cluster balance'.",
 		nil, []string{checkZones}},
 	{"HoldfastReloadFailing", ticket, "a key, password or certificate cannot be reloaded",
 		"Correct the file that the node's log names.",
@@ -146,10 +146,10 @@ var rules = []rule{
 	// These checks have no Prometheus alert.
 	{"HoldfastMetaGroupDegraded", ticket, "Meta group", "Start the missing nodes. Sales continue.",
 		nil, []string{checkMetaGroup}},
-	{"HoldfastVotersMissing", ticket, "Too few voters", "Wait for the running change, or rebalance.",
+	{"HoldfastVotersMissing", ticket, "Too few voters", "Wait for the running change, or run 'holdfast cluster balance'.",
 		nil, []string{checkVoters}},
 	{"HoldfastVersionsDiffer", ticket, "Versions differ", "Finish the upgrade.", nil, []string{checkVersions}},
-	{"HoldfastUnbalanced", ticket, "Uneven leaders or replicas", "Rebalance after the sale.",
+	{"HoldfastUnbalanced", ticket, "Uneven leaders or replicas", "Run 'holdfast cluster balance' after the sale.",
 		nil, []string{checkEvenLeaders, checkEvenReplicas}},
 }
 

@@ -338,11 +338,11 @@ func TestConsoleAccessibility(t *testing.T) {
 			_, _ = operator.Transfer(waittest.Context(t), c, s.ID, "n1")
 		}
 		browsertest.Run(b.Browser, chromedp.KeyEvent(kb.Escape))
-		b.Press("#rebalance")
+		b.Press("#balance")
 		b.Await("dialog[open]", "balance")
 		return strings.Contains(b.Text(".plan"), "shard")
 	})
-	b.submitUntilDone("rebalance has started")
+	b.submitUntilDone("Balancing has started")
 	b.Await(".change", "balance")
 
 	b.Press("nav a[href='#audit']")

@@ -951,7 +951,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Rebalance replicas and leaders */
+        /** Balance replicas and leaders */
         post: operations["balance"];
         delete?: never;
         options?: never;
