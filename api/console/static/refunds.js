@@ -68,5 +68,5 @@ export function refundsTable(state, refunds, open) {
     h('td.when', moment(f.due_at, state.now)),
     mayMark && h('td.right.end', h('button.small',
       { id: `refund-${i}`, 'aria-label': `Mark as refunded: ${f.payment_id}`, onclick: () => open(markRefunded(f), f) }, 'Mark as refunded')));
-  return table('Refunds due', ['Payment', '#Amount', 'Cause', namesOrder && 'Order', 'Due since', mayMark && '#Action'].filter(Boolean), refunds.map(row));
+  return table('Refunds due', ['Payment', '#Amount', 'Reason', namesOrder && 'Order', 'Due since', mayMark && '#Action'].filter(Boolean), refunds.map(row));
 }
