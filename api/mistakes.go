@@ -90,8 +90,6 @@ var priceHints = map[string]struct{ beside, text string }{
 	"code":           {"exclude", sendCodes},
 	"coupon":         {"exclude", sendCodes},
 	"coupons":        {"exclude", sendCodes},
-	"order_lines":    {"exclude", "Send the goods as lines, each with its unit_price. Promotions add coupons and gifts."},
-	"coordinator":    {"client_ref", "The first required SKU of the goods, in byte order, scopes the key."},
 	"kind":           {"unit_price", "Send only the goods. Promotions add coupons and gifts."},
 	"discounts":      {"unit_price", "Send only unit_price. Promotions determine the discounts."},
 	"price":          {"unit_price", "Send the price of one unit as unit_price."},
@@ -105,9 +103,6 @@ func unknownName(name string, known []string) *problem {
 	text := "This call takes no fields."
 	if len(known) > 0 {
 		text = "The field is not supported here. The fields are: " + strings.Join(known, ", ") + "."
-	}
-	if name == "pools" {
-		text = stock.NoPools
 	}
 	if slices.Contains(variantSynonyms, name) && slices.Contains(known, "variant") {
 		text = "A size, a seat or the like is a variant of the SKU. Send its name as variant. " + text

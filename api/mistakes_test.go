@@ -70,7 +70,6 @@ func TestUsualMistakesWithCarts(t *testing.T) {
 	s := newShop(t)
 	s.sku("coupon", `{"stock":1,"mode":"on_order"}`)
 	wantAdvice(t, s.postCart("k", `[{"sku":"cap"},{"sku":"coupon"}]`), "invalid_value", `"coupon" is not`)
-	wantAdvice(t, s.admin("PUT /v1/skus/seat", `{"stock":1,"pools":["cap"]}`), "unknown_field", "use variants")
 	wantAdvice(t, s.admin("PUT /v1/skus/coupon", `{"stock":1}`), "sku_exists", "cannot be changed")
 
 	order := "/v1/orders/" + s.place("k", `{"user":"ann","lines":[{"sku":"cap"},{"sku":"shoe"}]}`)

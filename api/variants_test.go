@@ -83,7 +83,6 @@ func TestBadVariantsTakeNothing(t *testing.T) {
 		"no new amount":      {held, `{"lines":[{"sku":"boot","variant":"41","qty":2}]}`, "missing_field", "", `"field":"lines[0].amount"`},
 		"stock too":          {put, withField(sizes, "stock", "0"), "invalid_value", "each variant", `"field":"stock"`},
 		"neither":            {put, `{}`, "missing_field", "or variants", `"field":"stock"`},
-		"pools":              {put, `{"pools":["cap"]}`, "unknown_field", "variants", `"field":"pools"`},
 		"no stock":           {put, `{"variants":[{"variant":"a"}]}`, "missing_field", "", `"field":"variants[0].stock","variant":"a"`},
 		"repeated":           {put, strings.Replace(sizes, "42", "41", 1), "invalid_value", "", `"field":"variants[1].variant","variant":"41"`},
 		"too many":           {put, "{" + longVariants(0, 1001) + "}", "invalid_value", "/variants", `"field":"variants"`},
