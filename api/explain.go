@@ -39,8 +39,7 @@ func (req *request) getExplain() *problem {
 	}
 	x := req.server.cfg.Monitor.Explain(ctx, q)
 	if x.LacksOrder {
-		const text = "No node that has the events of the order is reachable. Retry when the cluster has recovered."
-		return &problem{code: stock.NoLeader, feed: &feedDetail{text: text}}
+		return explained(stock.NoLeader, "No node that has the events of the order is reachable. Retry when the cluster has recovered.")
 	}
 	if x.Verdict == explain.NotSeen && q.SKU != "" {
 		lookup, cancel := context.WithTimeout(ctx, req.timeout/10)

@@ -127,7 +127,6 @@ func (req *request) readFeed(q feedreader.Query, events *eventBuffer) (feedreade
 
 // feedDetail holds what only the problems of the change feed need.
 type feedDetail struct {
-	text         string // replaces the detail of the problem type
 	state        string
 	oldestCursor string
 	lostAfter    map[uint32]uint64
@@ -143,7 +142,7 @@ func (req *request) feedProblem(err error) *problem {
 	switch {
 	case errors.Is(err, feedreader.ErrUnavailable):
 		req.log(slog.LevelDebug, "cannot read the change feed", slog.Any("error", err))
-		return &problem{code: stock.NoLeader, feed: &feedDetail{text: "A node that may have the events is unavailable."}}
+		return explained(stock.NoLeader, "A node that may have the events is unavailable.")
 	case errors.Is(err, feedreader.ErrCursor):
 		return invalid("cursor", "must be start, now, stored or a cursor from a previous page")
 	case errors.Is(err, feedreader.ErrOtherCluster):
@@ -152,7 +151,7 @@ func (req *request) feedProblem(err error) *problem {
 		return invalid("cursor", "must not be stored, because the cluster has no database")
 	case errors.Is(err, feed.ErrDisabled):
 		const text = "The change feed is disabled. Start the nodes with --feed-bytes above 0."
-		return &problem{code: stock.InvalidState, feed: &feedDetail{text: text, state: "feed_disabled"}}
+		return &problem{code: stock.InvalidState, explanation: text, feed: &feedDetail{state: "feed_disabled"}}
 	}
 	req.log(slog.LevelError, "cannot read the change feed", slog.Any("error", err))
 	return &problem{code: stock.Internal}

@@ -394,8 +394,6 @@ func beginProblem(b []byte, p *problem, requestID string) []byte {
 		b = stringField(b, "detail", p.explanation)
 	case p.cluster != nil:
 		b = stringField(b, "detail", cmp.Or(refusalDetail(p.cluster), kind.detail))
-	case p.feed != nil && p.feed.text != "":
-		b = constField(b, "detail", p.feed.text)
 	case p.code == stock.SKUInUse && p.details().Reason == stock.InUseUnpaidOrders:
 		b = constField(b, "detail", "The SKU has unpaid orders or entries. Freeze it, and cancel them or wait until they have ended.")
 	case p.code == stock.Frozen && p.details().Reason == stock.ReasonRecovery:
