@@ -20,11 +20,11 @@ import (
 	"holdfast/stock/ledger"
 )
 
-// Page sizes of GET /v1/skus and GET /v1/audit. A page is merged from several nodes in memory, so
-// its size is bounded.
+// Page sizes of all lists except the draw and the feed. A page is built in memory, so its size is
+// bounded.
 const (
 	defaultPageSize = 100
-	maxPageSize     = 1000
+	maxPageSize     = stock.MaxPageSize
 )
 
 // typicalSKUBytes is the estimated size of a SKU in a page, used to preallocate.
@@ -249,7 +249,7 @@ func parsePageQuery(params url.Values) (q pageQuery, p *problem) {
 		name, err := base64.RawURLEncoding.DecodeString(cursor)
 		q.after = string(name)
 		if err != nil || stock.CheckSKU(q.after) != "" {
-			p = invalid("cursor", "must be the next_cursor of a previous page")
+			p = foreignCursor()
 		}
 	}
 	return q, p

@@ -93,7 +93,7 @@ func (req *request) getAudit() *problem {
 	}
 	from, err := audit.ParseCursor(req.query.Get("cursor"))
 	if err != nil {
-		return invalid("cursor", "must be the next_cursor of a previous page")
+		return foreignCursor()
 	}
 	ctx, cancel := req.context()
 	defer cancel()
