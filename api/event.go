@@ -178,7 +178,7 @@ func eventLinesField(b []byte, name string, lines []stock.EventLine) []byte {
 	b = append(fieldName(b, name), '[')
 	for _, line := range lines {
 		b = appendString(append(b, `{"sku":`...), line.SKU)
-		b = optionalStringField(optionalStringField(b, "variant", line.Variant), "ref", line.Ref)
+		b = variantAndRef(b, line.Variant, line.Ref)
 		b = intField(constField(b, "kind", line.Kind.String()), "qty", line.Qty)
 		b = amountField(priceFields(b, line.UnitPrice, line.Discounts), "amount", line.Amount)
 		b = append(amountField(b, "refund_amount", line.RefundAmount), "},"...)
