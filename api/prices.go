@@ -204,7 +204,7 @@ func (req *request) completeTerms(t *terms, lines int) *problem {
 
 // priceInTurn implements cart.Pricing.InTurn.
 func (req *request) priceInTurn(ctx context.Context, compute func()) stock.Outcome {
-	turns := req.server.readTurns.of(turnKey{req.caller.Party(), req.route.name})
+	turns := req.server.readTurns.of(req.turnKey())
 	if p := runInTurn(ctx, turns, boundQuotes, compute); p != nil {
 		return stock.Outcome{Code: p.code, Detail: p.detail}
 	}

@@ -104,7 +104,7 @@ func (req *request) doDelete(c *ledger.Delete) (out stock.Outcome, p *problem) {
 	}
 	ctx, cancel := req.context()
 	defer cancel()
-	turns := req.server.readTurns.sized(turnKey{req.caller.Party(), req.route.name}, shadowDeleteTurns)
+	turns := req.server.readTurns.sized(req.turnKey(), shadowDeleteTurns)
 	p = runInTurn(ctx, turns, boundShadowPending, func() { out = req.scope.core.Do(ctx, c) })
 	return out, p
 }

@@ -76,7 +76,7 @@ func (req *request) doUpserts(items []skuItem, dryRun, retry bool) (outcomes []s
 	s := req.server
 	ctx, cancel := req.context()
 	defer cancel()
-	turns := s.readTurns.sized(turnKey{req.caller.Party(), req.route.name}, skuBatchTurns)
+	turns := s.readTurns.sized(req.turnKey(), skuBatchTurns)
 	p = runInTurn(ctx, turns, boundSKUBatches, func() {
 		req.coreStart = s.cfg.Now()
 		commands := make([]ledger.Request, 0, len(items))

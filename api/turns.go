@@ -11,7 +11,8 @@ import (
 
 // readTurns limits the processors that one key name can occupy with quotes, and with the expensive
 // reads of the admin listener. One such read takes milliseconds, so a few hundred at once would
-// make every step of an order wait for a second.
+// make every step of an order wait for a second. Large priced orders, batches of SKUs and shadow
+// deletions take turns too.
 //
 // Each key name has its own turns for each route, so a read that waits for a slow peer delays
 // neither other keys nor other routes. The zero value is ready to use.
@@ -20,6 +21,8 @@ type readTurns struct {
 }
 
 type turnKey struct{ party, route string }
+
+func (req *request) turnKey() turnKey { return turnKey{req.caller.Party(), req.route.name} }
 
 // halfOfProcessors is the number of turns for work that must leave room for orders.
 func halfOfProcessors() int { return max(1, runtime.GOMAXPROCS(0)/2) }
@@ -43,7 +46,7 @@ func (t *readTurns) sized(key turnKey, n int) chan struct{} {
 // inTurn runs read when the caller has a turn. It leaves half of the time until the deadline of ctx
 // to read. read must not write the response, because a slow client would keep the turn.
 func (req *request) inTurn(ctx context.Context, read func()) *problem {
-	return runInTurn(ctx, req.server.readTurns.of(turnKey{req.caller.Party(), req.route.name}), boundAdminReads, read)
+	return runInTurn(ctx, req.server.readTurns.of(req.turnKey()), boundAdminReads, read)
 }
 
 func runInTurn(ctx context.Context, turns chan struct{}, bound string, run func()) *problem {
