@@ -48,9 +48,9 @@ type sender struct {
 	caller string
 	// repeated is set if the same user or order had another request a moment ago.
 	repeated bool
-	// moreLines counts the lines of a cart after the first. They raise the level, but only the
-	// first must fit. Otherwise a cart with more lines than the burst could never pass.
-	moreLines int
+	// extra is what the request counts beyond 1, such as the further SKUs of a cart. It raises the
+	// level, but need not fit. Otherwise a cart with more SKUs than the burst could never pass.
+	extra int
 }
 
 // allow admits a request if it is among the next burst requests to drain.
@@ -103,7 +103,7 @@ func (b *fairBucket) add(from sender, maxAhead float64) (ahead float64, ok bool)
 	if ahead > maxAhead {
 		return ahead, false
 	}
-	weight := float64(1 + from.moreLines)
+	weight := float64(1 + from.extra)
 	own.all += weight
 	if !from.repeated {
 		own.fresh += weight

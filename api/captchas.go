@@ -61,7 +61,7 @@ func (req *request) challenge(signer *waitingroom.Signer, j *waitingroom.Join, q
 	from := sender{caller: mediumPicture}
 	if j.Audio {
 		from.caller = mediumAudio
-		from.moreLines = picturesPerRecording - 1
+		from.extra = picturesPerRecording - 1
 	}
 	from.repeated = !captchas.users.FirstCaptcha(j.User, from.caller, now)
 	if !captchas.rate.allow(from, captchas.burst) {

@@ -126,7 +126,7 @@ func risingLines(wanted []cart.Line, held []stock.Line) (rising []cart.Line) {
 // orderSender returns the sender of an order for the limits. Each SKU counts as one order.
 func (req *request) orderSender(o *orderBody) sender {
 	from := req.sender(waitingroom.Ordering, o.User)
-	from.moreLines = o.skuCount() - 1
+	from.extra = o.skuCount() - 1
 	return from
 }
 

@@ -49,7 +49,7 @@ var storageAndAPI = []mutant{
 	{"admin-role-unchecked", "an order key can use the admin listener",
 		"api", "keys != nil && !req.caller.Role.Includes(role)", "false", "api", "UnauthorizedCallersAreRejected"},
 	{"cart-counts-as-one-order", "a cart of 100 lines uses the rate of one order",
-		"api", "weight := float64(1 + from.moreLines)", "weight := 1.0", "api", "EachRisingLineCountsForTheLimits"},
+		"api", "weight := float64(1 + from.extra)", "weight := 1.0", "api", "EachRisingLineCountsForTheLimits"},
 	{"change-skips-degradation", "a change takes more units while only payments should run",
 		"api", "if len(rising) == 0 {", "if len(rising) >= 0 {", "api", "EachRisingLineCountsForTheLimits"},
 	{"idempotency-keys-unscoped", "two callers with the same idempotency key get each other's orders",
