@@ -26,7 +26,7 @@ type Monitor interface {
 	ObserveLatency(d time.Duration)
 	CountOrders(sku string, code stock.Code, n int)
 	CountCart(code stock.Code)
-	CountLine(sku string, code stock.Code)
+	CountPart(sku string, code stock.Code)
 	RecordRefusals(sku string, users []string, code string, at stock.Time)
 	Watch(ctx context.Context, sku string, since int64) (*watch.View, error)
 	Audit(ctx context.Context, from audit.Cursor, limit int) audit.Page
@@ -181,7 +181,7 @@ func (req *request) countCart(user string, lines []cart.Line, out *stock.Outcome
 		taken := out.Order.Lines()
 		for i, line := range taken {
 			if i == 0 || line.SKU != taken[i-1].SKU {
-				m.CountLine(line.SKU, stock.OK)
+				m.CountPart(line.SKU, stock.OK)
 			}
 		}
 		if out.Order.Cart == nil || len(out.Order.Cart.Dropped) == 0 {
@@ -190,7 +190,7 @@ func (req *request) countCart(user string, lines []cart.Line, out *stock.Outcome
 	}
 	at := stock.TimeOf(cmp.Or(req.coreEnd, req.start))
 	for sku, code := range refusedSKUs(lines, out) {
-		m.CountLine(sku, code)
+		m.CountPart(sku, code)
 		m.RecordRefusals(sku, []string{user}, problemTypeOf(code).name, at)
 	}
 }
@@ -227,7 +227,7 @@ func (req *request) countRejection(o *orderBody, p *problem) {
 		req.recordRefusals(o.SKU, p.code, 1, user)
 		for _, line := range risingLines(o.lines, nil) {
 			if line.SKU != o.SKU {
-				m.CountLine(line.SKU, stock.Overloaded)
+				m.CountPart(line.SKU, stock.Overloaded)
 				req.recordRefusals(line.SKU, p.code, 1, user)
 			}
 		}

@@ -52,8 +52,8 @@ func (m *Monitor) CountOrders(sku string, code stock.Code, n int) { m.count(sku+
 // CountCart implements api.Monitor.
 func (m *Monitor) CountCart(code stock.Code) { m.count("cart "+code.String(), 1) }
 
-// CountLine implements api.Monitor.
-func (m *Monitor) CountLine(sku string, code stock.Code) { m.CountOrders(sku, code, 1) }
+// CountPart implements api.Monitor.
+func (m *Monitor) CountPart(sku string, code stock.Code) { m.CountOrders(sku, code, 1) }
 
 // RecordRefusals implements api.Monitor.
 func (m *Monitor) RecordRefusals(sku string, users []string, code string, _ stock.Time) {

@@ -178,11 +178,11 @@ func (m *Monitor) CountOrders(sku string, code stock.Code, n int) {
 	m.countForSKU(sku, code, n)
 }
 
-// CountCart counts an order with several SKUs in the node's total. CountLine counts it for a SKU.
+// CountCart counts an order with several SKUs in the node's total. CountPart counts it for a SKU.
 func (m *Monitor) CountCart(code stock.Code) { m.outcomes[knownCode(code)].Add(1) }
 
-// CountLine counts the outcome of a cart for one of its lines.
-func (m *Monitor) CountLine(sku string, code stock.Code) { m.countForSKU(sku, knownCode(code), 1) }
+// CountPart counts the outcome of a cart for one of its SKUs.
+func (m *Monitor) CountPart(sku string, code stock.Code) { m.countForSKU(sku, knownCode(code), 1) }
 
 func knownCode(code stock.Code) stock.Code {
 	if code > stock.MaxCode {
