@@ -24,7 +24,7 @@ func (req *request) authorize(r *route) *problem {
 	p.closeConn = req.r.ContentLength != 0
 	if log := req.server.cfg.Audit; log != nil {
 		kind := problemTypeOf(p.code)
-		log.Refuse(req.auditRecord(audit.Denied, kind.status, kind.name))
+		log.WriteDenial(req.auditRecord(audit.Denied, kind.status, kind.name))
 	}
 	return p
 }

@@ -41,9 +41,9 @@ const (
 // Rate limits for the denials of one party on one listener. At these rates the default files last
 // over a month.
 const (
-	refusalBurst       = 100
-	refusalInterval    = time.Minute // of all requests without a valid key
-	keyRefusalInterval = time.Hour   // of each key name
+	denialBurst       = 100
+	denialInterval    = time.Minute // of all requests without a valid key
+	keyDenialInterval = time.Hour   // of each key name
 )
 
 // denialBudget identifies a rate limit, so that strangers cannot hide the misuse of a key.
@@ -51,9 +51,9 @@ type denialBudget struct{ listener, keyName string }
 
 func newDenialLimiter(b denialBudget) *lograte.Limiter {
 	if b.keyName == "" {
-		return lograte.New(refusalBurst, refusalInterval)
+		return lograte.New(denialBurst, denialInterval)
 	}
-	return lograte.New(refusalBurst, keyRefusalInterval)
+	return lograte.New(denialBurst, keyDenialInterval)
 }
 
 // Config configures a Log. Only Path is required.
@@ -225,9 +225,9 @@ func (l *Log) Write(records ...Record) error {
 	return nil
 }
 
-// Refuse records a denied request, subject to its sender's rate limit. It does not sync, and it
-// only logs and counts a failure.
-func (l *Log) Refuse(r Record) {
+// WriteDenial records a denied request, subject to its sender's rate limit. It does not sync, and
+// it only logs and counts a failure.
+func (l *Log) WriteDenial(r Record) {
 	limiter := l.denials.For(denialBudget{r.Listener, r.KeyName})
 	omitted, ok := limiter.Allow(l.cfg.Now())
 	if !ok {

@@ -178,7 +178,7 @@ func TestFullDisk(t *testing.T) {
 		}
 	}
 	fill()
-	l.Refuse(r)
+	l.WriteDenial(r)
 	for _, part := range []string{"request_id=r1", "key_name=ops", `route="PUT /v1/skus/{sku}"`, "status=201", "event=response"} {
 		if strings.Count(logged.String(), part) < 2 {
 			t.Errorf("no %s in %s", part, logged.String())
@@ -219,35 +219,35 @@ func TestDenialsAreRateLimited(t *testing.T) {
 	now := noon
 	reg := prometheus.NewPedanticRegistry()
 	l := open(t, Config{Path: path, Registerer: reg, Now: func() time.Time { return now }})
-	for range refusalBurst + 7 {
-		l.Refuse(Record{Time: now, Status: 401})
+	for range denialBurst + 7 {
+		l.WriteDenial(Record{Time: now, Status: 401})
 	}
-	if got := lines(t, path); len(got) != refusalBurst || got[0].Event != Denied || count(t, reg, "holdfast_audit_omitted_total") != 7 {
+	if got := lines(t, path); len(got) != denialBurst || got[0].Event != Denied || count(t, reg, "holdfast_audit_omitted_total") != 7 {
 		t.Fatalf("%d lines", len(got))
 	}
-	now = now.Add(refusalInterval)
+	now = now.Add(denialInterval)
 	for range 2 {
-		l.Refuse(Record{Time: now})
+		l.WriteDenial(Record{Time: now})
 	}
 	got := lines(t, path)
-	if len(got) != refusalBurst+1 || got[refusalBurst].Omitted != 7 {
+	if len(got) != denialBurst+1 || got[denialBurst].Omitted != 7 {
 		t.Fatalf("%d lines, %+v", len(got), got[len(got)-1])
 	}
 	now = now.Add(24 * time.Hour)
-	for range 2 * refusalBurst {
-		l.Refuse(Record{})
+	for range 2 * denialBurst {
+		l.WriteDenial(Record{})
 	}
-	if got := lines(t, path); len(got) != 2*refusalBurst+1 || got[refusalBurst+1].Omitted != 1 {
+	if got := lines(t, path); len(got) != 2*denialBurst+1 || got[denialBurst+1].Omitted != 1 {
 		t.Errorf("%d lines after a day", len(got))
 	}
 	before := len(lines(t, path))
-	for range refusalBurst + 3 {
-		l.Refuse(Record{Listener: Public})
+	for range denialBurst + 3 {
+		l.WriteDenial(Record{Listener: Public})
 	}
-	now = now.Add(refusalInterval)
-	l.Refuse(Record{Listener: Public})
+	now = now.Add(denialInterval)
+	l.WriteDenial(Record{Listener: Public})
 	got = lines(t, path)
-	if last := got[len(got)-1]; len(got) != before+refusalBurst+1 || last.Listener != Public || last.Omitted != 3 {
+	if last := got[len(got)-1]; len(got) != before+denialBurst+1 || last.Listener != Public || last.Omitted != 3 {
 		t.Errorf("%d lines more for another listener, %+v", len(got)-before, last)
 	}
 	if err := l.Write(Record{Event: Request}); err != nil {
@@ -258,12 +258,12 @@ func TestDenialsAreRateLimited(t *testing.T) {
 func TestNoPartyHidesTheDenialsOfAnother(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "audit.log")
 	l := open(t, Config{Path: path, Now: func() time.Time { return noon }})
-	for range 2 * refusalBurst {
-		l.Refuse(Record{})
-		l.Refuse(Record{KeyName: "hog"})
+	for range 2 * denialBurst {
+		l.WriteDenial(Record{})
+		l.WriteDenial(Record{KeyName: "hog"})
 	}
-	l.Refuse(Record{KeyName: "shop"})
-	if got := lines(t, path); len(got) != 2*refusalBurst+1 || got[len(got)-1].KeyName != "shop" {
+	l.WriteDenial(Record{KeyName: "shop"})
+	if got := lines(t, path); len(got) != 2*denialBurst+1 || got[len(got)-1].KeyName != "shop" {
 		t.Errorf("%d lines, the last is %+v", len(got), got[len(got)-1])
 	}
 }
@@ -276,7 +276,7 @@ func TestDenialsCannotDisplaceHistory(t *testing.T) {
 		t.Fatal(err)
 	}
 	const month = 30 * 24 * time.Hour
-	if taken := 2 * int(month/refusalInterval+10*month/keyRefusalInterval) * len(longest); taken > (DefaultFiles-1)*DefaultFileBytes {
+	if taken := 2 * int(month/denialInterval+10*month/keyDenialInterval) * len(longest); taken > (DefaultFiles-1)*DefaultFileBytes {
 		t.Errorf("%d MiB of lines of %d bytes in a month", taken>>20, len(longest))
 	}
 }

@@ -211,12 +211,12 @@ func (n *Node) serveJoin(ctx context.Context, node string, body []byte) ([]byte,
 	case n.cfg.Access.rejectsPeers():
 		record.Status = http.StatusForbidden
 		record.Code = "unauthenticated"
-		n.audit.Refuse(record)
+		n.audit.WriteDenial(record)
 		return nil, fmt.Errorf("%w: %w", stock.ErrNotExecuted, errPeerAuth)
 	case slices.Contains(table.Retired, node):
 		record.Status = http.StatusConflict
 		record.Code = meta.NodeRemoved.String()
-		n.audit.Refuse(record) // Rate-limited, so a removed node cannot flood the audit log.
+		n.audit.WriteDenial(record) // Rate-limited, so a removed node cannot flood the audit log.
 		return n.members.ServeJoin(ctx, node, body)
 	case table.Node(node) != nil: // A member repeats its request.
 		return n.members.ServeJoin(ctx, node, body)
