@@ -7,7 +7,6 @@ package api
 import (
 	"context"
 	"net/http"
-	"slices"
 
 	"holdfast/stock"
 	"holdfast/stock/ledger"
@@ -87,10 +86,6 @@ func (req *request) setTicket(o *orderBody, recovery bool) (p *problem) {
 		o.Ticket = stock.RecoveryTicket()
 	}
 	return p
-}
-
-func hasDerivedLines(o *stock.Order) bool {
-	return o != nil && o.Cart != nil && slices.ContainsFunc(o.Cart.Lines, func(l stock.Line) bool { return l.Kind != stock.KindGoods })
 }
 
 // do sends r to the Core and waits for the outcome, at most until the client's timeout.
