@@ -7,6 +7,10 @@
 // To fail a request, the handler returns a *problem and ServeHTTP writes it. Package transport
 // owns the connections, and calls the same router for HTTP/1 and HTTP/2.
 //
+// New lists the tables of routes. Each table is in the file of its feature, such as orders.go or
+// skus.go. All handlers share input.go for headers and bodies, scan.go and decode.go for reading
+// JSON, encode.go for writing it, and problem.go for the table of error codes.
+//
 // Invariants:
 //
 //   - 2xx means executed. 307, 4xx and 503 mean not executed. After 500 and 504 it is unknown.

@@ -1,4 +1,5 @@
-// Package access loads the API's credentials: API keys and the TLS certificate.
+// Package access loads the API's credentials: API keys and the TLS certificate. Start reading at
+// Keys.Identify, which maps a request's key to a Caller. Package api decides what a Role may call.
 //
 // The server stores only the SHA-256 of each key. One round of SHA-256 is enough for the 256 random
 // bits from NewKey, but not for passwords. Identity keys are the exception: they verify signatures,

@@ -1,4 +1,5 @@
-// Package apitest provides in-memory implementations of api.Core and api.Cluster for tests.
+// Package apitest provides in-memory implementations of api.Core, api.Cluster, api.Feed and
+// api.Monitor for tests.
 package apitest
 
 import (

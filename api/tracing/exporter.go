@@ -1,5 +1,6 @@
 // Package tracing exports API requests as OpenTelemetry spans over OTLP/HTTP. The standard OTEL_
 // environment variables configure it, except for the sampling rate, which package api applies.
+// Start reading at Exporter.Record.
 //
 // Spans are built after the response from recorded timestamps, then enter a bounded buffer. A slow
 // or failing collector loses spans but never delays a request. A process can have only one Exporter

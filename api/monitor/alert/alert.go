@@ -3,6 +3,7 @@
 // Check runs the checks of holdfast cluster check on the cluster's status. Firing evaluates the
 // conditions of the Prometheus alerts on the metrics of one node, without their "for" delay. List
 // combines both for the console. A test keeps the rules equal to the Prometheus rules in deploy.
+// Start reading at the table rules.
 package alert
 
 import (

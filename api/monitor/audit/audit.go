@@ -1,4 +1,5 @@
-// Package audit records administrative commands and denied requests as JSON lines.
+// Package audit records administrative commands and denied requests as JSON lines. Start reading at
+// Log.Write. read.go builds the pages of GET /v1/audit from the logs of several nodes.
 //
 // Write syncs each record, so the API can record a command durably before it executes. The log
 // rotates to bound its size. Denials are rate-limited, so an attacker can neither displace the
