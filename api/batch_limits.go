@@ -164,10 +164,10 @@ func (g *batchGate) wait(cancelled <-chan struct{}, timeout time.Duration) bool 
 	return false
 }
 
-func (g *batchGate) enter(orders int) { g.inFlight.Add(int64(orders)) }
+func (g *batchGate) enter(items int) { g.inFlight.Add(int64(items)) }
 
-func (g *batchGate) leave(orders int) {
-	if g.inFlight.Add(-int64(orders)) <= g.threshold {
+func (g *batchGate) leave(items int) {
+	if g.inFlight.Add(-int64(items)) <= g.threshold {
 		select {
 		case g.finished <- struct{}{}:
 		default:

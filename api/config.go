@@ -107,8 +107,8 @@ type Config struct {
 	// MaxBodyMemoryBytes limits the total size of the large bodies, batch responses and pages in
 	// flight. The ops of batches may use an eighth more.
 	MaxBodyMemoryBytes int64
-	// While more than BatchGateThreshold batched orders are in flight, a new batch waits for at
-	// most MaxBatchWait.
+	// While more than BatchGateThreshold items of batches are in flight, the orders of a new batch
+	// wait for at most MaxBatchWait.
 	BatchGateThreshold int
 	MaxBatchWait       time.Duration
 	// BodyTimeout limits the time to receive a request body.

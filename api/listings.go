@@ -1,5 +1,5 @@
-// This file serves the lists of the public listener: the refunds that are due, and the availability
-// of many SKUs. search.go has the list of orders.
+// This file serves the refunds that are due, and the availability of many SKUs. search.go has the
+// list of orders. listCursor is also the cursor of a draw, and of a SKU's variants and orders.
 
 package api
 

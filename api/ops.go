@@ -14,7 +14,7 @@ import (
 	"holdfast/stock"
 )
 
-// commonRoutes are served on both listeners.
+// commonRoutes are served on the public and the admin listener.
 func commonRoutes(contract shadowAccess) []*route {
 	return []*route{
 		newRoute(probe, "GET /livez", (*request).getLive),

@@ -32,7 +32,7 @@ import (
 	"holdfast/storage/feed"
 )
 
-// Config configures a Monitor. All fields are required.
+// Config configures a Monitor. All fields except Feed are required.
 type Config struct {
 	NodeID   string
 	Gateway  *actors.Gateway

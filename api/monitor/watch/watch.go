@@ -44,7 +44,7 @@ type View struct {
 type Seconds struct {
 	From   int64            `json:"from"`
 	Orders meta.List[int64] `json:"orders"`
-	// Requests counts each order of a batch.
+	// Requests counts each item of a batch.
 	Requests meta.List[int64] `json:"requests"`
 	// Refusals counts refused orders by problem code.
 	Refusals map[string][]int64 `json:"refusals"`
