@@ -110,7 +110,7 @@ func (req *request) updateLimits() *problem {
 		field{name: "redirect_url", dst: &patch.RedirectURL},
 		field{name: "divert_url", dst: &patch.DivertURL},
 		field{name: "report_url", dst: &patch.ReportURL},
-		field{name: "report_ms", dst: &patch.ReportMS, min: meta.MinLimitIntervalMS, max: meta.MaxLimitIntervalMS},
+		field{name: "report_interval_ms", dst: &patch.ReportIntervalMS, min: meta.MinLimitIntervalMS, max: meta.MaxLimitIntervalMS},
 		field{name: "payment_rps", dst: &patch.PaymentRPS, max: meta.MaxRate},
 		field{name: "degradation", dst: &degradation},
 		field{name: "trace_ppm", dst: &patch.TracePPM, max: meta.MaxTracePPM},

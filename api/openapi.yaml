@@ -1289,7 +1289,7 @@ paths:
               schema: {$ref: '#/components/schemas/Limits'}
               example:
                 {enabled: false, limited_rps: 0, reject_rps: 0, burst: 8192, identity_ttl_ms: 600000,
-                 redirect_url: '', divert_url: '', report_url: '', report_ms: 15000, payment_rps: 0,
+                 redirect_url: '', divert_url: '', report_url: '', report_interval_ms: 15000, payment_rps: 0,
                  degradation: none, trace_ppm: 1000000}
         default: {$ref: '#/components/responses/Problem'}
       x-problem-codes: [no_leader, deadline_exceeded]
@@ -1313,7 +1313,7 @@ paths:
               schema: {$ref: '#/components/schemas/Limits'}
               example:
                 {enabled: true, limited_rps: 20000, reject_rps: 0, burst: 8192, identity_ttl_ms: 600000,
-                 redirect_url: '', divert_url: '', report_url: '', report_ms: 15000, payment_rps: 0,
+                 redirect_url: '', divert_url: '', report_url: '', report_interval_ms: 15000, payment_rps: 0,
                  degradation: none, trace_ppm: 1000000}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
@@ -3240,7 +3240,7 @@ components:
           maxLength: 512
           pattern: *baseUrl
           description: Base URL of a Prometheus Pushgateway.
-        report_ms:
+        report_interval_ms:
           type: [integer, 'null']
           format: int64
           minimum: 1000
@@ -4068,7 +4068,7 @@ components:
       description: UpdateLimits describes the members.
       type: object
       required: [enabled, limited_rps, reject_rps, burst, identity_ttl_ms, redirect_url, divert_url,
-                 report_url, report_ms, payment_rps, degradation, trace_ppm]
+                 report_url, report_interval_ms, payment_rps, degradation, trace_ppm]
       properties:
         enabled: {type: boolean}
         limited_rps: {$ref: '#/components/schemas/Count'}
@@ -4078,7 +4078,7 @@ components:
         redirect_url: {type: string}
         divert_url: {type: string}
         report_url: {type: string}
-        report_ms: {$ref: '#/components/schemas/PositiveCount'}
+        report_interval_ms: {$ref: '#/components/schemas/PositiveCount'}
         payment_rps: {$ref: '#/components/schemas/Count'}
         degradation: {$ref: '#/components/schemas/Degradation'}
         trace_ppm: {$ref: '#/components/schemas/Count'}

@@ -14,8 +14,8 @@ import (
 const (
 	// MaxRate applies to the rates and to Burst. No node reaches it; it only rejects absurd values.
 	MaxRate = 100_000_000
-	// MinLimitIntervalMS applies to IdentityTTLMS and ReportMS. It catches seconds given as
-	// milliseconds.
+	// MinLimitIntervalMS applies to IdentityTTLMS and ReportIntervalMS. It catches seconds given
+	// as milliseconds.
 	MinLimitIntervalMS = 1000
 	MaxLimitIntervalMS = 30 * 86_400_000
 	MaxURLBytes        = 512 // a rejection contains the URL and has at most 1 KiB
@@ -42,18 +42,18 @@ type Limits struct {
 	RedirectURL string `json:"redirect_url"`
 	// DivertURL is the base URL of the overflow cluster.
 	DivertURL string `json:"divert_url"`
-	// ReportURL is the base URL of a Prometheus Pushgateway, and ReportMS the push interval.
-	ReportURL   string      `json:"report_url"`
-	ReportMS    int64       `json:"report_ms"`
-	PaymentRPS  int64       `json:"payment_rps"`
-	Degradation Degradation `json:"degradation"`
+	// ReportURL is the base URL of a Prometheus Pushgateway, which gets a push per interval.
+	ReportURL        string      `json:"report_url"`
+	ReportIntervalMS int64       `json:"report_interval_ms"`
+	PaymentRPS       int64       `json:"payment_rps"`
+	Degradation      Degradation `json:"degradation"`
 	// TracePPM is the number of traces in a million that nodes export; see EffectiveTracePPM.
 	TracePPM int64 `json:"trace_ppm"`
 }
 
 // DefaultLimits returns the limits of a new cluster. Burst admits the largest batch.
 func DefaultLimits() Limits {
-	return Limits{Burst: 8192, IdentityTTLMS: 600_000, ReportMS: 15_000, TracePPM: MaxTracePPM}
+	return Limits{Burst: 8192, IdentityTTLMS: 600_000, ReportIntervalMS: 15_000, TracePPM: MaxTracePPM}
 }
 
 // EffectiveTracePPM returns the sampling rate, which each degradation level divides by ten.
@@ -76,7 +76,7 @@ func (l Limits) Check() Outcome {
 		checkURL("redirect_url", l.RedirectURL, false),
 		checkURL("divert_url", l.DivertURL, true),
 		checkURL("report_url", l.ReportURL, true),
-		checkRange("report_ms", l.ReportMS, MinLimitIntervalMS, MaxLimitIntervalMS),
+		checkRange("report_interval_ms", l.ReportIntervalMS, MinLimitIntervalMS, MaxLimitIntervalMS),
 		checkRange("payment_rps", l.PaymentRPS, 0, MaxRate),
 		checkRange("degradation", int64(l.Degradation), 0, int64(DegradationPaymentsOnly)),
 		checkRange("trace_ppm", l.TracePPM, 0, MaxTracePPM),
@@ -115,35 +115,35 @@ func checkURL(field, text string, base bool) Outcome {
 
 // LimitsPatch changes the limits whose fields are not nil.
 type LimitsPatch struct {
-	Enabled       *bool        `json:"enabled,omitempty"`
-	LimitedRPS    *int64       `json:"limited_rps,omitempty"`
-	RejectRPS     *int64       `json:"reject_rps,omitempty"`
-	Burst         *int64       `json:"burst,omitempty"`
-	IdentityTTLMS *int64       `json:"identity_ttl_ms,omitempty"`
-	RedirectURL   *string      `json:"redirect_url,omitempty"`
-	DivertURL     *string      `json:"divert_url,omitempty"`
-	ReportURL     *string      `json:"report_url,omitempty"`
-	ReportMS      *int64       `json:"report_ms,omitempty"`
-	PaymentRPS    *int64       `json:"payment_rps,omitempty"`
-	Degradation   *Degradation `json:"degradation,omitempty"`
-	TracePPM      *int64       `json:"trace_ppm,omitempty"`
+	Enabled          *bool        `json:"enabled,omitempty"`
+	LimitedRPS       *int64       `json:"limited_rps,omitempty"`
+	RejectRPS        *int64       `json:"reject_rps,omitempty"`
+	Burst            *int64       `json:"burst,omitempty"`
+	IdentityTTLMS    *int64       `json:"identity_ttl_ms,omitempty"`
+	RedirectURL      *string      `json:"redirect_url,omitempty"`
+	DivertURL        *string      `json:"divert_url,omitempty"`
+	ReportURL        *string      `json:"report_url,omitempty"`
+	ReportIntervalMS *int64       `json:"report_interval_ms,omitempty"`
+	PaymentRPS       *int64       `json:"payment_rps,omitempty"`
+	Degradation      *Degradation `json:"degradation,omitempty"`
+	TracePPM         *int64       `json:"trace_ppm,omitempty"`
 }
 
 // Apply returns l with the patch applied.
 func (p LimitsPatch) Apply(l Limits) Limits {
 	return Limits{
-		Enabled:       *cmp.Or(p.Enabled, &l.Enabled),
-		LimitedRPS:    *cmp.Or(p.LimitedRPS, &l.LimitedRPS),
-		RejectRPS:     *cmp.Or(p.RejectRPS, &l.RejectRPS),
-		Burst:         *cmp.Or(p.Burst, &l.Burst),
-		IdentityTTLMS: *cmp.Or(p.IdentityTTLMS, &l.IdentityTTLMS),
-		RedirectURL:   *cmp.Or(p.RedirectURL, &l.RedirectURL),
-		DivertURL:     *cmp.Or(p.DivertURL, &l.DivertURL),
-		ReportURL:     *cmp.Or(p.ReportURL, &l.ReportURL),
-		ReportMS:      *cmp.Or(p.ReportMS, &l.ReportMS),
-		PaymentRPS:    *cmp.Or(p.PaymentRPS, &l.PaymentRPS),
-		Degradation:   *cmp.Or(p.Degradation, &l.Degradation),
-		TracePPM:      *cmp.Or(p.TracePPM, &l.TracePPM),
+		Enabled:          *cmp.Or(p.Enabled, &l.Enabled),
+		LimitedRPS:       *cmp.Or(p.LimitedRPS, &l.LimitedRPS),
+		RejectRPS:        *cmp.Or(p.RejectRPS, &l.RejectRPS),
+		Burst:            *cmp.Or(p.Burst, &l.Burst),
+		IdentityTTLMS:    *cmp.Or(p.IdentityTTLMS, &l.IdentityTTLMS),
+		RedirectURL:      *cmp.Or(p.RedirectURL, &l.RedirectURL),
+		DivertURL:        *cmp.Or(p.DivertURL, &l.DivertURL),
+		ReportURL:        *cmp.Or(p.ReportURL, &l.ReportURL),
+		ReportIntervalMS: *cmp.Or(p.ReportIntervalMS, &l.ReportIntervalMS),
+		PaymentRPS:       *cmp.Or(p.PaymentRPS, &l.PaymentRPS),
+		Degradation:      *cmp.Or(p.Degradation, &l.Degradation),
+		TracePPM:         *cmp.Or(p.TracePPM, &l.TracePPM),
 	}
 }
 

@@ -61,7 +61,7 @@ func TestLimitsCheck(t *testing.T) {
 		{"trace_ppm", LimitsPatch{TracePPM: new(int64(MaxTracePPM + 1))}},
 		{"payment_rps", LimitsPatch{PaymentRPS: new(int64(-1))}},
 		{"identity_ttl_ms", LimitsPatch{IdentityTTLMS: new(int64(999))}},
-		{"report_ms", LimitsPatch{ReportMS: new(int64(999))}},
+		{"report_interval_ms", LimitsPatch{ReportIntervalMS: new(int64(999))}},
 		{"degradation", LimitsPatch{Degradation: new(DegradationPaymentsOnly + 1)}},
 		{"redirect_url", LimitsPatch{RedirectURL: new("javascript://a/%0aalert(1)")}},
 		{"redirect_url", LimitsPatch{RedirectURL: new("https://a/\r\nb")}},

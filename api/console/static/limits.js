@@ -28,7 +28,7 @@ const fields = Object.entries({
   ],
   'Reports and tokens': [
     ['report_url', 'text', 'Pushgateway', 'The URL to which each node pushes its metrics.'],
-    ['report_ms', 'duration', 'Report interval', 'The time between two pushes.'],
+    ['report_interval_ms', 'duration', 'Report interval', 'The time between two pushes.'],
     ['trace_ppm', 'integer', 'Traces per million', 'The share of the traces that the nodes export.'],
     ['identity_ttl_ms', 'duration', 'Age of identity tokens', 'The waiting room rejects older tokens.'],
   ],

@@ -42,7 +42,7 @@ Request rates are per node, and 0 means no limit. An empty URL removes the URL.`
 			LimitedRPS: ifFlag(a, "limited-rps", limited), RejectRPS: ifFlag(a, "reject-rps", reject),
 			Burst: ifFlag(a, "burst", burst), PaymentRPS: ifFlag(a, "payment-rps", payment),
 			RedirectURL: ifFlag(a, "redirect-url", redirect), DivertURL: ifFlag(a, "divert-url", divert),
-			ReportURL: ifFlag(a, "report-url", report), ReportMS: ifFlag(a, "report-interval", &reportMS),
+			ReportURL: ifFlag(a, "report-url", report), ReportIntervalMS: ifFlag(a, "report-interval", &reportMS),
 			IdentityTTLMS: ifFlag(a, "identity-ttl", &ttlMS), TracePPM: ifFlag(a, "trace-ppm", tracePPM),
 		}
 		var limits meta.Limits
@@ -51,7 +51,7 @@ Request rates are per node, and 0 means no limit. An empty URL removes the URL.`
 			return usagef("--degradation must be none, reduced, priority_only or payments_only")
 		case patch.IdentityTTLMS != nil && ttlErr != nil:
 			return ttlErr
-		case patch.ReportMS != nil && reportErr != nil:
+		case patch.ReportIntervalMS != nil && reportErr != nil:
 			return reportErr
 		case patch == meta.LimitsPatch{}:
 			limits, err = operator.Limits(ctx, c)
@@ -103,7 +103,7 @@ func limitsTable(l meta.Limits) table {
 	t.add("redirect-url", l.RedirectURL)
 	t.add("divert-url", l.DivertURL)
 	t.add("report-url", l.ReportURL)
-	t.add("report-interval", fromMS(l.ReportMS))
+	t.add("report-interval", fromMS(l.ReportIntervalMS))
 	t.add("trace-ppm", l.TracePPM)
 	t.add("degradation", l.Degradation)
 	return t

@@ -78,7 +78,7 @@ func (f *limitsFollower) apply() <-chan struct{} {
 func (f *limitsFollower) scheduleReports() {
 	var report reportConfig
 	if l := f.limits; l.Enabled && l.ReportURL != "" {
-		report = reportConfig{l.ReportURL, time.Duration(l.ReportMS) * time.Millisecond}
+		report = reportConfig{l.ReportURL, time.Duration(l.ReportIntervalMS) * time.Millisecond}
 	}
 	if report == f.report {
 		return

@@ -200,8 +200,8 @@ func TestLimits(t *testing.T) {
 	})
 
 	gateway := newPushgateway(t)
-	f.expect("report_url", meta.LimitsPatch{ReportURL: &gateway.URL, ReportMS: new(int64(3_600_000))}, gateway.received(1))
-	f.expect("report_ms", meta.LimitsPatch{ReportMS: new(int64(1000))}, gateway.received(2))
+	f.expect("report_url", meta.LimitsPatch{ReportURL: &gateway.URL, ReportIntervalMS: new(int64(3_600_000))}, gateway.received(1))
+	f.expect("report_interval_ms", meta.LimitsPatch{ReportIntervalMS: new(int64(1000))}, gateway.received(2))
 	waittest.UntilNil(t, "reports repeat", func() error { return gateway.received(3)("n1") })
 	reports := func(node, result string) float64 {
 		return f.node(node).counted(t, "limits_reports_total", result)

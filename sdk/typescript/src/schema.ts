@@ -2154,7 +2154,7 @@ export interface components {
              * Format: int64
              * @description Interval between reports.
              */
-            report_ms?: number | null;
+            report_interval_ms?: number | null;
             /**
              * Format: int64
              * @description Payments per second and node.
@@ -2863,7 +2863,7 @@ export interface components {
             redirect_url: string;
             divert_url: string;
             report_url: string;
-            report_ms: components["schemas"]["PositiveCount"];
+            report_interval_ms: components["schemas"]["PositiveCount"];
             payment_rps: components["schemas"]["Count"];
             degradation: components["schemas"]["Degradation"];
             trace_ppm: components["schemas"]["Count"];
@@ -6255,7 +6255,7 @@ export interface operations {
                      *       "redirect_url": "",
                      *       "divert_url": "",
                      *       "report_url": "",
-                     *       "report_ms": 15000,
+                     *       "report_interval_ms": 15000,
                      *       "payment_rps": 0,
                      *       "degradation": "none",
                      *       "trace_ppm": 1000000
@@ -6310,7 +6310,7 @@ export interface operations {
                      *       "redirect_url": "",
                      *       "divert_url": "",
                      *       "report_url": "",
-                     *       "report_ms": 15000,
+                     *       "report_interval_ms": 15000,
                      *       "payment_rps": 0,
                      *       "degradation": "none",
                      *       "trace_ppm": 1000000
