@@ -124,7 +124,7 @@ paths:
           in: query
           description: The payment that bought the order, or the payment of one of its refunds.
           schema: {$ref: '#/components/schemas/Name'}
-        - {name: client_ref, in: query, schema: {$ref: '#/components/schemas/ClientRef'}}
+        - {name: client_ref, in: query, schema: {$ref: '#/components/schemas/Name'}}
         - name: id
           in: query
           description: Finds one order, also after it has left memory. It excludes the other filters.
@@ -3013,9 +3013,8 @@ components:
           maximum: 9007199254740991
           description: The part of sold_total that the sender had booked when it counted.
         returned_seen:
-          type: integer
+          type: [integer, 'null']
           format: int64
-          nullable: true
           minimum: 0
           maximum: 9007199254740991
           description: >

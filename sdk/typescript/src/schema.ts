@@ -4048,7 +4048,7 @@ export interface operations {
                 state?: components["schemas"]["OrderState"];
                 /** @description The payment that bought the order, or the payment of one of its refunds. */
                 payment_id?: components["schemas"]["Name"];
-                client_ref?: components["schemas"]["ClientRef"];
+                client_ref?: components["schemas"]["Name"];
                 /** @description Finds one order, also after it has left memory. It excludes the other filters. */
                 id?: components["schemas"]["OrderIdInput"];
                 /** @description By default, the search reads memory. If it finds nothing there for an id, or for a payment_id or client_ref without a user, it continues in the database. */

@@ -928,7 +928,7 @@ class CountSku(TypedDict):
     """The units that belong to no sale known to the sender, held units included."""
     sold_seen: int
     """The part of sold_total that the sender had booked when it counted."""
-    returned_seen: NotRequired[int]
+    returned_seen: NotRequired[int | None]
     """The part of returned_total that on_hand includes. Without it, the count includes all returns
     until counted_at, and gets stale_count if there was a later one."""
     counted_at: datetime | str
