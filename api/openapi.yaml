@@ -1605,22 +1605,27 @@ paths:
           schema: {type: string, maxLength: 8192, default: now}
         - name: limit
           in: query
+          allowEmptyValue: true
           description: Events per page.
           schema: {type: integer, minimum: 1, maximum: 5000, default: 1000}
         - name: wait_ms
           in: query
+          allowEmptyValue: true
           description: How long to wait if there are no events. Request-Timeout-Ms does not count it.
           schema: {type: integer, minimum: 0, maximum: 60000, default: 0}
         - name: sku
           in: query
+          allowEmptyValue: true
           description: Only the events of this SKU, and of the orders with a line of it.
           schema: {$ref: '#/components/schemas/SkuName'}
         - name: types
           in: query
+          allowEmptyValue: true
           description: Prefixes of event types, separated by commas.
           schema: {type: string, pattern: '^[a-z._]+(,[a-z._]+)*$'}
         - name: latest
           in: query
+          allowEmptyValue: true
           description: Only the last event of each SKU and of each variant in the page.
           schema: {type: boolean, default: false}
       responses:
@@ -1956,6 +1961,7 @@ components:
     watchedSku:
       name: sku
       in: query
+      allowEmptyValue: true
       description: The SKU to describe. The default is the first of skus.
       schema: {$ref: '#/components/schemas/SkuName'}
     refundedOrder:
@@ -1966,26 +1972,31 @@ components:
     explainedOrder:
       name: order
       in: query
+      allowEmptyValue: true
       description: The ID of an order.
       schema: {$ref: '#/components/schemas/OrderIdInput'}
     explainedSku:
       name: sku
       in: query
+      allowEmptyValue: true
       description: The SKU, together with user or key.
       schema: {$ref: '#/components/schemas/SkuName'}
     explainedUser:
       name: user
       in: query
+      allowEmptyValue: true
       description: The user whose orders and refusals to find.
       schema: {$ref: '#/components/schemas/Name'}
     explainedKey:
       name: key
       in: query
+      allowEmptyValue: true
       description: The idempotency key of an accepted order. Keys of refused orders are not stored.
       schema: {$ref: '#/components/schemas/IdempotencyKey'}
     since:
       name: since
       in: query
+      allowEmptyValue: true
       description: The first second wanted, as a Unix time. The default is 15 minutes ago.
       schema: {type: integer, format: int64, minimum: 0}
     dry_run:
