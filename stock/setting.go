@@ -44,11 +44,6 @@ type SKUSetting struct {
 	checksPatch bool
 }
 
-// NoPools explains the refusal of a request or a CSV file with the member or column pools.
-const NoPools = "A SKU has no pools. For one limit, queue or opening across sizes or seats, use variants. " +
-	"For several prices of one stock, send lines with different ref and amount. " +
-	"For any other shared quota, send its SKU as a further line of the order."
-
 // SKUSettings returns the table of settings. Do not change it.
 func SKUSettings() []*SKUSetting { return skuSettings }
 
