@@ -66,6 +66,26 @@ func shoe(number uint32, version uint64) []stock.SKU {
 	return []stock.SKU{{Spec: stock.Spec{SKU: "shoe"}, Number: number, CreatedAt: 1000, Version: version}}
 }
 
+// Package compattest freezes the columns that the guide lists.
+func TestDocumentedColumnsExist(t *testing.T) {
+	guide, err := os.ReadFile("../docs/guides/storage.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	overSinks(t, func(t *testing.T, sink string) {
+		b := newBatches(t, sink, 0)
+		for _, table := range []string{"orders", "order_lines", "skus", "variants", "refunds"} {
+			row := regexp.MustCompile("(?m)^\\| `" + table + "`[^|]*\\|(.*)").FindSubmatch(guide)
+			if row == nil {
+				t.Fatalf("the guide has no row for %s", table)
+			}
+			for _, column := range regexp.MustCompile("`(\\w+)`").FindAllSubmatch(row[1], -1) {
+				b.want(fmt.Sprintf("select count(%s) from %s", column[1], table), "[[0]]")
+			}
+		}
+	})
+}
+
 func TestRemovedLinesStayRemoved(t *testing.T) {
 	guide, err := os.ReadFile("../docs/guides/storage.md")
 	if err != nil {

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 
+	"go.yaml.in/yaml/v3"
+
 	"holdfast/cluster/meta"
 	"holdfast/internal/testkit/docstest"
 	"holdfast/internal/vfs"
@@ -139,8 +141,55 @@ func surface(t *testing.T) (names []string) {
 	stable := regexp.MustCompile(`holdfast_\w+`).FindAllString(section(t, "docs/operating/monitoring.md", "stable metrics"), -1)
 	add("metric", docstest.Read(t, "cmd/holdfast/node/testdata/metrics.golden"), `^(?:`+strings.Join(stable, "|")+`) .*`)
 	add("stable metric", strings.Join(stable, "\n"), `.+`)
+	add("member", strings.Join(contractMembers(t), "\n"), `.+`)
+	add("column", strings.Join(documentedColumns(t), "\n"), `.+`)
 	// These commands are for trying and measuring, and may change.
 	return slices.DeleteFunc(names, regexp.MustCompile(` holdfast (bench|demo)\b|/debug/`).MatchString)
+}
+
+// contractMembers returns the JSON members of each named schema, such as Order.total.
+func contractMembers(t *testing.T) (members []string) {
+	var contract struct {
+		Components struct{ Schemas map[string]schema }
+	}
+	check(t, yaml.Unmarshal([]byte(docstest.Read(t, "api/openapi.yaml")), &contract))
+	for name, s := range contract.Components.Schemas {
+		members = s.appendMembers(members, name)
+	}
+	slices.Sort(members)
+	return slices.Compact(members)
+}
+
+type schema struct {
+	Properties map[string]schema
+	Items      *schema
+	AllOf      []schema `yaml:"allOf"`
+}
+
+func (s *schema) appendMembers(members []string, path string) []string {
+	for name, member := range s.Properties {
+		members = member.appendMembers(append(members, path+"."+name), path+"."+name)
+	}
+	for _, part := range s.AllOf {
+		members = part.appendMembers(members, path)
+	}
+	if s.Items != nil {
+		members = s.Items.appendMembers(members, path)
+	}
+	return members
+}
+
+// documentedColumns returns the columns of the tables that shops query, such as orders.total.
+func documentedColumns(t *testing.T) (columns []string) {
+	_, rest, _ := strings.Cut(docstest.Read(t, "docs/guides/storage.md"), "| table | columns |\n|---|---|\n")
+	rows, _, _ := strings.Cut(rest, "\n| `cursor`")
+	for row := range strings.Lines(rows) {
+		names := regexp.MustCompile("`(\\w+)`").FindAllStringSubmatch(row, -1)
+		for _, column := range names[1:] {
+			columns = append(columns, names[0][1]+"."+column[1])
+		}
+	}
+	return columns
 }
 
 func section(t *testing.T, page, name string) string {
