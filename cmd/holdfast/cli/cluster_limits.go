@@ -66,18 +66,19 @@ Request rates are per node, and 0 means no limit. An empty URL removes the URL.`
 	return cmd
 }
 
-// updateLimits refuses a rate that would have no effect, because an operator who sets it during a
-// rush would believe that the cluster is protected.
+// updateLimits refuses a rate or a report that would have no effect, because an operator who sets
+// it during a rush would believe that the cluster is protected.
 func updateLimits(ctx context.Context, c *client.Client, patch meta.LimitsPatch) (meta.Limits, error) {
 	isLimit := func(rate *int64) bool { return rate != nil && *rate > 0 }
 	setsRate := slices.ContainsFunc([]*int64{patch.LimitedRPS, patch.RejectRPS, patch.PaymentRPS}, isLimit)
-	if setsRate && patch.Enabled == nil {
+	setsReport := patch.ReportURL != nil && *patch.ReportURL != ""
+	if (setsRate || setsReport) && patch.Enabled == nil {
 		current, err := operator.Limits(ctx, c)
 		if err != nil {
 			return current, err
 		}
 		if !current.Enabled {
-			return current, usagef("the rates are turned off; add --enabled to apply them, or --enabled=false to store them for later")
+			return current, usagef("rates and reports are turned off; add --enabled to apply them, or --enabled=false to store them for later")
 		}
 	}
 	return operator.UpdateLimits(ctx, c, patch)
