@@ -23,7 +23,7 @@ func (a *app) skuCommand() *cobra.Command {
 			RunE: r.run(func(ctx context.Context, c *client.Client, args []string) error {
 				s, err := call(c.WithReason(reason), ctx, args[0])
 				if s.Recovering {
-					a.note("The SKU is recovering from a restore, and refuses orders until you run: holdfast cluster reopen")
+					a.note("The SKU is recovering from a restore. To sell, it must be unfrozen, and you must run: holdfast cluster reopen")
 				}
 				return a.printCountedSKU(s, err)
 			}),
