@@ -71,13 +71,14 @@ func (l *Ledger) rememberingOutcome(c ledgerCommand) stock.Outcome {
 }
 
 // remembersRefusal reports whether a refusal of c is remembered if c is a retry. A command for an
-// order that is not in memory needs no record, because that order cannot come back.
+// order that is not in memory needs no record, because that order cannot come back. A payment does,
+// because it can still become due for a refund, for example after a recovery (R41).
 func (l *Ledger) remembersRefusal(c Command) bool {
 	if TraitsOf(c).duplicates != rememberRefusal || c.Head() == nil {
 		return false
 	}
 	target := c.Target()
-	return !target.IsOrder() || l.order(target.Order).state != 0
+	return !target.IsOrder() || target.OutlivesOrder() || l.order(target.Order).state != 0
 }
 
 // rememberingRefusal repeats the refusal of a retry until the deadline, so that no other copy

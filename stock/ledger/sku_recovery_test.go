@@ -110,3 +110,22 @@ func TestRecoveryPostponesLatePaymentsAndDeletion(t *testing.T) {
 	w.do(&Pay{Order: second, PaymentID: "p"})
 	w.has(0, 0, 2, 0)
 }
+
+func TestPaymentRefusedAfterEvictionStaysRefused(t *testing.T) {
+	w := newWarehouse(t, 1)
+	id := w.do(&Cancel{Order: w.hold(1)}).Order.ID
+	w.now = w.now.Add(stock.DefaultSoldRetentionMS)
+	w.do(&FlushSpan{Index: w.index, Last: math.MaxUint32})
+	if len(w.tea.Orders()) != 0 {
+		t.Fatal("the order is still in memory")
+	}
+	w.do(&Freeze{SKU: "tea", Frozen: true, Recovery: true})
+	pay := &Pay{Meta: Meta{Retry: true}, Order: id, PaymentID: "p"}
+	w.refusesAsFrozen(pay)
+	w.reopen()
+	pay.Retry = false // the delayed first attempt
+	w.refusesAsFrozen(pay)
+	if w.do(&Pay{Order: id, PaymentID: "p"}).Refund == nil {
+		t.Error("a new report of the payment makes no refund due")
+	}
+}

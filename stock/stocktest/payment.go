@@ -10,15 +10,19 @@ import (
 
 // handlePayment runs a Pay or MarkRefunded, whose order need not be in memory.
 func (o *Oracle) handlePayment(at stock.Position, c ledger.Command, id stock.OrderID, payment string) stock.Outcome {
-	s, r, no := o.findOrder(id)
-	for _, other := range o.skus {
-		if no.Code == stock.OrderNotFound && other.row.Number == id.SKU && stock.PartitionOf(other.row.SKU) == id.Partition {
-			s = other
-		}
-	}
+	s, no := o.numbered(id)
 	if s == nil {
 		return no
 	}
+	run := func() stock.Outcome { return o.payOrMark(s, at, c, id, payment) }
+	if c.Kind() == ledger.KindPay {
+		return o.unlessRefused(s, at, c, run)
+	}
+	return run()
+}
+
+func (o *Oracle) payOrMark(s *sku, at stock.Position, c ledger.Command, id stock.OrderID, payment string) stock.Outcome {
+	_, r, no := o.findOrder(id)
 	p := s.payment(r, c.Head().Caller, id, payment)
 	pay, isPay := c.(*ledger.Pay)
 	ofAllOwners := slices.DeleteFunc(s.refundsOf(id), func(f *refund) bool { return f.PaymentID != payment })
@@ -32,15 +36,14 @@ func (o *Oracle) handlePayment(at stock.Position, c ledger.Command, id stock.Ord
 		return no
 	case !isPay:
 		return s.markRefunded(r, p, at, c.Head())
-	case r == nil:
-		return o.pay(s, r, p, at, pay)
 	}
-	return o.unlessRefused(s, at, c, func() stock.Outcome { return o.pay(s, r, p, at, pay) })
+	return o.pay(s, r, p, at, pay)
 }
 
 func (o *Oracle) leftUnsold(s *sku, id stock.OrderID) bool {
 	inMemory := slices.ContainsFunc(s.rows, func(r *row) bool { return r.order.ID.Counter == id.Counter })
-	return !inMemory && id.Issuer == o.issuer && s.maybeSold < id.Counter && id.Counter <= s.last
+	issued := id.Issuer == o.issuer && id.Partition == stock.PartitionOf(s.row.SKU)
+	return !inMemory && issued && s.maybeSold < id.Counter && id.Counter <= s.last
 }
 
 // forgetSales runs when the epoch changes. Earlier orders may have been sold.
