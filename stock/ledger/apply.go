@@ -45,7 +45,8 @@ func (l *Ledger) applyOnce(c Command) stock.Outcome {
 	case l.isForAnotherSKU(c, l.now):
 		return refuse(stock.SKUReplaced)
 	case TraitsOf(c).duplicates == rememberOutcome:
-		return l.withSKU(c, l.rememberingOutcome(rule))
+		out := l.rememberingOutcome(rule)
+		return l.withDraw(c, l.withSKU(c, out))
 	case len(l.outcomes.list) == 0 && c.Head() != nil && !c.Head().Retry:
 		// There is nothing to repeat or to remember, which saves looking up the order.
 	case l.remembersRefusal(c):

@@ -97,7 +97,7 @@ var kinds = [math.MaxUint8 + 1]Traits{
 	KindDelete: forLedger[Delete](Traits{Class: Operator, duplicates: rememberOutcome, rowless: true}),
 	KindAdjust: forLedger[Adjust](Traits{Class: Operator, Replays: true}),
 
-	KindSubmitDraw: forLedger[SubmitDraw](Traits{Class: Operator}),
+	KindSubmitDraw: forLedger[SubmitDraw](Traits{Class: Operator, duplicates: rememberOutcome}),
 	KindEraseUser:  forShard[EraseUser](Traits{Class: Catalogue, NeedsLedgers: true, duplicates: byRule}),
 
 	KindExpire:       forLedger[Expire](Traits{Class: Leader, Housekeeping: true}),

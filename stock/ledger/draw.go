@@ -290,6 +290,7 @@ func (c *SubmitDraw) fields(codec *stock.Codec) {
 	stock.Uint(codec, &c.IfID, math.MaxUint64)
 }
 
+// apply returns no draw, because a snapshot stores none with an outcome. See Ledger.withDraw.
 func (c *SubmitDraw) apply(l *Ledger) stock.Outcome {
 	a := l.allocation
 	switch {
@@ -300,13 +301,11 @@ func (c *SubmitDraw) apply(l *Ledger) stock.Outcome {
 	case l.spec.PublicSource == "":
 		return refuseDraw("The draw needs no public value, because the SKU has no public_source.")
 	case a.Draw == stock.DrawDrawn && a.PublicValue == c.PublicValue:
-		return stock.Outcome{Code: stock.OK, Draw: l.viewDraw()}
+		return stock.Outcome{Code: stock.OK}
 	case a.Draw == stock.DrawDrawn:
 		return refuseDraw("The draw has used another public value, and is final.")
 	case l.broken:
 		return refuse(stock.Frozen)
-	case c.late(l.now):
-		return refuse(stock.DeadlineExceeded)
 	case a.Draw == stock.DrawCalledOff || l.tooLateToDraw(l.now):
 		return refuseDraw("The sale has closed without a public value, so the draw is called off.")
 	case l.entering(l.now):
@@ -314,5 +313,19 @@ func (c *SubmitDraw) apply(l *Ledger) stock.Outcome {
 	}
 	a.PublicValue = strings.Clone(c.PublicValue)
 	l.draw()
-	return stock.Outcome{Code: stock.OK, Draw: l.viewDraw()}
+	return stock.Outcome{Code: stock.OK}
+}
+
+// withDraw adds the draw to the outcome of a successful SubmitDraw.
+func (l *Ledger) withDraw(c Command, out stock.Outcome) stock.Outcome {
+	submit, ok := c.(*SubmitDraw)
+	if !ok || out.Code != stock.OK {
+		return out
+	}
+	if l.allocation == nil || l.allocation.PublicValue != submit.PublicValue {
+		// A shadow SKU inherits the outcomes of its predecessor, but not the draw.
+		return refuse(stock.SKUReplaced)
+	}
+	out.Draw = l.viewDraw()
+	return out
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"math"
+	"reflect"
 	"testing"
 
 	"holdfast/stock"
@@ -195,6 +196,48 @@ func TestRepeatedDeletionSparesTheSuccessor(t *testing.T) {
 		s.create(name)
 		s.want(stock.OK, deletion) // A node's copy gets the first outcome.
 		s.want(stock.OK, &ledger.Freeze{SKU: name})
+	}
+}
+
+// createSealed creates a SKU whose draw waits only for its public value.
+func (s *deletionShard) createSealed(name string) {
+	spec := stock.DefaultSpec(name)
+	spec.Allocation, spec.PublicSource = stock.AllocationScore, "dice"
+	spec.DrawAt, spec.ClosesAt = s.now, s.now+1000
+	spec.LimitPerUser = 1
+	s.want(stock.OK, &ledger.Create{Spec: spec, Seed: stock.Hash{1}})
+}
+
+func TestDelayedPublicValueSparesTheSuccessor(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		sku            string
+		first, delayed stock.Code
+	}{
+		"refused":          {"tea", stock.InvalidState, stock.InvalidState},
+		"accepted":         {"tea", stock.OK, stock.OK},
+		"refused, shadow":  {stock.ShadowName("tea"), stock.InvalidState, stock.InvalidState},
+		"accepted, shadow": {stock.ShadowName("tea"), stock.OK, stock.SKUReplaced},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newDeletionShard(t)
+			if c.first == stock.OK {
+				s.createSealed(c.sku)
+			} else {
+				s.create(c.sku)
+			}
+			submit := &ledger.SubmitDraw{Meta: ledger.Meta{Retry: true}, SKU: c.sku, PublicValue: "6"}
+			first := s.want(c.first, submit)
+			s.want(stock.OK, &ledger.Delete{SKU: c.sku, Purge: true})
+			s.createSealed(c.sku)
+			s.restart()
+			submit.Retry = false
+			delayed := s.want(c.delayed, submit)
+			if c.delayed == c.first && !reflect.DeepEqual(delayed, first) {
+				t.Errorf("the copy gets %+v, want %+v", delayed, first)
+			}
+			s.want(stock.OK, &ledger.SubmitDraw{SKU: c.sku, PublicValue: "7"})
+		})
 	}
 }
 

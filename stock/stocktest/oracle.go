@@ -207,7 +207,7 @@ func (o *Oracle) handle(at stock.Position, request ledger.Request) stock.Outcome
 	case *ledger.Delete:
 		return o.deleteByName(s, at, c)
 	case *ledger.SubmitDraw:
-		return o.unlessRefused(s, at, c, func() stock.Outcome { return s.submitDraw(at, c) })
+		return s.submitDrawOnce(at, c)
 	case *ledger.GetDraw:
 		return s.getDraw(c)
 	case *ledger.GetOrder:

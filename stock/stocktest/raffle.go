@@ -132,6 +132,18 @@ func noDraw(reason string) stock.Outcome {
 
 const notRanked = "The SKU has no draw, because its allocation is first_come."
 
+// submitDrawOnce repeats the first outcome, unless the draw has gone with a deleted shadow SKU.
+func (s *sku) submitDrawOnce(at stock.Position, c *ledger.SubmitDraw) stock.Outcome {
+	out := once(s.done, at, &c.Meta, func() stock.Outcome { return s.submitDraw(at, c) })
+	switch {
+	case out.Code != stock.OK:
+		return out
+	case s.draw.publicValue != c.PublicValue:
+		return refuse(stock.SKUReplaced)
+	}
+	return stock.Outcome{Code: stock.OK, Draw: s.publicDraw()}
+}
+
 func (s *sku) submitDraw(at stock.Position, c *ledger.SubmitDraw) stock.Outcome {
 	switch d := &s.draw; {
 	case !s.ranked():
@@ -143,8 +155,6 @@ func (s *sku) submitDraw(at stock.Position, c *ledger.SubmitDraw) stock.Outcome 
 		return noDraw("The draw has used another public value, and is final.")
 	case s.row.Broken:
 		return refuse(stock.Frozen)
-	case late(&c.Meta, at.Now):
-		return refuse(stock.DeadlineExceeded)
 	case d.state == stock.DrawCalledOff, s.losing(at.Now), s.cutShort(at.Now):
 		return noDraw("The sale has closed without a public value, so the draw is called off.")
 	case s.entering(at.Now):
@@ -153,7 +163,7 @@ func (s *sku) submitDraw(at stock.Position, c *ledger.SubmitDraw) stock.Outcome 
 		d.publicValue = c.PublicValue
 		s.moveDraw(at, stock.DrawDrawn)
 	}
-	return stock.Outcome{Code: stock.OK, Draw: s.publicDraw()}
+	return stock.Outcome{Code: stock.OK}
 }
 
 // publicDraw returns what the draw's state allows to show, without entries.
