@@ -151,7 +151,7 @@ func (s *shardActor) request(ctx actor.Context, p *pending, clock stock.Time) {
 		p.finish(stock.Outcome{Code: stock.NoLeader})
 	case isFind:
 		s.output.reply(p, s.find(find), s.term)
-	case ledger.TraitsOf(p.flight.Req).Broadcast(), ledger.TraitsOf(p.flight.Req).NeedsLedgers:
+	case ledger.TraitsOf(p.flight.Req).ForShard():
 		s.output.propose(p.flight.Req.(ledger.Command), p, s.term)
 	default:
 		s.admitNew(p, clock)

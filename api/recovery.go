@@ -5,6 +5,7 @@ package api
 
 import (
 	"cmp"
+	"context"
 	"net/http"
 	"slices"
 
@@ -30,7 +31,16 @@ func (req *request) reopen() *problem {
 	}
 	ctx, cancel := req.context()
 	defer cancel()
+	isFirstPage := q.after == ""
+	if isFirstPage {
+		if p := req.reopenShards(ctx); p != nil {
+			return p
+		}
+	}
 	skus, more, err := req.scope.core.SKUs(ctx, q.after, maxPageSize, stock.SKUFilter{})
+	if err != nil && isFirstPage {
+		return partlyReopened(req.listingProblem(ctx, err).code)
+	}
 	if err != nil {
 		return req.listingProblem(ctx, err)
 	}
@@ -50,8 +60,7 @@ func (req *request) reopen() *problem {
 		switch {
 		case out.Code == stock.SKUNotFound: // It was deleted meanwhile.
 		case out.Code != stock.OK || out.SKU == nil:
-			// The other commands may have been executed, so a 503 would promise too much.
-			return explained(stock.OutcomeUnknown, "Some SKUs may still be recovering ("+out.Code.String()+"). Repeat the request.")
+			return partlyReopened(out.Code)
 		case out.SKU.Frozen:
 			frozen = append(frozen, out.SKU.SKU)
 		default:
@@ -64,4 +73,29 @@ func (req *request) reopen() *problem {
 	b = appendArray(fieldName(b, "left_frozen"), frozen, appendName)
 	b = appendArray(fieldName(b, "broken"), broken, appendName)
 	return req.writeJSON(http.StatusOK, append(appendNextCursor(b, skus, more), '}'))
+}
+
+// reopenShards must precede the listing. A SKU that is created meanwhile is then either listed or
+// not recovering.
+func (req *request) reopenShards(ctx context.Context) *problem {
+	var commands []ledger.Request
+	for _, partition := range req.scope.core.Shards() {
+		commands = append(commands, &ledger.Reopen{Meta: req.commandMeta(), Partition: partition})
+	}
+	outcomes := req.scope.core.DoAll(ctx, commands)
+	failed := slices.IndexFunc(outcomes, func(out stock.Outcome) bool { return out.Code != stock.OK })
+	mayBeExecuted := func(out stock.Outcome) bool { return out.Code == stock.OK || out.Code == stock.OutcomeUnknown }
+	switch {
+	case failed < 0:
+		return nil
+	case slices.ContainsFunc(outcomes, mayBeExecuted):
+		return partlyReopened(outcomes[failed].Code)
+	}
+	return outcomeProblem(&outcomes[failed], false)
+}
+
+// partlyReopened is for a failure after other commands may have been executed, when a 503 would
+// promise too much.
+func partlyReopened(cause stock.Code) *problem {
+	return explained(stock.OutcomeUnknown, "Some SKUs may still be recovering ("+cause.String()+"). Repeat the request.")
 }

@@ -1,10 +1,14 @@
 package api
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"slices"
 	"testing"
+
+	"holdfast/stock"
+	"holdfast/stock/ledger"
 )
 
 const recovering = "Holdfast-Recovery: true"
@@ -30,6 +34,29 @@ func TestReopenContinuesAtItsCursor(t *testing.T) {
 	}
 	if cursor != "" {
 		t.Error("the last page has a cursor")
+	}
+}
+
+func TestInterruptedReopenCanBeRepeated(t *testing.T) {
+	for _, fails := range []ledger.Kind{ledger.KindReopen, ledger.KindFreeze} {
+		s := newFixture(t)
+		s.core.Do(t.Context(), &ledger.RaiseEpoch{Epoch: 9, Issuer: 9})
+		s.want(s.admin("PUT /v1/skus/lost", `{"stock":1}`), 201, "")
+		s.core.Before = func(_ context.Context, r ledger.Request) stock.Outcome {
+			if r.Kind() == fails {
+				return stock.Outcome{Code: stock.OutcomeUnknown}
+			}
+			return stock.Outcome{}
+		}
+		s.want(s.admin("POST /v1/cluster/reopen", ""), 504, "outcome_unknown")
+		s.want(s.public(postOrder, `{"sku":"lost","user":"ada"}`, "Idempotency-Key: early"), 423, "frozen")
+
+		s.core.Before = nil
+		s.want(s.admin("POST /v1/cluster/reopen", ""), 200, "")
+		s.want(s.admin("PUT /v1/skus/new", `{"stock":1}`), 201, "")
+		for _, sku := range []string{"lost", "new"} {
+			s.want(s.public(postOrder, `{"sku":"`+sku+`","user":"ada"}`, "Idempotency-Key: "+sku), 201, "")
+		}
 	}
 }
 

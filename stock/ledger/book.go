@@ -26,6 +26,8 @@ type Book struct {
 	outcomes   outcomeCache
 	// erasures waits for a flush mark, in log order. The elements are immutable.
 	erasures []stock.Erasure
+	// recovering is set from RaiseEpoch until Reopen. New real SKUs then start recovering (R41).
+	recovering bool
 
 	// lastNumber is the number of the newest real SKU, and lastShadow that of the newest shadow SKU
 	// without ShadowBit. Numbers are never reused (R6).

@@ -142,7 +142,7 @@ const MaxEpoch = 1<<15 - 1
 // RaiseEpoch hands a restored shard to its new cluster. New orders get that cluster's issuer, so
 // their IDs differ from the IDs in the old cluster and in other restores of the backup (R6).
 // A restore writes it as the first entry after the snapshot. It deletes all shadow SKUs (R40), so
-// their ledgers must be attached.
+// their ledgers must be attached. From then on, new SKUs start recovering, until Reopen.
 type RaiseEpoch struct {
 	Epoch  uint16
 	Issuer stock.Issuer
@@ -172,6 +172,7 @@ func (c *RaiseEpoch) applyToShard(b *Book, _ stock.Position) stock.Outcome {
 		b.shadowNames.endAt(b.lastShadow)
 		b.epoch = c.Epoch
 		b.issuer = c.Issuer
+		b.recovering = true
 	}
 	return stock.Outcome{Code: stock.OK}
 }

@@ -68,6 +68,7 @@ func TestRaisedEpochPreventsIDReuse(t *testing.T) {
 	if book.Epoch() != 2 || place("k4").Issuer != 2 {
 		t.Fatal("the epoch went back")
 	}
+	apply(&Reopen{})
 	apply(&Create{Meta: Meta{Key: "c2"}, Spec: stock.Spec{SKU: "pot", Stock: 1, Mode: stock.ModeOnOrder, HoldTTLMS: 1, MaxQty: 1}})
 	if out := apply(&Place{Meta: Meta{Key: "p"}, SKU: "pot", User: "u", Qty: 1}); out.Order == nil || out.Order.ID.Issuer != 2 {
 		t.Fatalf("an order of a SKU of this epoch: %+v", out)

@@ -50,6 +50,7 @@ const (
 	KindRepair       Kind = 38
 	KindSubmitDraw   Kind = 39
 	KindForget       Kind = 40
+	KindReopen       Kind = 41
 )
 
 // The queries. They travel between nodes but never enter the log.
@@ -99,6 +100,7 @@ var kinds = [math.MaxUint8 + 1]Traits{
 
 	KindSubmitDraw: forLedger[SubmitDraw](Traits{Class: Operator, duplicates: rememberOutcome}),
 	KindEraseUser:  forShard[EraseUser](Traits{Class: Catalogue, NeedsLedgers: true, duplicates: byRule}),
+	KindReopen:     forShard[Reopen](Traits{Class: Operator, duplicates: byRule}),
 
 	KindExpire:       forLedger[Expire](Traits{Class: Leader, Housekeeping: true}),
 	KindAdvanceQueue: forLedger[AdvanceQueue](Traits{Class: Leader}),

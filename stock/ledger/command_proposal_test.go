@@ -380,7 +380,7 @@ func markCommands() Proposal {
 	}
 }
 
-// restoredCommands is the proposal with which the log of a restored shard begins.
+// restoredCommands is a proposal with the commands of a restored shard.
 func restoredCommands() Proposal {
 	return Proposal{
 		Header: Header{Term: 9, Clock: 1_700_000_000_124},
@@ -391,6 +391,7 @@ func restoredCommands() Proposal {
 				Part:   stock.Part{Address: stock.Address{SKU: "cap", Number: 70_000}, Units: []stock.Units{{Qty: 2}}},
 			},
 			&Freeze{SKU: "cap", Frozen: true, Recovery: true},
+			&Reopen{Meta: Meta{Key: "k-reopen"}, Partition: 1023},
 		},
 	}
 }

@@ -111,6 +111,9 @@ func (b *Book) create(spec stock.Spec, variants []UpsertVariant, seed stock.Hash
 	l.touch()
 	b.journal.events.begin(l)
 	l.recordSKU(stock.EventCreated, skuChange{})
+	if b.recovering && !l.Shadow() {
+		l.beginRecovery()
+	}
 	b.succeed(l)
 	b.insert(b.position(l.number), l)
 	return l

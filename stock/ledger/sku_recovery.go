@@ -6,6 +6,9 @@
 //
 // While a SKU is recovering, no hold expires, no payment is declined, nothing is evicted, and the
 // timed deletion waits. Only requests that repeat lost ones can take units.
+//
+// The lost entries may also have created a SKU and sold its units. So the new SKUs of a restored
+// shard start recovering too, until Reopen.
 
 package ledger
 
@@ -144,4 +147,37 @@ func (l *Ledger) latePaymentTime(r *row, now stock.Time) stock.Time {
 		return l.recovery.Since
 	}
 	return now
+}
+
+// Reopen lets the SKUs that a restored shard creates from now on sell at once. It changes no
+// existing SKU, because one entry would then have the events of a whole catalogue. A Freeze for
+// each SKU ends its recovery.
+type Reopen struct {
+	Meta
+	// Partition is any partition of the shard.
+	Partition stock.Partition
+}
+
+// Kind implements [Request].
+func (*Reopen) Kind() Kind { return KindReopen }
+
+// Target implements [Request].
+func (c *Reopen) Target() Target { return shardTarget(c.Partition) }
+
+func (c *Reopen) fields(codec *stock.Codec) {
+	codeKeyed(codec, KindReopen, &c.Meta, 1)
+	stock.Uint(codec, &c.Partition, stock.Partitions-1)
+}
+
+// applyToShard remembers no outcome. Only a restore undoes the command, and no delayed copy can
+// reach the new cluster.
+func (c *Reopen) applyToShard(b *Book, at stock.Position) stock.Outcome {
+	switch {
+	case !b.Owns(c.Partition):
+		return b.NotFound(c)
+	case c.late(at.Now):
+		return refuse(stock.DeadlineExceeded)
+	}
+	b.recovering = false
+	return stock.Outcome{Code: stock.OK}
 }

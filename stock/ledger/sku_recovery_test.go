@@ -129,3 +129,30 @@ func TestPaymentRefusedAfterEvictionStaysRefused(t *testing.T) {
 		t.Error("a new report of the payment makes no refund due")
 	}
 }
+
+func TestNewSKUsRecoverUntilTheShardIsReopened(t *testing.T) {
+	w := &warehouse{Book: NewBook(), t: t}
+	all := make([]stock.Partition, stock.Partitions)
+	for p := range all {
+		all[p] = stock.Partition(p)
+	}
+	w.do(&Init{Partitions: all, Settings: stock.DefaultSettings()})
+	create := func(name string, want bool) {
+		t.Helper()
+		w.Book = restored(t, w.Book)
+		w.do(&Create{Spec: stock.DefaultSpec(name + "-created")})
+		w.do(&Upsert{SKU: name + "-upserted", Stock: new(int64(1))})
+		for _, sku := range []string{name + "-created", name + "-upserted"} {
+			if s := w.Owner(&GetSKU{SKU: sku}).Ledger.View(); s.Recovering != want || s.Frozen != want {
+				t.Errorf("recovering must be %v in %+v", want, s)
+			}
+		}
+	}
+	for _, name := range []string{"first", "second"} {
+		w.do(&RaiseEpoch{Epoch: w.Epoch() + 1, Issuer: 7})
+		create(name+"-restore", true)
+		create(stock.ShadowName(name), false)
+		w.do(&Reopen{})
+		create(name+"-reopening", false)
+	}
+}

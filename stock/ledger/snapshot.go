@@ -66,6 +66,7 @@ type bookHead struct {
 	LastShadow uint32
 
 	RealNames, ShadowNames nameHistory
+	Recovering             bool
 }
 
 // ledgerHead is a ledger's state without its tables.
@@ -132,7 +133,7 @@ func (b *Book) scalars() bookHead {
 		Level: b.level, Epoch: b.epoch, Issuer: b.issuer, Partitions: b.partitions, Settings: *b.settings,
 		Now: b.now, Index: b.index, Flushed: b.flushed, Erasures: b.erasures,
 		Ledgers: uint64(len(b.slots)), LastNumber: b.lastNumber, LastShadow: b.lastShadow,
-		RealNames: b.realNames, ShadowNames: b.shadowNames,
+		RealNames: b.realNames, ShadowNames: b.shadowNames, Recovering: b.recovering,
 	}
 }
 

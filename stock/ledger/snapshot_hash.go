@@ -113,6 +113,9 @@ func (h *bookHead) hash(outcomes uint64, outcomesHash statehash.Chain) uint64 {
 		d.Texts(e.User)
 		d.Words(e.Index)
 	}
+	if h.Recovering {
+		d.Words(1)
+	}
 	return uint64(d)
 }
 

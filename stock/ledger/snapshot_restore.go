@@ -37,6 +37,7 @@ func ReadSnapshot(r io.Reader) (*Book, error) {
 	b.lastShadow = head.LastShadow
 	b.realNames = head.RealNames
 	b.shadowNames = head.ShadowNames
+	b.recovering = head.Recovering
 	if problem := head.problem(); problem != "" {
 		return nil, malformed(problem)
 	}

@@ -210,7 +210,7 @@ func TestSnapshotFramesInOneOrder(t *testing.T) {
 func TestSnapshotOfAnotherVersion(t *testing.T) {
 	whole := frames(snapshot(t, everyState(t, 300)))
 	head := bytes.Clone(whole[0])
-	head[2] = byte(stock.Level + 1)
+	head[4] = byte(stock.Level + 1) // after the kind of frame and the header of a long array
 	for name, payloads := range map[string][][]byte{
 		"level":               append([][]byte{head}, whole[1:]...),
 		"level, other fields": append([][]byte{{frameBook, msgpcode.FixedArrayLow | 2, byte(stock.Level + 1), msgpcode.Nil}}, whole[1:]...),

@@ -35,6 +35,8 @@ type Oracle struct {
 	// deletedNames never forgets a name. namesUnknown is set by a restore.
 	deletedNames []string
 	namesUnknown bool
+	// recovering is set from a restore until the shard is reopened.
+	recovering bool
 }
 
 type scope struct{ caller, key string }
@@ -126,12 +128,15 @@ func (o *Oracle) apply(at stock.Position, c ledger.Command) (stock.Outcome, bool
 		if c.Epoch > o.epoch {
 			o.issuer = c.Issuer
 			o.namesUnknown = true
+			o.recovering = true
 			o.skipLostRevisions(c)
 			o.forgetSales()
 			o.dropShadows(at)
 			o.renewSeeds(at, c.Secret)
 		}
 		o.epoch = max(o.epoch, c.Epoch)
+	case *ledger.Reopen:
+		return o.reopen(at, c), true
 	case *ledger.SetSettings:
 		return once(o.done, at, &c.Meta, func() stock.Outcome {
 			o.settings = c.Settings

@@ -56,6 +56,17 @@ func (o *Oracle) freeze(s *sku, at stock.Position, c *ledger.Freeze) stock.Outco
 	})
 }
 
+func (o *Oracle) reopen(at stock.Position, c *ledger.Reopen) stock.Outcome {
+	if !slices.Contains(o.owned, c.Partition) {
+		return wrongShard()
+	}
+	if late(&c.Meta, at.Now) {
+		return refuse(stock.DeadlineExceeded)
+	}
+	o.recovering = false
+	return stock.Outcome{Code: stock.OK}
+}
+
 func (o *Oracle) extendHolds(s *sku, at stock.Position) {
 	short := slices.DeleteFunc(slices.Clone(s.rows), func(r *row) bool {
 		return !r.pending() || r.participant || r.order.ExpiresAt >= s.recovery.payUntil
@@ -93,7 +104,12 @@ func RandomRecoveries(seed uint64, n int) []Step {
 }
 
 func (g *generator) recoveryCommand() ledger.Command {
-	switch g.roll(4) {
+	switch g.roll(5) {
+	case 4: // A SKU is created before or after its restored shard is reopened.
+		if !g.oracle.recovering {
+			return g.raiseEpoch(g.oracle.epoch + 1)
+		}
+		return g.create()
 	case 0:
 		c := g.place().(*ledger.Place)
 		c.Ticket = stock.RecoveryTicket()

@@ -143,6 +143,9 @@ func (g *generator) emit(c ledger.Command) {
 
 // any draws a command, weighted toward order commands.
 func (g *generator) any() ledger.Command {
+	if g.oracle.recovering && (!g.recoveries || g.roll(30) == 29) {
+		return &ledger.Reopen{Meta: g.nodeMeta(), Partition: home[0]}
+	}
 	if c := g.resume(); c != nil && g.roll(6) == 5 {
 		return c
 	}
@@ -228,14 +231,17 @@ func (g *generator) basicCommand() ledger.Command {
 func (g *generator) internal() ledger.Command {
 	switch g.roll(4) {
 	case 3:
-		epoch := g.oracle.epoch + uint16(g.roll(2))
-		return &ledger.RaiseEpoch{Epoch: epoch, Issuer: issuerIn(epoch), Secret: stock.Hash{1, byte(epoch)}}
+		return g.raiseEpoch(g.oracle.epoch + uint16(g.roll(2)))
 	case 1:
 		return &ledger.RaiseLevel{Level: stock.Level}
 	case 2:
 		return &ledger.HashMark{Index: g.at.Index - 1, Reports: []ledger.HashReport{{Replica: "a#1"}, {Replica: "b#1", Hash: 7}}}
 	}
 	return g.open()
+}
+
+func (g *generator) raiseEpoch(epoch uint16) ledger.Command {
+	return &ledger.RaiseEpoch{Epoch: epoch, Issuer: issuerIn(epoch), Secret: stock.Hash{1, byte(epoch)}}
 }
 
 // about calls draw, but usually places an order instead if no order matches.

@@ -259,6 +259,11 @@ func (o *Oracle) create(at stock.Position, c *ledger.Create) stock.Outcome {
 			s.addVariant(at, stock.VariantSpec{Stock: c.Spec.Stock})
 		}
 		s.switchFeatures(at, &c.Spec)
+		if o.recovering && !s.shadow() {
+			s.recovery.since = at.Now
+			s.row.Recovering = true
+			s.row.Frozen = true
+		}
 		return s.outcome()
 	})
 }

@@ -71,3 +71,27 @@ func TestRecoverySurvivesASecondRestore(t *testing.T) {
 		t.Errorf("the header after the recovery: %v", err)
 	}
 }
+
+func TestSKUsThatARestoreHasLostStartRecovering(t *testing.T) {
+	longtest.SkipOutsideGate(t, "restores a backup and restarts")
+	t.Parallel()
+	o := &boxOffice{t: t, n: open(t, config(t.TempDir()))}
+	cfg, _ := restored(t, backedUp(t, o.n)) // No shard has a SKU.
+	drain(t, o.n)
+	drain(t, open(t, cfg))
+	o.n = open(t, cfg)
+	defer drain(t, o.n)
+
+	o.create("cap", 9, `"hot":true`)
+	o.want("POST admin/v1/skus:batch", `{"skus":[{"sku":"belt","stock":9}]}`, 200)
+	o.order("cap", "", 423)
+	o.order("belt", "", 423)
+	if done := reopen(t, o.n); !slices.Equal(done.Reopened, []string{"belt", "cap"}) {
+		t.Errorf("the result is %+v", done)
+	}
+	o.order("cap", "", 201)
+	for _, sku := range []string{"a", "b", "c", "d", "e", "f", "g", "h"} { // for several shards
+		o.create(sku, 9, farClose)
+		o.order(sku, "", 201)
+	}
+}

@@ -4,6 +4,8 @@ package mutants
 var restore = []mutant{
 	{"restore-sells-at-once", "the units of lost orders are sold again",
 		"cluster/backup", "c.skus = append(c.skus, v.SKU)", "", "cmd/holdfast/node", "TestRecoverySurvives"},
+	{"lost-sku-sells-at-once", "a SKU that is created again sells the units of its lost orders",
+		"stock/ledger", "b.recovering = true", "", "stock/ledger", "TestNewSKUsRecover"},
 	{"restore-forgets-limits", "a restored cluster has no rate limits",
 		"cluster/backup", "c.Limits = table.StoredLimits", "", "cmd/holdfast/node", "TestRecoverySurvives"},
 	{"recovery-expires-holds", "a lost payment is refunded",
