@@ -64,6 +64,7 @@ export function adjust({ sku, stock, variant_count: variants }, state) {
   const send = keyedSender();
   return {
     title: `Adjust the stock of ${sku}`,
+    subject: `adjust ${sku}`,
     effect: `The stock is ${plural(stock, 'unit')}${variants ? ` in ${plural(variants, 'variant')}` : ''}. `
       + 'Added units go on sale at once. Only available units can be removed.',
     fields: [variants && variantField(state, sku), h('label', h('span', 'Units to add ', h('span.note', 'negative to remove')),

@@ -66,7 +66,8 @@ export function keepDoubt(earlier, error) {
 }
 
 // keyedSender returns a function that posts a command with an idempotency key. It keeps the key
-// while the outcome is unknown, also between calls, so each dialog needs its own sender.
+// while the outcome is unknown, also between calls, so each dialog needs its own sender, and a
+// subject; see ask.
 export function keyedSender(newKey = () => `console-${randomID()}`) {
   let key, last;
   return async (path, body) => {

@@ -5,6 +5,7 @@ import { h, render, submitButton } from './dom.js';
 
 const dialog = document.getElementById('dialog');
 let current; // identifies the open dialog, so that a late response cannot draw into another
+const unresolved = new Map(); // by action.subject, a function that shows the dialog again
 
 function show(...content) {
   dialog.replaceChildren();
@@ -18,7 +19,10 @@ function show(...content) {
 // action.fields may be a function of the form's values. action.errors replaces the API's text for
 // some codes, where that text names routes instead of buttons. action.dismiss replaces "Cancel".
 // An action with next instead of run changes nothing, and returns the action that follows it.
+// An action that must not run twice has a subject. While its outcome is pending or unknown, ask
+// shows its dialog instead of a new one with that subject, which could have another idempotency key.
 export function ask(state, action) {
+  if (unresolved.has(action.subject)) return unresolved.get(action.subject)();
   let busy = false, error = null;
   let typed = {};
   let values; // kept after an unknown outcome, so that a retry repeats the same request
@@ -26,6 +30,7 @@ export function ask(state, action) {
     event.preventDefault();
     if (busy) return;
     if (!error?.unknown) values = Object.fromEntries(new FormData(event.target));
+    if (action.subject) unresolved.set(action.subject, resume);
     busy = true;
     update();
     try {
@@ -35,11 +40,13 @@ export function ask(state, action) {
         return;
       }
       const notice = await action.run({ ...values, reason: values.reason || undefined });
+      unresolved.delete(action.subject);
       if (current === action) dialog.close();
       state.notify(notice);
     } catch (problem) {
       problem.message = action.errors?.[problem.code]?.(problem.body) ?? problem.message;
       error = keepDoubt(error, problem);
+      if (!error.unknown) unresolved.delete(action.subject);
       if (current !== action || !dialog.open) state.notify(`${action.button}: ${errorText(error)}`);
     }
     busy = false;
@@ -61,6 +68,14 @@ export function ask(state, action) {
       h('button', { type: 'button', autofocus: action.irreversible, onclick: () => dialog.close() }, error?.unknown ? 'Close' : action.dismiss ?? 'Cancel'),
       submitButton(action, busy, error)));
   const update = () => current === action && render(dialog, describe());
+  const resume = () => {
+    current = action;
+    show(describe());
+    for (const input of dialog.querySelectorAll('[name]')) {
+      if (input.type === 'checkbox') input.checked = input.name in values;
+      else input.value = values[input.name] ?? '';
+    }
+  };
   current = action;
   show(describe());
 }

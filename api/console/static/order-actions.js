@@ -56,13 +56,14 @@ function debtText({ payment_id: payment }, owed) {
 export function returnLine(order, index) {
   const line = order.lines[index], { sku, variant, ref = '', returned_qty: returned = 0 } = line;
   const name = itemName(sku, variant), left = line.qty - returned;
-  // The key names the line as the page shows it. So a second dialog or tab that does not show the
+  // The key names the line as the page shows it. So a second tab that does not show the
   // first return yet repeats that return, and does not add another.
   const send = keyedSender(() => `console-${order.id}-${index}-${returned}`);
   const preview = (qty) => Number.isInteger(qty) && qty >= 1 && qty <= left
     && debtText(order, line.amount == null ? null : valueOfUnits(line, returned + qty) - valueOfUnits(line, returned));
   return {
     title: `Return ${name}`,
+    subject: `return ${order.id} ${index}`,
     effect: effect('The units are taken back from the buyer. This cannot be undone.',
       'Pay the buyer back at your payment provider, unless your shop does that for each return. Returns do not appear under Refunds.'),
     fields: ({ qty = 1 }) => [

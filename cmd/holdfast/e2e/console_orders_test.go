@@ -312,7 +312,8 @@ func TestConsoleReturnSurvivesAFailover(t *testing.T) {
 	d.Press("#submit")
 	d.Await("dialog .error", "The outcome is unknown")
 	browsertest.Run(d.Browser, chromedp.KeyEvent(kb.Escape))
-	d.begin("#return-0") // The page does not show the first return, so this dialog repeats it.
+	d.begin("#return-0")
+	d.Await("dialog[open] #submit", "Retry")
 	leader.Pause()
 	restore()
 	d.Press("#submit")

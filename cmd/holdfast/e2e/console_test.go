@@ -156,6 +156,7 @@ func TestConsole(t *testing.T) {
 	if err != nil || sku.Stock != 1050 || !sku.Frozen {
 		t.Errorf("after a freeze and a retried adjustment by 50: %+v, %v", sku, err)
 	}
+	checkClosedAdjustment(b)
 
 	b.Open(node.url + "#audit") // The key survives a reload.
 	b.Await("tbody tr", "Freeze sneakerbots in the queue✓ doneadmin-key")
@@ -165,6 +166,25 @@ func TestConsole(t *testing.T) {
 	b.signIn(node.keys[access.RoleRead])
 	b.Await("nav", "Orders")
 	checkExplain(b, node)
+}
+
+// checkClosedAdjustment closes the dialog while the outcome is unknown, and opens it again.
+func checkClosedAdjustment(b *browser) {
+	restore := helpDesk{browser: b}.loseResponses("/adjustments")
+	b.Press("#adjust")
+	b.TypeInto("[name=delta]", "7")
+	b.TypeInto("[name=reason]", "found"+kb.Enter)
+	b.Await("dialog .error", "The outcome is unknown")
+	b.Press("dialog button[type=button]")
+	restore()
+	b.Press("#adjust")
+	b.Await("dialog[open]:has([name=delta]:disabled) #submit", "Retry")
+	b.Eval("document.querySelector('[name=delta]').dataset.shown = document.querySelector('[name=delta]').value")
+	b.Await("dialog:has([data-shown='7'])", "Adjust the stock")
+	b.submitUntilDone("The stock of sneaker is now 1,057")
+	b.Press("#adjust")
+	b.Await("dialog[open] #submit", "Adjust stock")
+	b.Press("dialog button[type=button]")
 }
 
 // The page follows a draw from its first entry to its losses.
@@ -249,7 +269,7 @@ func checkRoles(b *browser, node consoleNode) {
 		b.t.Errorf("the page kept a rejected key: %s", kept)
 	}
 	b.Open(node.url + "#key=" + node.keys[access.RoleView])
-	b.Await("#equation", "stock 1,050")
+	b.Await("#equation", "stock 1,057")
 	if address, header := b.Eval("location.href"), b.Text("header"); address != node.url+"#sale" ||
 		strings.Contains(header, "Adjust") || strings.Contains(header, "Audit") || strings.Contains(header, "Orders") {
 		b.t.Errorf("a wall display at %s offers: %s", address, header)
