@@ -37,17 +37,18 @@ func (c *clock) now() stock.Time {
 // an empty log. A wrong clock would expire every hold or stop log time (rule R2).
 func CheckClock(wall time.Time, last stock.Time, skew, downtime time.Duration) error {
 	now := stock.TimeOf(wall).Std()
+	today := now.UTC().Format(time.DateOnly)
 	switch ahead := now.Sub(last.Std()); {
 	case last == 0:
 	case ahead < -skew:
 		return fmt.Errorf("%w: %s is %v before it. Either this clock is behind: set it (timedatectl, chronyc tracking). "+
-			"Or it was ahead when the entry was written: wait until that time, or start once with --accept-clock",
-			ErrClock, now.Format(time.RFC3339), ahead.Abs())
+			"Or it was ahead when the entry was written: wait until that time, or start with --accept-clock %s",
+			ErrClock, now.Format(time.RFC3339), ahead.Abs(), today)
 	case ahead > downtime:
 		return fmt.Errorf("%w: %s is %v after it, more than --max-downtime %v. Either the node was off for that long: "+
-			"start it once with --accept-clock, and overdue holds expire. "+
+			"start it with --accept-clock %s, and overdue holds expire. "+
 			"Or this clock is ahead: set it (timedatectl, chronyc tracking)",
-			ErrClock, now.Format(time.RFC3339), ahead, downtime)
+			ErrClock, now.Format(time.RFC3339), ahead, downtime, today)
 	}
 	return nil
 }

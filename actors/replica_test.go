@@ -268,7 +268,7 @@ func TestCheckClock(t *testing.T) {
 	}
 	// The message names both possible reasons and what to do about each.
 	for off, reasons := range map[time.Duration][]string{
-		8 * 24 * time.Hour: {"192h0m0s after", "the node was off for that long: start it once with --accept-clock", "this clock is ahead: set it"},
+		8 * 24 * time.Hour: {"192h0m0s after", "the node was off for that long: start it with --accept-clock 20", "this clock is ahead: set it"},
 		-time.Hour:         {"1h0m0s before", "this clock is behind: set it", "it was ahead when the entry was written: wait until that time"},
 	} {
 		err := CheckClock(at.Add(off), last, time.Second, 7*24*time.Hour)

@@ -56,8 +56,8 @@
 # initial retention of settled orders and their keys; change it, and the separate retention of sold orders, with 'cluster set'
 #retention: 24h0m0s
 
-# start even if the clock disagrees with log time
-#accept-clock: false
+# today's date in UTC, as YYYY-MM-DD; on that day, start even if the clock disagrees with log time
+#accept-clock: ''
 
 # --- Database and change feed ---
 

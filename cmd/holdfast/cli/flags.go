@@ -119,7 +119,8 @@ func (o *nodeOptions) clusterFlags(f *pflag.FlagSet) {
 	f.IntVar(&o.Shards, "shards", o.Shards, "number of shards; fixed when the cluster is created")
 	f.DurationVar(&o.Retention, "retention", o.Retention,
 		"initial retention of settled orders and their keys; change it, and the separate retention of sold orders, with 'cluster set'")
-	f.BoolVar(&o.AcceptClock, "accept-clock", o.AcceptClock, "start even if the clock disagrees with log time")
+	f.StringVar(&o.AcceptClock, "accept-clock", o.AcceptClock,
+		"today's date in UTC, as YYYY-MM-DD; on that day, start even if the clock disagrees with log time")
 }
 
 func (o *nodeOptions) storageFlags(f *pflag.FlagSet) {

@@ -242,9 +242,9 @@ func (f *facts) checkLogTime() Check {
 		return skipped
 	case err == nil:
 		return c.pass("last entry at %s", time.UnixMilli(int64(f.log.last)).UTC().Format(time.RFC3339))
-	case f.cfg.AcceptClock:
-		return c.warn("remove --accept-clock after the next start", "%v", err)
+	case f.cfg.AcceptsClock(f.now):
+		return c.warn("check the clock, because --accept-clock lets the node start today", "%v", err)
 	default:
-		return c.fail(enableNTP+"; if the clock is correct, start once with --accept-clock", "%v", err)
+		return c.fail(enableNTP+"; if the clock is correct, start with --accept-clock and today's date", "%v", err)
 	}
 }

@@ -70,7 +70,8 @@ var problems = []struct {
 	{"log", Fail, "wal verify", func(f *facts) { f.log.err = wal.ErrCorrupt }},
 	{"log time", Fail, "--accept-clock", func(f *facts) { f.now = noon.Add(-2 * time.Hour) }},
 	{"log time", Fail, "--accept-clock", func(f *facts) { f.now = noon.AddDate(0, 0, 8) }},
-	{"log time", Warn, "remove", func(f *facts) { f.now, f.cfg.AcceptClock = noon.AddDate(0, 0, 8), true }},
+	{"log time", Warn, "check the clock", func(f *facts) { f.now, f.cfg.AcceptClock = noon.AddDate(0, 0, 8), "2026-11-30" }},
+	{"log time", Fail, "--accept-clock", func(f *facts) { f.now, f.cfg.AcceptClock = noon.AddDate(0, 0, 8), "2026-11-22" }},
 
 	{"data directory", Fail, "remount,rw /d", func(f *facts) { f.dir.writeErr = syscall.EROFS }},
 	{"data directory", Fail, "free some space", func(f *facts) { f.dir.writeErr = syscall.ENOSPC }},

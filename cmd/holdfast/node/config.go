@@ -81,7 +81,8 @@ type Config struct {
 	MaxPending, MaxRemembered, MaxRecords int
 	HotRPS                                int
 	MaxClockSkew, MaxDowntime, HashEvery  time.Duration
-	AcceptClock, Unbatched                bool
+	AcceptClock                           string // a date; see AcceptsClock
+	Unbatched                             bool
 
 	// Zero bounds are derived from MaxPending and MemoryLimit. Only tests set them.
 	Bounds
@@ -249,6 +250,17 @@ func (c Config) Check() error {
 	return err
 }
 
+// AcceptsClock reports whether a node that starts at now skips the comparison of its clock with log
+// time (R2). The setting names one day, so it does no harm if it stays in a file or a unit.
+func (c *Config) AcceptsClock(now time.Time) bool {
+	return c.AcceptClock == now.UTC().Format(time.DateOnly)
+}
+
+func isDate(text string) bool {
+	_, err := time.Parse(time.DateOnly, text)
+	return err == nil
+}
+
 // minRetention exceeds the longest deadline plus clock skew, so an outcome is remembered for as
 // long as a copy of its request can execute (rule R5).
 const minRetention = time.Minute + time.Second
@@ -275,6 +287,8 @@ func (c *Config) check() error {
 		return configError("--refusal-entries %d: must be 1 to %d", c.RefusalEntries, monitor.MaxRefusalEntries)
 	case c.ShadowMemoryPercent < 0 || c.ShadowMemoryPercent > maxShadowMemoryPercent:
 		return configError("--shadow-memory-percent %d: must be 0 to %d", c.ShadowMemoryPercent, maxShadowMemoryPercent)
+	case c.AcceptClock != "" && !isDate(c.AcceptClock):
+		return configError("--accept-clock %q: must be today's date in UTC, as YYYY-MM-DD", c.AcceptClock)
 	case c.MaxStandbyLag < 0:
 		return configError("--max-standby-lag %v: must not be negative", c.MaxStandbyLag)
 	case c.Shards > meta.MaxShards:

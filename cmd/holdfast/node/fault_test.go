@@ -96,7 +96,7 @@ func TestReplicaIsRebuilt(t *testing.T) {
 	}
 }
 
-// A clock too far from log time fails the start unless AcceptClock is set.
+// A clock too far from log time fails the start unless AcceptClock has that clock's date.
 func TestRefusesAWrongClock(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -106,11 +106,15 @@ func TestRefusesAWrongClock(t *testing.T) {
 	}
 	drain(t, n)
 	cfg := config(dir)
-	cfg.MaxDowntime = time.Nanosecond
-	if _, err := Open(context.Background(), cfg); ExitCode(err) != 1 || !strings.Contains(err.Error(), "--accept-clock") {
-		t.Fatalf("exit %d: %v", ExitCode(err), err)
+	ahead := time.Until(time.Date(2100, 1, 2, 12, 0, 0, 0, time.UTC))
+	cfg.World.Now = func() time.Time { return time.Now().Add(ahead) }
+	for date, code := range map[string]int{"": 1, "2100-01-01": 1, "true": 2} {
+		cfg.AcceptClock = date
+		if _, err := Open(context.Background(), cfg); ExitCode(err) != code || !strings.Contains(err.Error(), "--accept-clock") {
+			t.Fatalf("with %q, exit %d: %v", date, ExitCode(err), err)
+		}
 	}
-	cfg.AcceptClock = true
+	cfg.AcceptClock = "2100-01-02"
 	drain(t, open(t, cfg))
 }
 

@@ -67,7 +67,7 @@ func (n *Node) newMachine(group *raftgroup.Group) (raftgroup.Machine, error) {
 		Init: first, FirstLevel: n.firstLevel(),
 		MaxTokens: c.MaxPending, MaxParked: c.MaxParked, MaxRemembered: c.MaxRemembered, MaxRecords: c.MaxRecords,
 		ApplyBacklog: c.ApplyBacklog, HashEvery: c.HashEvery, Unbatched: c.Unbatched,
-		MaxClockSkew: c.MaxClockSkew, MaxDowntime: c.MaxDowntime, AcceptClock: c.AcceptClock, HotRPS: c.HotRPS,
+		MaxClockSkew: c.MaxClockSkew, MaxDowntime: c.MaxDowntime, AcceptClock: c.AcceptsClock(c.World.Now()), HotRPS: c.HotRPS,
 		ClocksAgree: func(ctx context.Context) error { return n.clocksAgree(ctx, group) },
 		ReadIndex: func(ctx context.Context, leader string, term uint64) (actors.ReadIndex, error) {
 			q := readIndexRequest{Shard: id, Number: group.Number(), Term: term}

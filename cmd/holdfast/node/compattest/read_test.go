@@ -174,7 +174,7 @@ func TestOldHoldsExpireTenYearsLater(t *testing.T) {
 		dir, rec := unpack(t, folder, "sqlite")
 		rec.Time = rec.Time.AddDate(10, 0, 0)
 		cfg := rec.config(t, dir)
-		cfg.AcceptClock = true
+		cfg.AcceptClock = cfg.World.Now().UTC().Format(time.DateOnly)
 		s := start(t, cfg)
 		waittest.Until(t, "no unit is held", func() bool { return s.counter(rec.SKU, "held") == 0 })
 		s.placeNew(rec.SKU)
