@@ -194,7 +194,8 @@ func (s *soak) runRaffle(c *catalogue) error {
 
 func (s *soak) enterRaffle(c *catalogue) (entries []*buyer) {
 	const entrants = 40
-	entry := client.NewOrder{SKU: c.sku("raffle"), Qty: 1, Amount: amountOf(1), Waitlist: true} // for latecomers
+	// Waitlist is for latecomers.
+	entry := client.NewOrder{SKU: c.sku("raffle"), Qty: 1, Amount: amountOf(1), Waitlist: true}
 	var entering sync.WaitGroup
 	for range entrants {
 		b := s.newBuyer(c, 0)

@@ -5,8 +5,8 @@
 //
 // A run is a sequence of rounds; start reading at TestSoak. A round creates a catalogue of SKUs,
 // sells it while pairs of faults follow one another, checks its stock and its money, and measures
-// the nodes. The next round deletes that catalogue. One further catalogue is sold and checked in all
-// rounds. After the last round, surviveDisasters restores a backup and promotes the standby.
+// the nodes. The next round deletes that catalogue. One further catalogue is sold and checked in
+// all rounds. After the last round, surviveDisasters restores a backup and promotes the standby.
 //
 // Invariants:
 //   - Every call is repeated until its outcome is known, so the check allows no unexplained order.

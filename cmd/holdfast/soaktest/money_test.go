@@ -14,8 +14,8 @@ import (
 	"holdfast/client"
 )
 
-// Every unit of goods has the same list price. percentOff is the discount of a coupon and of a drop,
-// and amountOff is what an order takes from a budget.
+// Every unit of goods has the same list price. percentOff is the discount of a coupon and of a
+// drop, and amountOff is what an order takes from a budget.
 const (
 	price      = 1000
 	percentOff = 10
@@ -26,7 +26,7 @@ func amountOf(qty int64) *int64 { return new(qty * price) }
 
 // account is the money of one order.
 //
-//	charged - refunded == the total of a sold order, and otherwise 0
+//	charged - refunded == the order's total if it was sold, and otherwise 0
 type account struct {
 	charged  int64 // by all payments
 	refunded int64 // for payments that bought nothing

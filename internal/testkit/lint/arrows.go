@@ -176,7 +176,7 @@ var contained = []containment{
 	{"github.com/prometheus/client_model", nil, aboveCore},
 	{"github.com/spf13/cobra", []string{"cmd"}, nil},
 	{"github.com/spf13/pflag", []string{"cmd"}, nil},
-	{"go.yaml.in/yaml/v3", []string{"api", "cmd"}, []string{"internal", "api/monitor", "sdk"}},
+	{"go.yaml.in/yaml/v3", []string{"api", "cmd"}, []string{"internal", "api/monitor", "sdk", node}},
 	{"go.opentelemetry.io/otel", []string{"api", "cmd", node}, nil},
 	{"go.opentelemetry.io/proto/otlp", nil, []string{"api"}},
 	{"google.golang.org/protobuf", nil, []string{"api"}},
