@@ -292,7 +292,7 @@ func Tar(files map[string]string) []byte {
 		_ = w.WriteHeader(&tar.Header{Name: name, Mode: 0o600, Size: int64(len(content))})
 		_, _ = io.WriteString(w, content)
 	}
-	add("manifest.json", `{"format":5}`)
+	add("manifest.json", `{"format":6}`)
 	for _, name := range slices.Sorted(maps.Keys(files)) {
 		add(name, files[name])
 	}

@@ -35,7 +35,7 @@ var (
 // Headers, padding and JSON are canonical. The reader encodes them again and compares, so that
 // every byte is checked.
 const (
-	formatVersion = 5 // development builds wrote lower versions
+	formatVersion = 6 // development builds wrote lower versions
 	manifestName  = "manifest.json"
 	checksumsName = "checksums.json"
 

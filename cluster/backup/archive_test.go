@@ -210,7 +210,7 @@ var update = flag.Bool("update", false, "rewrite the golden archive")
 // goldenArchive returns a stored backup of newWorld. The archive of a release must stay readable,
 // so after a release a format change needs a new version and an additional file.
 func goldenArchive(t *testing.T) []byte {
-	const path = "testdata/backup-v5.tar"
+	const path = "testdata/backup-v6.tar"
 	if *update {
 		if err := os.WriteFile(path, newWorld(t, "a").archive(), 0o644); err != nil {
 			t.Fatal(err)

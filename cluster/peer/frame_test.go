@@ -18,7 +18,7 @@ func TestPeerPortGolden(t *testing.T) {
 	request := frame{typ: frameRequest, kind: 9, id: 0x0102030405060708, timeout: 1500 * time.Millisecond, attempt: 2, caller: "shop", body: []byte("body")}
 	answer := frame{typ: frameResponse, kind: uint16(statusNotExecuted), id: 3, body: []byte("why")}
 	for name, b := range map[string][]byte{
-		"peer-head-v6": head.append(nil), "peer-answer-v6": appendReply(appendReply(nil, verdictAccepted, "n2"), verdictCluster, "n2"),
+		"peer-head-v7": head.append(nil), "peer-answer-v7": appendReply(appendReply(nil, verdictAccepted, "n2"), verdictCluster, "n2"),
 		"peer-frame-v1": (&frame{typ: framePing}).append(answer.append(request.append(nil))),
 	} {
 		golden, err := os.ReadFile("testdata/" + name + ".hex")

@@ -31,7 +31,7 @@ import (
 // verdictReplaced: it stops the client permanently, so one stray byte must not be enough.
 const (
 	peerMagic   = "HFPP"
-	peerVersion = 6 // development builds used lower versions
+	peerVersion = 7 // development builds used lower versions
 	helloBytes  = 32
 	replyBytes  = 6
 )

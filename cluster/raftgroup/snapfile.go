@@ -37,7 +37,7 @@ var (
 // far, so a single pass detects missing and reordered blocks before their bytes are decoded.
 const (
 	snapMagic        = "HFSS"
-	snapVersion      = 5 // development builds wrote lower versions
+	snapVersion      = 6 // development builds wrote lower versions
 	snapHeaderBytes  = 16
 	snapMaxMeta      = 1 << 20 // bounds what a corrupt header can make the reader allocate
 	snapBlockHeader  = 8

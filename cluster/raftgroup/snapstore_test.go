@@ -285,7 +285,7 @@ func TestGoldenSnapshot(t *testing.T) {
 		t.Fatal(err)
 	}
 	got := hex.Dump(fsys.entries[filepath.Join(s.dir, snapName(258, 3))].content)
-	const golden = "testdata/snapshot-v5.hex"
+	const golden = "testdata/snapshot-v6.hex"
 	if *rewrite {
 		if err := os.WriteFile(golden, []byte(got), 0o644); err != nil {
 			t.Fatal(err)

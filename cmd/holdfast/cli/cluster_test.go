@@ -46,7 +46,7 @@ func TestDamagedAndNewerArchivesHaveDistinctExitCodes(t *testing.T) {
 		code    int
 	}{
 		{"nothing", nil, ExitCorrupt}, {"only an end", make([]byte, 1024), ExitCorrupt}, {"no manifest", newer[1024:], ExitCorrupt},
-		{"a manifest alone", newer, ExitCorrupt}, {"a newer format", bytes.Replace(newer, []byte(`{"format":5}`), []byte(`{"format":9}`), 1), ExitFailed},
+		{"a manifest alone", newer, ExitCorrupt}, {"a newer format", bytes.Replace(newer, []byte(`{"format":6}`), []byte(`{"format":9}`), 1), ExitFailed},
 	} {
 		if _, err := checkArchive(bytes.NewReader(c.archive)); !errors.Is(err, errBadBackup) || codeOf(err, true) != c.code {
 			t.Errorf("%s: exit code %d: %v", c.name, codeOf(err, true), err)

@@ -243,7 +243,7 @@ func TestAuditLogIsNeeded(t *testing.T) {
 // CheckDataDir returns the same errors as Open and changes nothing.
 func TestCheckDataDirMatchesOpen(t *testing.T) {
 	t.Parallel()
-	const identity = `{"format":6,"node_id":"n2","cluster_id":"00112233445566778899aabbccddeeff","shards":4,"incarnation":"0000000000000001"}`
+	const identity = `{"format":7,"node_id":"n2","cluster_id":"00112233445566778899aabbccddeeff","shards":4,"incarnation":"0000000000000001"}`
 	for name, c := range map[string]struct {
 		prepare func(dir string) error
 		want    error

@@ -23,7 +23,7 @@ import (
 
 const (
 	// dirFormat is the version of the data directory. Development builds wrote lower versions.
-	dirFormat = 6
+	dirFormat = 7
 
 	identityFile = "node.json"
 	manifestFile = "replicas.json"
