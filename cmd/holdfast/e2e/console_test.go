@@ -359,7 +359,7 @@ func TestConsoleAccessibility(t *testing.T) {
 		}
 		browsertest.Run(b.Browser, chromedp.KeyEvent(kb.Escape))
 		b.Press("#balance")
-		b.Await("dialog[open]", "balance")
+		b.Await("dialog[open]", "cluster")
 		return strings.Contains(b.Text(".plan"), "shard")
 	})
 	b.submitUntilDone("Balancing has started")
