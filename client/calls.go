@@ -65,7 +65,7 @@ func (c *Client) PlaceOrder(ctx context.Context, key string, o NewOrder) (p Plac
 		p.Diverted = true
 	}
 	p.Key = key
-	p.Attempts += k.attempts
+	p.Attempts += k.attempts + k.resends
 	return p, err
 }
 

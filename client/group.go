@@ -67,9 +67,10 @@ type member struct {
 	answered chan bool   // has room for the sender's value and the timer's
 	timer    *time.Timer // sends false at the deadline; nil until it is first needed
 
-	reply reply
-	err   error
-	node  *node // that returned err
+	reply   reply
+	err     error
+	node    *node // that returned err
+	resends int   // of the group
 }
 
 // submit executes a command. k is the request that sends it alone.
@@ -118,6 +119,7 @@ func (c *Client) attemptInLane(ctx context.Context, k *call, cmd *command, body 
 		defer g.recycle(m)
 	}
 	k.node = m.node
+	k.resends += m.resends
 	if m.err != nil && c.maySucceedAlone(cmd, m.err) {
 		return c.attemptAlone(ctx, k, cmd, body)
 	}
@@ -258,6 +260,7 @@ func (c *Client) sendGroup(g *group) {
 			m.reply = reply{&results[i], id}
 		}
 		m.node = k.node
+		m.resends = k.resends
 		m.answered <- true
 	}
 }

@@ -281,7 +281,9 @@ type Placed struct {
 	Replayed bool
 	// RequestID is shared by the orders that were sent together.
 	RequestID string
-	Attempts  int
+	// Attempts counts the requests that carried the order. If it exceeds 1 after a refusal, an
+	// earlier one may be delayed, for example in a paused node. Abandon keeps that from ordering.
+	Attempts int
 	// Diverted is true, even after an error, if the order went to Config.Overflow. All further
 	// calls for the order must use that client.
 	Diverted bool

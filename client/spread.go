@@ -148,6 +148,7 @@ func (c *Client) attemptSpread(ctx context.Context, k *call) ([]byte, error) {
 	// The hints of a failed voter are ignored, because it may be cut off from its leader.
 	c.routes.avoidVoter(k.node)
 	k.inDoubt = inDoubt
+	k.resends++
 	body, err = c.attemptAtLeader(ctx, k)
 	if inDoubt && err != nil && !isBusinessRefusal(err) && !IsUnknown(err) {
 		err = stillUnknown(err)

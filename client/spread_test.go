@@ -130,6 +130,25 @@ func TestFailedVoterCostsNoOrder(t *testing.T) {
 	}
 }
 
+// A paused voter may execute the order later, so the caller needs to see that it was sent twice.
+func TestResendCountsAsAnAttempt(t *testing.T) {
+	onWire(t, threeNodes, func(w *wire) {
+		w.sellOut()
+		first := w.order("alone")
+		alone := w.nextAt("alone", "b:1", false)
+		results := []<-chan outcome{first, w.order("a"), w.order("b")}
+		alone.err <- io.EOF
+		w.nextAt("alone", "a:1", true).respond(409, soldOut, withVoters...)
+		w.nextAt("[a b]", "c:1", false).err <- io.EOF
+		w.nextAt("[a b]", "a:1", true).respond(200, batchOf(soldOut, soldOut), withVoters...)
+		for _, result := range results {
+			if got := (<-result).Attempts; got != 2 {
+				w.Errorf("%d attempts, want 2", got)
+			}
+		}
+	})
+}
+
 func TestDoubtOutlastsAFailedResend(t *testing.T) {
 	const noLeader, unknown = `{"status":503,"code":"no_leader"}`, `{"status":504,"code":"outcome_unknown"}`
 	for name, tc := range map[string]struct {
