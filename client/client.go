@@ -197,7 +197,7 @@ type call struct {
 	ifMatch           string
 
 	attempts int
-	resends  int       // from a failed voter to the leader; they do not count for RetryPolicy.Attempts
+	resends  int       // from a failed voter to the leader; RetryPolicy.Attempts ignores them
 	inDoubt  bool      // an earlier attempt may have been executed
 	retryAt  time.Time // the latest end of a Retry-After
 	outage   outage
