@@ -2,7 +2,10 @@
 //
 // This is mutation analysis (DeMillo, Lipton, Sayward, "Hints on Test Data Selection", 1978) with
 // hand-picked mutants: each is a plausible mistake that breaks a guarantee. Sources are never
-// modified; the compiler reads the mutated file through "go test -overlay".
+// modified; the compiler reads the mutated files through "go test -overlay".
+//
+// Start with mutant.go, which finds the place of a mutant. binary.go compiles and runs the tests.
+// The other files list the mutants.
 //
 // A plain test run checks only that every mutant still matches. ".ci/run mutants" kills them all.
 // To kill one:
@@ -11,17 +14,13 @@
 package mutants
 
 import (
-	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
-	"time"
 )
 
 var (
@@ -65,8 +64,16 @@ func tokenize(source string) (tokens []token) {
 	return tokens
 }
 
-// mutations returns one mutated copy of source for each match of from.
-func mutations(source, from, to string) (copies []string) {
+// edit replaces the bytes of a source file from start to before end.
+type edit struct {
+	start, end int
+	text       string
+}
+
+func (e edit) apply(source string) string { return source[:e.start] + e.text + source[e.end:] }
+
+// mutations returns one edit of source for each match of from.
+func mutations(source, from, to string) (edits []edit) {
 	pattern := tokenize(from)
 	lacks := func(t token) bool { return t.text[0] != '$' && !strings.Contains(source, t.text) }
 	if slices.ContainsFunc(pattern, lacks) {
@@ -90,92 +97,40 @@ func mutations(source, from, to string) (copies []string) {
 			first := tokens[0]
 			last := tokens[len(pattern)-1]
 			expanded := os.Expand(to, func(name string) string { return bound[name] })
-			copies = append(copies, source[:first.offset]+expanded+source[last.offset+len(last.text):])
+			edits = append(edits, edit{first.offset, last.offset + len(last.text), expanded})
 		}
 	}
-	return copies
+	return edits
 }
 
-// apply returns the path of the matching file and its mutated text.
-func (m mutant) apply(root string) (path, mutated string, err error) {
+// site is the place of a mutant in the product.
+type site struct {
+	mutant
+	path, source string
+	edit         edit
+}
+
+// locate finds the only match of the mutant's pattern.
+func (m mutant) locate(root string) (site, error) {
 	files, err := filepath.Glob(filepath.Join(root, m.dir, "*.go"))
 	if err != nil {
-		return "", "", err
+		return site{}, err
 	}
-	matches := 0
+	var sites []site
 	for _, file := range files {
 		if strings.HasSuffix(file, "_test.go") {
 			continue
 		}
 		source, err := os.ReadFile(file)
 		if err != nil {
-			return "", "", err
+			return site{}, err
 		}
-		for _, text := range mutations(string(source), m.from, m.to) {
-			path = file
-			mutated = text
-			matches++
+		for _, e := range mutations(string(source), m.from, m.to) {
+			sites = append(sites, site{m, file, string(source), e})
 		}
 	}
-	if matches != 1 {
-		return "", "", fmt.Errorf("%w %s: %q matches %d times in %s", errInvalid, m.name, m.from, matches, m.dir)
+	if len(sites) != 1 {
+		return site{}, fmt.Errorf("%w %s: %q matches %d times in %s", errInvalid, m.name, m.from, len(sites), m.dir)
 	}
-	if strings.Contains(m.to, "time.Now") && !strings.Contains(mutated, `"time"`) {
-		mutated = strings.Replace(mutated, "\nimport ", "\nimport \"time\"\nimport ", 1)
-	}
-	return path, mutated, nil
-}
-
-// kill runs the mutant's tests with the bug injected and returns the first test that failed or
-// was still running after timeout. root is the module's absolute path, scratch an empty directory.
-func (m mutant) kill(ctx context.Context, root, scratch string, timeout time.Duration) (string, error) {
-	path, mutated, err := m.apply(root)
-	if err != nil {
-		return "", err
-	}
-	source := filepath.Join(scratch, "mutant.go")
-	overlay := filepath.Join(scratch, "overlay.json")
-	mapping, err := json.Marshal(map[string]map[string]string{"Replace": {path: source}})
-	err = errors.Join(err, os.WriteFile(source, []byte(mutated), 0o600), os.WriteFile(overlay, mapping, 0o600))
-	if err != nil {
-		return "", err
-	}
-	out, err := runTests(ctx, root, m.testDir, m.tests, "-overlay", overlay, "-timeout", timeout.String())
-	if err == nil {
-		return "", fmt.Errorf("%w: %s: %s", errSurvived, m.name, m.effect)
-	}
-	if test := firstFailure(out); test != "" {
-		return test, nil
-	}
-	return "", fmt.Errorf("%w %s: %w: %s", errInvalid, m.name, err, out)
-}
-
-// runTests runs the tests of dir that match a pattern, up to the first failure.
-func runTests(ctx context.Context, root, dir, pattern string, flags ...string) (string, error) {
-	// Compiling takes most of a mutant's time, so this module is built without optimization.
-	const fastBuild = "-gcflags=./...=-N -l -dwarf=false -c=1"
-	args := []string{"test", "./" + dir, fastBuild, "-v", "-vet=off", "-count=1", "-failfast", "-run", pattern}
-	cmd := exec.CommandContext(ctx, "go", append(args, flags...)...)
-	cmd.Dir = root
-	cmd.Env = append(cmd.Environ(), "LONG_TESTS=1", "GOGC=400")
-	out, err := cmd.CombinedOutput()
-	return string(out), err
-}
-
-var (
-	failedTest  = regexp.MustCompile(`(?m)^\s*--- FAIL: (Test\w+)`)
-	startedTest = regexp.MustCompile(`(?m)^=== RUN   (Test\w+)`)
-)
-
-// firstFailure parses the output of "go test -v". After a panic or a timeout it returns the test
-// that started last.
-func firstFailure(out string) string {
-	if found := failedTest.FindStringSubmatch(out); found != nil {
-		return found[1]
-	}
-	before, _, panicked := strings.Cut(out, "panic: ")
-	if started := startedTest.FindAllStringSubmatch(before, -1); panicked && started != nil {
-		return started[len(started)-1][1]
-	}
-	return ""
+	return sites[0], nil
 }

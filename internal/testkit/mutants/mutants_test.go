@@ -1,9 +1,10 @@
 package mutants
 
 import (
-	"cmp"
+	"context"
 	"errors"
 	"flag"
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -14,7 +15,6 @@ import (
 	"time"
 
 	"holdfast/internal/testkit/longtest"
-	"holdfast/internal/testkit/waittest"
 )
 
 var (
@@ -30,7 +30,8 @@ func TestMutants(t *testing.T) {
 	if len(all()) < 65 {
 		t.Errorf("only %d mutants", len(all()))
 	}
-	names, baselines := map[string]bool{}, map[string]*baseline{}
+	names := map[string]bool{}
+	suites := map[string]*suite{}
 	tests := testNames{}
 	for _, m := range all() {
 		if names[m.name] {
@@ -40,8 +41,12 @@ func TestMutants(t *testing.T) {
 		if !regexp.MustCompile(*only).MatchString(m.name) {
 			continue
 		}
+		if *kill && suites[m.testDir] == nil {
+			suites[m.testDir] = &suite{dir: m.testDir, scratch: t.TempDir()}
+		}
 		t.Run(m.name, func(t *testing.T) {
-			if _, _, err := m.apply(root); err != nil {
+			s, err := m.locate(absolute(t))
+			if err != nil {
 				t.Error(err)
 			}
 			if !tested(m, tests.of(t, m.testDir)) {
@@ -50,11 +55,10 @@ func TestMutants(t *testing.T) {
 			if !*kill || t.Failed() {
 				return
 			}
-			b := cmp.Or(baselines[m.testDir], &baseline{dir: m.testDir})
-			b.patterns = append(b.patterns, m.tests)
-			baselines[m.testDir] = b
-			t.Parallel() // returns when all selected mutants have added their patterns
-			test, err := m.kill(t.Context(), absolute(t), t.TempDir(), b.timeout(t))
+			shared := suites[m.testDir]
+			shared.add(s)
+			t.Parallel() // returns when all selected mutants have been added
+			test, err := shared.kill(t, s)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -63,31 +67,57 @@ func TestMutants(t *testing.T) {
 	}
 }
 
-// baseline is one run of a package's tests without a bug, for all mutants that need them.
-type baseline struct {
-	dir      string
-	patterns []string
+// suite is the tests of one package, for all mutants that need them.
+type suite struct {
+	dir, scratch string
+	patterns     []string
+	switchable   []site
 
-	once sync.Once
-	took time.Duration
-	out  string
-	err  error
+	once     sync.Once
+	binary   binary        // with the switchable mutants
+	baseline time.Duration // of all patterns, without an active mutant
+	err      error
 }
 
-// timeout requires that the tests pass, and returns after which time a mutant's tests count as
-// hanging. That follows the baseline's duration, so that a slow machine does not kill a mutant.
-func (b *baseline) timeout(t *testing.T) time.Duration {
+func (u *suite) add(s site) {
+	u.patterns = append(u.patterns, s.tests)
+	if _, ok := s.switchable(); ok {
+		u.switchable = append(u.switchable, s)
+	}
+}
+
+// prepare compiles the tests, and requires that they pass while no mutant is active.
+func (u *suite) prepare(ctx context.Context, module string) (err error) {
+	u.binary, err = compile(ctx, module, u.scratch, u.dir, u.switchable)
+	if err != nil {
+		return err
+	}
+	began := time.Now()
+	out, err := u.binary.run(ctx, "", strings.Join(u.patterns, "|"), 20*time.Minute)
+	if err != nil {
+		return fmt.Errorf("the tests fail without a mutant: %w: %s", err, out)
+	}
+	u.baseline = time.Since(began)
+	return nil
+}
+
+// kill returns the test that detects a mutant. The time after which a test counts as hanging
+// follows the baseline, so that a slow machine does not kill a mutant.
+func (u *suite) kill(t *testing.T, s site) (test string, err error) {
 	t.Helper()
 	module := absolute(t)
-	b.once.Do(func() {
-		began := time.Now()
-		b.out, b.err = runTests(t.Context(), module, b.dir, strings.Join(b.patterns, "|"))
-		b.took = time.Since(began)
-	})
-	if b.err != nil {
-		t.Fatalf("the tests fail without a mutant: %v: %s", b.err, b.out)
+	u.once.Do(func() { u.err = u.prepare(t.Context(), module) })
+	if u.err != nil {
+		return "", u.err
 	}
-	return time.Minute + b.took
+	b := u.binary
+	if !slices.Contains(u.switchable, s) {
+		b, err = compile(t.Context(), module, t.TempDir(), u.dir, []site{s})
+		if err != nil {
+			return "", err
+		}
+	}
+	return b.kill(t.Context(), s.mutant, time.Minute+u.baseline)
 }
 
 // testNames caches the tests of each directory, because many mutants share one.
@@ -150,13 +180,39 @@ func TestFirstFailure(t *testing.T) {
 }
 
 func TestKillDistinguishesSurvivedInvalidAndKilled(t *testing.T) {
-	longtest.SkipOutsideGate(t, "compiles three mutants")
-	for to, want := range map[string]error{"return $f[0+1]": errSurvived, "return func": errInvalid, "return $f[0]": nil} {
-		m := mutant{dir: "internal/testkit/mutants", from: "return $f[1]", to: to, testDir: "internal/testkit/mutants", tests: "TestFirstFailure"}
-		test, err := m.kill(t.Context(), absolute(t), t.TempDir(), waittest.Patience)
-		if !errors.Is(err, want) || (err == nil && test != m.tests) {
-			t.Errorf("%s: killed by %q, error %v, want %v", to, test, err, want)
-		}
+	longtest.SkipOutsideGate(t, "compiles mutants")
+	const self = "internal/testkit/mutants"
+	type verdict struct {
+		from, to string
+		want     error
+	}
+	for name, verdicts := range map[string][]verdict{
+		"in one binary": {
+			{"return $f[1]", "return $f[0]", nil},
+			{"return $f[1]", "return $f[0+1]", errSurvived},
+			{"failedTest = regexp.MustCompile(", `failedTest = regexp.MustCompile("x" +`, nil},
+		},
+		"a type error": {{"return $f[1]", "return $f", errInvalid}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			u := &suite{dir: self, scratch: t.TempDir()}
+			var sites []site
+			for _, v := range verdicts {
+				m := mutant{name: v.to, dir: self, from: v.from, to: v.to, testDir: self, tests: "TestFirstFailure"}
+				s, err := m.locate(absolute(t))
+				if err != nil {
+					t.Fatal(err)
+				}
+				u.add(s)
+				sites = append(sites, s)
+			}
+			for i, s := range sites {
+				test, err := u.kill(t, s)
+				if want := verdicts[i].want; !errors.Is(err, want) || (err == nil && test != s.tests) {
+					t.Errorf("%s: killed by %q, error %v, want %v", s.to, test, err, want)
+				}
+			}
+		})
 	}
 }
 
@@ -167,7 +223,11 @@ func TestPatternsIgnoreNamesLayoutAndComments(t *testing.T) {
 		"a.n += b.m":             nil,
 		"// a.n += a.m":          nil,
 	} {
-		if got := mutations(source, "$x.n += $x.m", "$x.n = 0"); !slices.Equal(got, want) {
+		var got []string
+		for _, e := range mutations(source, "$x.n += $x.m", "$x.n = 0") {
+			got = append(got, e.apply(source))
+		}
+		if !slices.Equal(got, want) {
 			t.Errorf("%q: got %q, want %q", source, got, want)
 		}
 	}
