@@ -30,29 +30,14 @@ func (s site) switchable() (e edit, ok bool) {
 	if body == nil {
 		return edit{}, false
 	}
-	text := func(n ast.Node) string { return s.source[offset(n.Pos()):offset(n.End())] }
-	var parameters, arguments []string
-	for _, field := range signature.Params.List {
-		for _, name := range field.Names {
-			if name.Name == "_" {
-				continue
-			}
-			argument := name.Name
-			if _, variadic := field.Type.(*ast.Ellipsis); variadic {
-				argument += "..."
-			}
-			parameters = append(parameters, name.Name+" "+text(field.Type))
-			arguments = append(arguments, argument)
-		}
-	}
 	start := offset(body.Pos())
 	mutated := s.source[start:s.edit.start] + s.edit.text + s.source[s.edit.end:offset(body.End())]
-	results, statement := "", "%s; return"
-	if signature.Results != nil {
-		results, statement = text(signature.Results), "return %s"
+	// A closure gives the copy its own labels and named results.
+	call := fmt.Sprintf("func() %s(); return", mutated)
+	if r := signature.Results; r != nil {
+		call = fmt.Sprintf("return func() %s %s()", s.source[offset(r.Pos()):offset(r.End())], mutated)
 	}
-	call := fmt.Sprintf("func(%s) %s %s(%s)", strings.Join(parameters, ", "), results, mutated, strings.Join(arguments, ", "))
-	guarded := fmt.Sprintf("if activeMutant == %q { %s };", s.name, fmt.Sprintf(statement, call))
+	guarded := fmt.Sprintf("if activeMutant == %q { %s };", s.name, call)
 	return edit{start + 1, start + 1, guarded}, true
 }
 
@@ -111,6 +96,31 @@ func mutatedFiles(sites []site) map[string]string {
 	return files
 }
 
+// goWithMutants runs a go command in dir that reads the mutated files, which it writes to scratch.
+func goWithMutants(ctx context.Context, dir, scratch string, sites []site, verb string, args ...string) error {
+	replace := map[string]string{}
+	for path, source := range mutatedFiles(sites) {
+		copied := filepath.Join(scratch, strconv.Itoa(len(replace))+"-"+filepath.Base(path))
+		replace[path] = copied
+		if err := os.WriteFile(copied, []byte(source), 0o600); err != nil {
+			return err
+		}
+	}
+	overlay := filepath.Join(scratch, "overlay.json")
+	mapping, err := json.Marshal(map[string]map[string]string{"Replace": replace})
+	err = errors.Join(err, os.WriteFile(overlay, mapping, 0o600))
+	if err != nil {
+		return err
+	}
+	cmd := exec.CommandContext(ctx, "go", append([]string{verb, "-overlay", overlay}, args...)...)
+	cmd.Dir = dir
+	cmd.Env = append(cmd.Environ(), "GOGC=400")
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("%w: %w: %s", errInvalid, err, out)
+	}
+	return nil
+}
+
 // binary is the compiled tests of one package, with mutants in the product.
 type binary struct {
 	path string
@@ -119,28 +129,8 @@ type binary struct {
 
 // compile builds the tests of testDir. root is the module's absolute path, scratch an empty directory.
 func compile(ctx context.Context, root, scratch, testDir string, sites []site) (binary, error) {
-	replace := map[string]string{}
-	for path, source := range mutatedFiles(sites) {
-		copied := filepath.Join(scratch, strconv.Itoa(len(replace))+"-"+filepath.Base(path))
-		replace[path] = copied
-		if err := os.WriteFile(copied, []byte(source), 0o600); err != nil {
-			return binary{}, err
-		}
-	}
-	overlay := filepath.Join(scratch, "overlay.json")
-	mapping, err := json.Marshal(map[string]map[string]string{"Replace": replace})
-	err = errors.Join(err, os.WriteFile(overlay, mapping, 0o600))
-	if err != nil {
-		return binary{}, err
-	}
 	b := binary{path: filepath.Join(scratch, "mutants.test"), dir: filepath.Join(root, testDir)}
-	cmd := exec.CommandContext(ctx, "go", "test", "-c", "-vet=off", "-overlay", overlay, "-o", b.path)
-	cmd.Dir = b.dir
-	cmd.Env = append(cmd.Environ(), "GOGC=400")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return binary{}, fmt.Errorf("%w for %s: %w: %s", errInvalid, testDir, err, out)
-	}
-	return b, nil
+	return b, goWithMutants(ctx, b.dir, scratch, sites, "test", "-c", "-vet=off", "-o", b.path)
 }
 
 // run runs the tests that match a pattern, up to the first failure. active names a mutant or is empty.

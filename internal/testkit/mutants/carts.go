@@ -83,7 +83,7 @@ var carts = []mutant{
 	{"new-line-keeps-hold", "a slow cart holds a scarce SKU for hours",
 		"stock/ledger", "max(shortened(r.expires, l.now, t.holdTTLMS), t.expiresAt)", "max(r.expires, t.expiresAt)", "stock/ledger", "TestCarts$"},
 	{"cart-accepts-late-payment", "a late payment buys only the coordinator's line",
-		"stock/ledger", "return l.payLate(c, &p)", "return l.sell(c.Order.Counter, &p.row, c.PaymentID)", "cluster/cart", "TestLatePayment"},
+		"stock/ledger", "return l.payLate(c, &p)", "return l.sell(&p)", "cluster/cart", "TestLatePayment"},
 	{"api-omits-amount-0", "a gift looks like a line without an amount",
 		"api", "if !a.Present() { return b }", "if a.Value() == 0 { return b }", "api", "TestAmountOfASingleOrder"},
 	{"ranked-line-is-dropped", "a cart succeeds although an optional line has ranks",

@@ -3,7 +3,7 @@ package mutants
 // cluster lists the bugs between nodes.
 var cluster = []mutant{
 	{"done-without-all-acks", "a participant that has not answered keeps its units for ever",
-		"cluster/cart", "case !acknowledged:", "case !acknowledged && !isResolve:",
+		"cluster/cart", "case !acknowledged:", "case !acknowledged && m.command.Kind() == ledger.KindDone:",
 		"cluster/cart", "DeadShardAndBrokenSKUDelayNoOther"},
 	{"decision-sent-once", "the resolver does not repeat a message that has failed",
 		"cluster/cart", "r.enqueueLaterLocked(d, resolveAfter)", "",

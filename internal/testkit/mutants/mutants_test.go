@@ -67,6 +67,26 @@ func TestMutants(t *testing.T) {
 	}
 }
 
+// A pattern can still match after a change that breaks its replacement, such as a new parameter.
+func TestMutantsCompile(t *testing.T) {
+	longtest.Skip(t, "compiles the product")
+	var sites []site
+	args := []string{"-gcflags=./...=-N -l -e -dwarf=false"}
+	for _, m := range all() {
+		s, err := m.locate(absolute(t))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, ok := s.switchable(); ok {
+			sites = append(sites, s)
+			args = append(args, "./"+m.dir)
+		}
+	}
+	if err := goWithMutants(t.Context(), absolute(t), t.TempDir(), sites, "build", args...); err != nil {
+		t.Error(err)
+	}
+}
+
 // suite is the tests of one package, for all mutants that need them.
 type suite struct {
 	dir, scratch string
