@@ -314,6 +314,23 @@ func TestRestoreCartsAtEachMoment(t *testing.T) {
 	}
 }
 
+// The backup has the order before it gained a line, and that line after the order was cancelled.
+func TestRestoreCartsForgetsCancelledLine(t *testing.T) {
+	t.Parallel()
+	old := newShop(t)
+	id := old.place("ann", lines{skuA: 2})
+	held := old.settle()
+	old.change(old.order(id), lines{skuA: 2, skuB: 3})
+	old.settle()
+	old.send(&ledger.Cancel{Meta: old.meta(), Order: id})
+	s := old.restore(cut{held, old.settle(), held})
+	s.change(s.order(id), lines{skuA: 2, skuB: 1})
+	s.settle()
+	if got, want := s.describe(id), "held 2/0/0 1/0/0"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
 // A shop reports the payments and returns again that the coordinator has lost.
 func TestRestoreCartsCountsRepeatedCallsOnce(t *testing.T) {
 	t.Parallel()

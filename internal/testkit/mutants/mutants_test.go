@@ -68,7 +68,7 @@ func TestMutants(t *testing.T) {
 }
 
 // A pattern can still match after a change that breaks its replacement, such as a new parameter.
-func TestMutantsCompile(t *testing.T) {
+func TestEveryMutantCompiles(t *testing.T) {
 	longtest.Skip(t, "compiles the product")
 	var sites []site
 	args := []string{"-gcflags=./...=-N -l -e -dwarf=false"}

@@ -25,7 +25,7 @@ var restore = []mutant{
 	{"restore-skips-older-line", "a line of a restored sale stays held for ever",
 		"stock/ledger", "(changes || s.seq() != status.Seq)", "changes", "cluster/backup", "TestRestoreCarts"},
 	{"restore-keeps-newer-sequence", "a participant refuses the next change of a restored order",
-		"stock/ledger", "if ahead || s.rowUnits() > 0", "if ahead && false || s.rowUnits() > 0", "cluster/backup", "TestRestoreCarts"},
+		"stock/ledger", "if ahead || s.rowUnits() > 0", "if ahead && false || s.rowUnits() > 0", "cluster/backup", "ForgetsCancelledLine"},
 	{"restore-keeps-lost-lines", "the lines of a lost order stay sold",
 		"stock/ledger", "return id.Counter <= l.rows.len()", "return true", "cluster/backup", "TestRestoreCarts"},
 	{"restore-undoes-evicted-sale", "the lines of an evicted order are sold again",
