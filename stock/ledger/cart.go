@@ -222,9 +222,9 @@ func (l *Ledger) indexCart(counter uint64, k *cart) {
 	switch {
 	case k.participant:
 		if l.cartRows == nil {
-			l.cartRows = make(map[stock.OrderID]uint32)
+			l.cartRows = make(map[packedID]uint32)
 		}
-		l.cartRows[k.order] = uint32(counter)
+		l.cartRows[packID(k.order)] = uint32(counter)
 	case k.open != nil || k.unresolvedSince != 0:
 		if l.inProgress == nil {
 			l.inProgress = make(map[uint64]bool)

@@ -159,7 +159,7 @@ func (l *Ledger) standingOf(order stock.OrderID) (s standing) {
 	if l.issues(order) {
 		s.counter = order.Counter
 		s.row = l.order(order)
-	} else if counter, ok := l.cartRows[order]; ok {
+	} else if counter, ok := l.cartRows[packID(order)]; ok {
 		s.counter = uint64(counter)
 		s.row = l.find(uint64(counter))
 	}

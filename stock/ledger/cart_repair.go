@@ -222,7 +222,7 @@ func (p *repairPlan) visit(l *Ledger) {
 		}
 	}
 	for _, r := range l.records.sorted() {
-		if l.cartRows[r.Order] == 0 && !l.issues(r.Order) {
+		if l.cartRows[packID(r.Order)] == 0 && !l.issues(r.Order) {
 			p.planOutsider(l, r.Order)
 		}
 	}

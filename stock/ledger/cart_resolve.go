@@ -233,10 +233,18 @@ func (l *Ledger) reportStock(order stock.OrderID, user uint32) {
 	l.recordStockChanged(order, user)
 }
 
+// packedID is a stock.OrderID without padding. It shrinks an entry of Ledger.cartRows, which every
+// reservation has, from 32 bytes to 24.
+type packedID [5]uint32
+
+func packID(id stock.OrderID) packedID {
+	return packedID{uint32(id.Issuer), uint32(id.Partition), id.SKU, uint32(id.Counter >> 32), uint32(id.Counter)}
+}
+
 // dropReservation is the part of Ledger.drop for a participant's row.
 func (l *Ledger) dropReservation(r *row) {
 	k := r.loadCart()
-	delete(l.cartRows, k.order)
+	delete(l.cartRows, packID(k.order))
 	l.addTombstone(k.order, k.seq, k.until, r.caller)
 }
 
@@ -253,11 +261,11 @@ type Reservation struct {
 
 // Reservations returns the reservations in memory by order ID, for tests and offline tools.
 func (l *Ledger) Reservations() (all []Reservation) {
-	for order, counter := range l.cartRows {
+	for _, counter := range l.cartRows {
 		r := l.find(uint64(counter))
 		k := r.loadCart()
 		all = append(all, Reservation{
-			Order: order, Owner: l.callers[r.caller], User: string(l.users.name(r.user, new(nameBuffer))),
+			Order: k.order, Owner: l.callers[r.caller], User: string(l.users.name(r.user, new(nameBuffer))),
 			Seq: k.seq, State: r.state, Units: k.PartOf(l.address()).Units,
 		})
 	}

@@ -132,7 +132,7 @@ type tables struct {
 	// crowd counts the users from indexedUsers on who have rows.
 	crowd int
 	// cartRows has the reservation of each order that the ledger participates in.
-	cartRows map[stock.OrderID]uint32
+	cartRows map[packedID]uint32
 	// carts is nil until the ledger has a row of an order with several SKUs.
 	carts *cartQueues
 	// inProgress has the counters of the orders with an open transaction or a Decision.

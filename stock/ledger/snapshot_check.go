@@ -308,7 +308,7 @@ func (l *Ledger) cartProblem(r *row) string {
 		return cmp.Or(
 			unless(len(r.key) == 0, "is a participant with a key"),
 			unless(others == 0, "is a participant with the lines of another SKU"),
-			unless(l.cartRows[k.order] == 0, "is the second reservation of an order"))
+			unless(l.cartRows[packID(k.order)] == 0, "is the second reservation of an order"))
 	case !r.amended():
 		return "lacks the quantity that it was placed with"
 	case k.evicted:
