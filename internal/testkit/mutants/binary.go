@@ -23,8 +23,8 @@ const selector = "TEST_MUTANT"
 
 // switchable returns the mutant as an edit that has no effect unless the selector names it: a
 // mutated copy of the enclosing function, inserted at the start of the original. Many such mutants
-// share one binary, which saves most of their time (Untch, Offutt, Harrold, "Mutation Analysis Using
-// Mutant Schemata", 1993). ok is false for a mutant outside a function, such as that of a constant.
+// share one binary, which saves most of their time (Untch, Offutt, Harrold, "Mutation Analysis
+// Using Mutant Schemata", 1993). ok is false for a mutant outside a function, such as in a table.
 func (s site) switchable() (e edit, ok bool) {
 	signature, body := s.enclosingFunction()
 	if body == nil {
@@ -127,13 +127,15 @@ type binary struct {
 	dir  string // of the package, where its tests expect to run
 }
 
-// compile builds the tests of testDir. root is the module's absolute path, scratch an empty directory.
+// compile builds the tests of testDir. root is the module's absolute path, and scratch is an empty
+// directory.
 func compile(ctx context.Context, root, scratch, testDir string, sites []site) (binary, error) {
 	b := binary{path: filepath.Join(scratch, "mutants.test"), dir: filepath.Join(root, testDir)}
 	return b, goWithMutants(ctx, b.dir, scratch, sites, "test", "-c", "-vet=off", "-o", b.path)
 }
 
-// run runs the tests that match a pattern, up to the first failure. active names a mutant or is empty.
+// run runs the tests that match a pattern, up to the first failure. active names a mutant, or is
+// empty.
 func (b binary) run(ctx context.Context, active, pattern string, timeout time.Duration) (string, error) {
 	cmd := exec.CommandContext(ctx, b.path, "-test.v", "-test.failfast", "-test.run", pattern, "-test.timeout", timeout.String())
 	cmd.Dir = b.dir
