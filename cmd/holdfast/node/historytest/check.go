@@ -96,12 +96,16 @@ func Check(spec Spec, ops []Op, timeout time.Duration) error {
 	}
 	steps, keys := prepare(ops)
 	all := collectEvidence(steps, keys)
-	steps = narrow(steps, all)
-	model := (&rules{Spec: spec, seed: maphash.MakeSeed(), changes: newChangeIndexes(all, spec.Mode != "on_order")}).model()
+	steps = narrow(withoutRepeats(steps), all)
+	r := &rules{Spec: spec, seed: maphash.MakeSeed(), changes: newChangeIndexes(all, spec.Mode != "on_order")}
 	history := make([]porcupine.Operation, len(steps))
 	for i, p := range steps {
 		history[i] = porcupine.Operation{ClientId: p.Caller, Input: p, Call: p.Call, Return: p.Return}
+		if p.Return != Never {
+			r.bounded++
+		}
 	}
+	model := r.model()
 	switch porcupine.CheckOperationsTimeout(model, history, timeout) {
 	case porcupine.Ok:
 		return nil
@@ -207,6 +211,28 @@ func collectEvidence(steps []*step, keys int) []evidence {
 		}
 	}
 	return all
+}
+
+// withoutRepeats keeps only the earliest of equal calls without a reply. At most one of them has
+// an effect, and the earliest can have it whenever another can.
+func withoutRepeats(steps []*step) []*step {
+	type request struct {
+		kind      Kind
+		key, user int
+		qty       int64
+		payment   string
+	}
+	requestOf := func(p *step) request { return request{p.Kind, p.key, p.user, p.Qty, p.Payment} }
+	earliest := make(map[request]*step)
+	for _, p := range steps {
+		first := earliest[requestOf(p)]
+		if p.Result.unknown() && (first == nil || p.Call < first.Call) {
+			earliest[requestOf(p)] = p
+		}
+	}
+	return slices.DeleteFunc(steps, func(p *step) bool {
+		return p.Result.unknown() && earliest[requestOf(p)] != p
+	})
 }
 
 // narrow shrinks the intervals of calls without a reply, which the search would otherwise try at

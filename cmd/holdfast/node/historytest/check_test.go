@@ -191,6 +191,26 @@ func TestErrorShowsFirstIllegalCall(t *testing.T) {
 }
 
 // Many calls without a reply, followed by impossible counters, make the search exponential.
+// The search first gives the unit to a, and only the last call shows that b has it.
+func TestCallsWithoutReplyDoNotSlowTheSearch(t *testing.T) {
+	for name, keyOf := range map[string]func(int) string{
+		"retries of the winner": func(int) string { return "b" },
+		"other buyers":          func(i int) string { return fmt.Sprint("k", i) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			ops := []Op{placing("a", Unknown), placing("b", Unknown), placing("c", "sold_out_pending")}
+			ops[2].Result.Held = 1
+			for i := range 60 {
+				ops = append(ops, placing(keyOf(i), Unknown))
+			}
+			ops = append(ops, Op{Kind: ReadOutcome, Key: "b", Result: Result{OrderID: "B", State: "held"}})
+			if err := Check(one, script(ops...), searchTime); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+}
+
 func TestSearchTimesOut(t *testing.T) {
 	var ops []Op
 	for i := range 64 {

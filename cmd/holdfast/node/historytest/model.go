@@ -21,6 +21,8 @@ type rules struct {
 	Spec
 	seed    maphash.Seed
 	changes changeIndexes
+	// bounded counts the steps whose Return is not Never.
+	bounded int
 }
 
 // step is a call with the facts derived from the whole history.
@@ -40,12 +42,27 @@ func (r *rules) model() porcupine.Model {
 	return porcupine.Model{
 		Init: func() any { return state{counters: counters{available: r.Stock, inexact: true}} },
 		Step: func(s, in, _ any) (bool, any) {
-			next, ok := r.step(s.(state), in.(*step))
+			next, ok := r.search(s.(state), in.(*step))
 			return ok, next
 		},
 		Equal: func(a, b any) bool { return a.(state).counters == b.(state).counters },
 		Hash:  func(s any) uint64 { return maphash.Comparable(r.seed, s.(state).counters) },
 	}
+}
+
+// search is step, but postpones an unbounded call without an effect until all bounded calls are
+// explained. That loses no linearization, because such a call may as well come last. Otherwise the
+// search would try every subset of these calls before it revises an earlier choice.
+func (r *rules) search(s state, p *step) (state, bool) {
+	if s.explained == r.bounded {
+		return s, true
+	}
+	next, ok := r.step(s, p)
+	if p.Return == Never {
+		return next, ok && next.counters != s.counters
+	}
+	next.explained++
+	return next, ok
 }
 
 // step returns the state after a call, and whether the call's result is legal.
@@ -297,6 +314,8 @@ type counters struct {
 	inexact bool
 	// sum is a hash of all orders. Equal sums are assumed to mean equal orders.
 	sum uint64
+	// explained counts the bounded steps that have led to this state.
+	explained int
 }
 
 // order is the state of a key. The zero value is an unused key.
