@@ -140,8 +140,10 @@ func (b binary) run(ctx context.Context, active, pattern string, timeout time.Du
 	cmd := exec.CommandContext(ctx, b.path, "-test.v", "-test.failfast", "-test.run", pattern, "-test.timeout", timeout.String())
 	cmd.Dir = b.dir
 	cmd.Env = append(cmd.Environ(), selector+"="+active, "LONG_TESTS=1", "GOGC=400")
-	cmd.Env = append(cmd.Env, "RAPID_NOFAILFILE=true") // Expected failures must not litter the tree.
-	cmd.WaitDelay = time.Second                        // A test that panics may leave processes that hold the output open.
+	// Expected failures must not litter the tree.
+	cmd.Env = append(cmd.Env, "RAPID_NOFAILFILE=true")
+	// A test that panics may leave processes that hold the output open.
+	cmd.WaitDelay = time.Second
 	out, err := cmd.CombinedOutput()
 	return string(out), err
 }
