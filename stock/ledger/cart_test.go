@@ -177,6 +177,17 @@ func TestChangeIsRefusedAtMaxParticipants(t *testing.T) {
 	}
 }
 
+// Two orders with the same packed ID would share a reservation.
+func TestPackedIDsOfDifferentOrdersDiffer(t *testing.T) {
+	seen := map[packedID]stock.OrderID{}
+	for _, id := range []stock.OrderID{{}, {Issuer: 1}, {Partition: 1}, {SKU: 1}, {Counter: 1}, {Counter: 1 << 32}} {
+		if other, found := seen[packID(id)]; found {
+			t.Errorf("%#v and %#v have the same packed ID", id, other)
+		}
+		seen[packID(id)] = id
+	}
+}
+
 // BenchmarkCartMemory compares a sold line of a three-line cart with a sold single order.
 func BenchmarkCartMemory(b *testing.B) {
 	const orders = 50_000
