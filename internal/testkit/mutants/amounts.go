@@ -13,7 +13,7 @@ var amounts = []mutant{
 	{"kept-gift-frees-its-coupon", "a buyer keeps one gift after another with a single coupon",
 		"stock/ledger", "isItsGift := line.Kind == stock.KindGift &&", "isItsGift := false &&", "stock/ledger", "TestCouponsComeBack"},
 	{"refund-overflows", "a large order gets a wrong refund",
-		"stock", "bits.Div64(high, low, uint64(qty))", "bits.Div64(high&0, low, uint64(qty))", "stock/ledger", "TestRefundsAddUp"},
+		"stock", "bits.Div64(high, low, uint64(qty))", "bits.Div64(high&0, low, uint64(qty))", "stock", "TestRefundOfALargeLine"},
 	{"replay-refunds-earlier-returns", "a repeated return reports the earlier refunds again",
 		"stock/ledger", "previous = l.returns.At(rt.previous - 1)", "", "stock/ledger", "TestRefundsAddUp"},
 	{"dropped-line-takes-new-amount", "a buyer pays for units that the order did not get",
