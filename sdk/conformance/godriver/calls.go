@@ -73,8 +73,10 @@ func (k *call) runPublic(ctx context.Context, c *client.Client) (any, error) {
 		filter := client.OrderFilter{
 			User: k.User, AllUsers: true, SKU: k.SKU, State: k.State, PaymentID: k.PaymentID, ClientRef: k.ClientRef, Source: k.Source,
 		}
-		page, err := c.Orders(ctx, filter, "", 0)
-		return page.Orders, err
+		return allPages(func(cursor string) ([]client.Order, string, error) {
+			page, err := c.Orders(ctx, filter, cursor, 0)
+			return page.Orders, page.NextCursor, err
+		})
 	case "change_order":
 		return withBody(k, func(p client.OrderPatch) (any, error) { return c.UpdateOrder(ctx, k.OrderID, p) })
 	case "confirm":
@@ -84,8 +86,10 @@ func (k *call) runPublic(ctx context.Context, c *client.Client) (any, error) {
 	case "mark_refunded":
 		return withBody(k, func(p client.Charge) (any, error) { return c.MarkRefunded(ctx, k.OrderID, p.PaymentID) })
 	case "list_refunds":
-		page, err := c.RefundsDue(ctx, "", 0)
-		return page.Refunds, err
+		return allPages(func(cursor string) ([]client.DueRefund, string, error) {
+			page, err := c.RefundsDue(ctx, cursor, 0)
+			return page.Refunds, page.NextCursor, err
+		})
 	case "settle":
 		return k.settle(ctx, c)
 	case "cancel_order":
@@ -128,8 +132,10 @@ func (k *call) runAdmin(ctx context.Context, c *client.Client) (any, error) {
 		}
 		return c.DeleteSKU(ctx, k.SKU, false)
 	case "list_skus":
-		page, err := c.SKUsWithPrefix(ctx, k.Prefix, "", 0)
-		return page.SKUs, err
+		return allPages(func(cursor string) ([]client.SKU, string, error) {
+			page, err := c.SKUsWithPrefix(ctx, k.Prefix, cursor, 0)
+			return page.SKUs, page.NextCursor, err
+		})
 	case "upsert_skus":
 		return withBody(k, func(b struct{ SKUs []client.SKUItem }) (any, error) { return c.UpsertSKUs(ctx, b.SKUs, false) })
 	case "add_variants":
@@ -193,4 +199,18 @@ func (k *call) follow(ctx context.Context, c *client.Client) (any, error) {
 		}
 	}
 	return nil, errors.New("the iterator has ended without an error")
+}
+
+// allPages reads a listing to its end. Even a short list can have several pages, for example if
+// another scenario adds a refund during the listing.
+func allPages[T any](read func(cursor string) (items []T, next string, err error)) ([]T, error) {
+	all := []T{}
+	for cursor := ""; ; {
+		items, next, err := read(cursor)
+		all = append(all, items...)
+		if err != nil || next == "" {
+			return all, err
+		}
+		cursor = next
+	}
 }
