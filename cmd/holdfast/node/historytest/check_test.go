@@ -190,7 +190,6 @@ func TestErrorShowsFirstIllegalCall(t *testing.T) {
 	}
 }
 
-// Many calls without a reply, followed by impossible counters, make the search exponential.
 // The search first gives the unit to a, and only the last call shows that b has it.
 func TestCallsWithoutReplyDoNotSlowTheSearch(t *testing.T) {
 	for name, keyOf := range map[string]func(int) string{
@@ -211,6 +210,7 @@ func TestCallsWithoutReplyDoNotSlowTheSearch(t *testing.T) {
 	}
 }
 
+// Many calls without a reply, followed by impossible counters, make the search exponential.
 func TestSearchTimesOut(t *testing.T) {
 	var ops []Op
 	for i := range 64 {
